@@ -34,14 +34,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Messages of the store on {{ $labels.instance }} cannot be read
-          description: Mount their disk again, or give them up with `spanlog disks remove DIR --abandon`.
+          description: Mount their disk again, or give them up with `spanlog disks remove DIR --apply`.
 
       - alert: SpanlogMessagesLost
         expr: spanlog_lost_messages > 0
         labels: {severity: warning}
         annotations:
           summary: The store on {{ $labels.instance }} has lost {{ $value | humanize }} messages
-          description: "`spanlog disks` lists them, and `spanlog restore` gets them back from a backup."
+          description: "`spanlog disks` lists them, and `spanlog disks restore` gets them back from a backup."
 
       - alert: SpanlogAppendsRefused
         expr: >-
@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Cursor {{ $labels.cursor }} of {{ $labels.topic }} has dead letters
-          description: They expire like other messages. `spanlog jobs` lists and sends them back.
+          description: They expire like other messages. `spanlog cursors` lists and sends them back.
 
       - alert: SpanlogReplicationLag
         expr: spanlog_replication_lag_bytes > 256 * 1024 * 1024

@@ -76,8 +76,8 @@ usr=$work/spanlog/usr
 DESTDIR=$work/spanlog packaging/install-command.sh /usr
 install -d "$usr"/share/{bash-completion/completions,zsh/vendor-completions}
 binutils strip -o "$usr/bin/spanlog" "$BUILD/spanlog"
-"$command" man --dir "$usr/share/man/man1"
+"$command" generate man "$usr/share/man/man1"
 gzip -9n "$usr"/share/man/man1/*
-"$command" completions bash >"$usr/share/bash-completion/completions/spanlog"
-"$command" completions zsh >"$usr/share/zsh/vendor-completions/_spanlog"
+"$command" generate completions bash >"$usr/share/bash-completion/completions/spanlog"
+"$command" generate completions zsh >"$usr/share/zsh/vendor-completions/_spanlog"
 package spanlog utils "$(dependencies "$BUILD/spanlog")" "embedded message log (command-line tool)"

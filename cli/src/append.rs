@@ -29,13 +29,13 @@ Examples:
   spanlog append --root /data/log --topic orders --tags new --keys order-17 'two teapots'
   spanlog append --root /data/log --topic photos --body-file cat.jpg --durable
   spanlog append --root /data/log --topic web --lines access.log --queues 8 --key-column 7
-  tail -F app.log | spanlog append --root /data/log --topic app --lines --acks --json
+  tail -F app.log | spanlog append --root /data/log --topic app --lines --receipts --json
 
 A store that does not exist is created with the default options; `spanlog init` sets others.
 
 After a single message, the command prints its queue offset and position. After --lines, it prints
-a summary. With --acks or --json, it prints one line for each message as soon as the message is in
-the log, or with --durable as soon as it is flushed to disk. In JSON the line has these fields:
+a summary. With --receipts or --json, it prints one line for each message as soon as the message is
+in the log, or with --durable as soon as it is flushed to disk. In JSON the line has these fields:
   {\"topic\",\"queue\",\"offset\",\"position\",\"stored_ms\"}
 For a message whose id is known, they are those of the first one, and \"is_duplicate\" is added.";
 
@@ -64,10 +64,10 @@ pub struct AppendArgs {
         value_parser = value_parser!(u32).range(1..))]
     pub queues: Option<u32>,
     /// Tags, by which consumers filter messages
-    #[arg(long, alias = "tag")]
+    #[arg(long)]
     pub tags: Option<String>,
     /// Key for `spanlog query`; repeat the option, or separate keys by spaces
-    #[arg(long, alias = "key", value_name = "KEY")]
+    #[arg(long, value_name = "KEY")]
     pub keys: Vec<String>,
     /// Message property; repeat the option for several
     #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
@@ -98,7 +98,7 @@ pub struct AppendArgs {
     /// Time after which cursors no longer deliver the messages, from the end of the delay
     #[arg(long, value_name = "DURATION", value_parser = ttl_ms)]
     pub ttl: Option<u64>,
-    /// Flush each batch to disk before acknowledging it
+    /// Flush each batch to disk before printing its receipts
     #[arg(long)]
     pub durable: bool,
     /// Append N messages of a queue in one atomic batch, from 1 to 1,000,000
@@ -107,10 +107,10 @@ pub struct AppendArgs {
     pub batch: u32,
     /// Print one line for each appended message
     #[arg(long)]
-    pub acks: bool,
-    /// With --json: print only a summary
-    #[arg(long, conflicts_with = "acks")]
-    pub no_acks: bool,
+    pub receipts: bool,
+    /// Print only the number of messages, also with --json
+    #[arg(long, conflicts_with = "receipts")]
+    pub summary: bool,
     #[command(flatten)]
     pub store: StoreArgs<Creating>,
 }
@@ -423,7 +423,7 @@ impl<'a> Appender<'a> {
 
     fn acknowledges_each(&self) -> bool {
         let is_single = self.args.lines.is_none();
-        is_single || self.args.acks || (self.output.is_json() && !self.args.no_acks)
+        is_single || self.args.receipts || (self.output.is_json() && !self.args.summary)
     }
 
     /// Returns the end of the record at `position`, which is the start of the next one in its

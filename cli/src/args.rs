@@ -9,10 +9,21 @@ use spanlog::{Options, QueueOptions};
 
 use crate::failure::Failure;
 use crate::{
-    append, bench, clean, config, copy, cursors, delete, destroy, disks, dump, export, generate,
-    groups, hand_over, import, inspect, jobs, map, metrics, moves, parked, query, queue, read,
-    recover, repair, replication, restore, serve, state, tail, truncate, verify,
+    append, bench, clean, config, copy, cursors, delete_topic, destroy, disks, dump, generate,
+    import, inspect, parked, query, queue, read, recover, repair, replication, rocketmq, serve,
+    state, verify,
 };
+
+/// The headings of the help, and the commands under each.
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Set up and watch a store", &["init", "config", "inspect", "disks"]),
+    ("Write and read messages", &["append", "import", "read", "query"]),
+    ("Manage what programs keep in a store", &["cursors", "parked", "state"]),
+    ("Delete", &["clean", "delete-topic", "destroy"]),
+    ("Back up, check and repair", &["copy", "verify", "recover", "repair", "dump"]),
+    ("Work with other machines", &["serve", "replication", "rocketmq"]),
+    ("Other commands", &["queue", "bench", "generate"]),
+];
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -24,8 +35,17 @@ Examples:
   spanlog inspect --conf /etc/rocketmq/broker.conf
   spanlog disks --root /data/log --json
 
-Units: sizes are B, kB, MB, GB, TB (powers of 1000) or KiB, MiB, GiB, TiB (powers of 1024);
-durations are ms, s, m, h, d; ratios are 0.75 or 75%.
+The store is that of --root or --conf. Without them, it is that of the environment variable
+SPANLOG_ROOT; only `queue` and `bench` ignore the variable.
+
+A command that deletes data or moves a cursor prints its plan, and changes nothing unless --apply is
+given. In JSON its output has the fields `root` and `applied`.
+
+Values:
+  SIZE      a number with B, kB, MB, GB, TB (powers of 1000) or KiB, MiB, GiB, TiB (powers of 1024)
+  DURATION  a number with ms, s, m, h or d
+  TIME      UTC as in 2026-11-30T08:00:00Z, or milliseconds since 1970 as in the JSON output
+  ratios    0.75 or 75%
 
 Exit codes:
    0  success, also if the reader of the output closed the pipe
@@ -57,7 +77,7 @@ are null.";
 /// in the file format of Apache RocketMQ.
 #[derive(Debug, Parser)]
 #[command(name = "spanlog", version, after_long_help = AFTER_HELP, max_term_width = 100)]
-#[command(after_help = "`spanlog --help` shows examples and exit codes.")]
+#[command(after_help = "`spanlog --help` shows examples, conventions and exit codes.")]
 #[command(subcommand_required = true, arg_required_else_help = true)]
 pub struct Cli {
     /// Print JSON, one object per line; errors too
@@ -78,83 +98,73 @@ pub struct Cli {
 pub enum Command {
     /// Create a store with its directories and options
     Init(config::InitArgs),
-    /// Show or change the options that are saved with the store, also while it is in use
+    /// Show or change the options that are saved with the store
     Config(config::ConfigArgs),
+    /// Show watermarks, segments and consume queues, or metrics, or a map
+    Inspect(inspect::InspectArgs),
+    /// Show the disks and their health; add, drain, remove and restore disks
+    Disks(disks::DisksArgs),
     /// Append one message, or each line of a file or standard input
     Append(append::AppendArgs),
-    /// Print messages in the order in which they were appended
-    Read(read::ReadArgs),
-    /// Find messages by key, unique ID or tag
-    Query(query::QueryArgs),
-    /// Print one message by commit log position or by ID
-    Get(query::GetArgs),
-    /// Print the last messages, and optionally follow new ones
-    Tail(tail::TailArgs),
-    /// List, cancel and deliver delayed messages; list and decide open transactions
-    #[command(alias = "pending")]
-    Parked(parked::ParkedArgs),
-    /// List, reset, copy, import and export named consumers
-    Cursors(cursors::CursorsArgs),
-    /// Count, list and purge the jobs of cursors, and send dead letters back
-    Jobs(jobs::JobsArgs),
-    /// List, get, set and delete entries of the state, in which programs keep metadata
-    State(state::StateArgs),
-    /// Show watermarks, directories, segments and consume queues
-    Inspect(inspect::InspectArgs),
-    /// Show the disks and their health; add, remove and replace disks
-    Disks(disks::DisksArgs),
-    /// Move all segments out of a directory, so that its disk can be removed
-    Drain(moves::DrainArgs),
-    /// Even out the usage of the disks: print the plan, or carry it out with --apply
-    Rebalance(moves::RebalanceArgs),
-    /// Print metrics as OpenMetrics text
-    Metrics(metrics::MetricsArgs),
-    /// Delete expired segments now, or show what would be deleted and why
-    Clean(clean::CleanArgs),
-    /// Delete the segments before a position, whatever their age
-    Trim(delete::TrimArgs),
-    /// Delete the messages and the cursors of a topic
-    DeleteTopic(delete::DeleteTopicArgs),
-    /// Open the store, recover it if necessary, and report the result
-    Recover(recover::RecoverArgs),
-    /// Check every file of the store and report all damage
-    Verify(verify::VerifyArgs),
-    /// Repair a damaged store: print the plan, or carry it out with --apply
-    Repair(repair::RepairArgs),
-    /// Remove the end of the log: print what would be removed, or do it with --apply
-    Truncate(truncate::TruncateArgs),
-    /// Serve metrics, health and a live page over HTTP; keep the store open as leader or follower
-    Serve(serve::ServeArgs),
-    /// Make the store the leader: a planned switchover, or by force
-    Promote(replication::PromoteArgs),
-    /// Show the role of the store, its leader or followers, and their lag
-    Replication(replication::ReplicationArgs),
-    /// Print the contents of a store file field by field
-    Dump(dump::DumpArgs),
-    /// Draw a map of the store as an HTML page
-    Map(map::MapArgs),
-    /// Export messages as JSON lines
-    Export(export::ExportArgs),
-    /// Append messages written by `export`, or records saved by a repair
+    /// Append messages printed by `read --json`, or records saved by a repair
     Import(import::ImportArgs),
-    /// Copy the store, or update an earlier copy
-    Copy(copy::CopyArgs),
-    /// Put the messages of a lost disk back from a backup
-    Restore(restore::RestoreArgs),
-    /// Prepare the store for a RocketMQ broker, and print the lines for its configuration file
-    HandOver(hand_over::HandOverArgs),
-    /// Show the topics and consumer groups of a RocketMQ broker, with their lag
-    Groups(groups::GroupsArgs),
+    /// Print messages in the order in which they were appended, and follow new ones
+    Read(read::ReadArgs),
+    /// Find messages by key, ID, tag or position
+    Query(query::QueryArgs),
+    /// List and change named consumers, their jobs and their dead letters
+    Cursors(cursors::CursorsArgs),
+    /// List and decide delayed messages and open transactions
+    Parked(parked::ParkedArgs),
+    /// List and change the entries in which programs keep metadata
+    State(state::StateArgs),
+    /// Delete old segments: those that have expired, or those before a position
+    Clean(clean::CleanArgs),
+    /// Delete the messages and the cursors of a topic
+    DeleteTopic(delete_topic::DeleteTopicArgs),
     /// Delete the store and its files in all directories
     Destroy(destroy::DestroyArgs),
-    /// Benchmark appending and reading
-    Bench(bench::BenchArgs),
+    /// Copy the store, or update an earlier copy
+    Copy(copy::CopyArgs),
+    /// Check every file of the store and report all damage
+    Verify(verify::VerifyArgs),
+    /// Recover the store after a crash, as any program does that opens it
+    Recover(recover::RecoverArgs),
+    /// Repair the damage that `verify` reports
+    Repair(repair::RepairArgs),
+    /// Print the contents of a store file field by field
+    Dump(dump::DumpArgs),
+    /// Serve metrics, health and a live page over HTTP; run a leader or follower
+    Serve(serve::ServeArgs),
+    /// Show the role of the store and the lag of followers; promote or truncate it
+    Replication(replication::ReplicationArgs),
+    /// Show the consumer groups of a RocketMQ broker; hand the store over to one
+    Rocketmq(rocketmq::RocketmqArgs),
     /// Push to, pop from, inspect and benchmark a record queue
     Queue(queue::QueueCommand),
-    /// Print a shell completion script
-    Completions(generate::CompletionsArgs),
-    /// Print a manual page, or write all of them to a directory
-    Man(generate::ManArgs),
+    /// Benchmark appending and reading
+    Bench(bench::BenchArgs),
+    /// Generate shell completions or manual pages
+    Generate(generate::GenerateArgs),
+}
+
+/// Returns the definition of the command line. The help lists the commands in groups, which clap
+/// cannot do by itself.
+pub fn definition() -> clap::Command {
+    let all = Cli::command();
+    let header = *all.get_styles().get_header();
+    let literal = *all.get_styles().get_literal();
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for command in names.iter().filter_map(|name| all.find_subcommand(name)) {
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
+            template += &format!("  {literal}{name:<12}{literal:#}  {about}\n");
+        }
+    }
+    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
+    all.help_template(template)
 }
 
 /// Parses the command line.
@@ -165,7 +175,7 @@ pub fn parse() -> Result<Cli, ExitCode> {
     let args: Vec<OsString> = std::env::args_os().collect();
     let has = |arg: &str| args.iter().any(|other| other == arg);
     let color = if has("--no-color") { ColorChoice::Never } else { ColorChoice::Auto };
-    let matches = Cli::command().color(color).try_get_matches_from(&args);
+    let matches = definition().color(color).try_get_matches_from(&args);
     let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     parsed.map_err(|error| print_error(&with_tip(error, has("queue")), has("--json")))
 }
@@ -196,18 +206,5 @@ fn print_error(error: &clap::Error, json: bool) -> ExitCode {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn command_definition_is_valid() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn help_lists_all_exit_codes() {
-        for (kind, code) in crate::failure::STORE_CODES {
-            assert!(AFTER_HELP.contains(&format!("{code:>4}  {:<12} ", kind.name())), "{kind}");
-        }
-    }
-}
+#[path = "args_tests.rs"]
+mod tests;

@@ -22,10 +22,10 @@ const AFTER_HELP: &str = "\
 Examples:
   spanlog bench
   spanlog bench --size 128 --size 64KiB --batch 16 --threads 2
-  spanlog bench --in /mnt/slow --durable --messages 5000 --json
+  spanlog bench --in /mnt/slow --durable --count 5000 --json
 
 By default the benchmark uses a temporary store. With --root or --conf it appends to that store,
-where the messages remain in the topic `spanlog_bench`.
+where the messages remain in the topic `spanlog_bench`. It ignores SPANLOG_ROOT.
 
 In JSON each result is one object on a line: name (append, read_slices, read_verified), size_bytes,
 batch, threads, durable, messages, elapsed_ms, messages_per_s, body_bytes_per_s.";
@@ -40,7 +40,7 @@ const DEFAULT_DURABLE: u64 = 2000;
 
 /// The arguments of `spanlog bench`.
 #[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP, mut_arg("paths", |paths| paths.requires("root")))]
 pub struct BenchArgs {
     /// Directory in which to create the temporary store [default: TMPDIR or /tmp]
     #[arg(long = "in", value_name = "DIR", conflicts_with_all = ["root", "conf"])]
@@ -51,7 +51,7 @@ pub struct BenchArgs {
     /// Number of messages of each size [default: 128 MiB of bodies; with --durable 2000 batches per
     /// thread]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
-    pub messages: Option<u64>,
+    pub count: Option<u64>,
     /// Number of messages per batch
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = value_parser!(u32).range(1..=100_000))]
@@ -114,7 +114,7 @@ impl BenchArgs {
     /// Returns the number of messages per thread.
     fn share(&self, size: u64) -> u64 {
         let threads = u64::from(self.threads);
-        let all = match (self.messages, self.durable) {
+        let all = match (self.count, self.durable) {
             (Some(count), _) => count,
             (None, true) => DEFAULT_DURABLE * threads * u64::from(self.batch),
             (None, false) => DEFAULT_BYTES / size.max(32),

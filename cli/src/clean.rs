@@ -1,4 +1,4 @@
-//! `spanlog clean`: deletes expired segments now, or shows what would be deleted.
+//! `spanlog clean`: deletes the segments that have expired, or those before a position.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,22 +15,27 @@ use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::opening::{StoreArgs, Target};
 use crate::output::{Output, counted};
+use crate::plan::Apply;
 use crate::progress::{self, Unit};
 use crate::table::{Cell, Table};
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog clean --root /data/log --dry-run
-  spanlog clean --root /data/log --retention 24h
-  spanlog clean --root /data/log --retention 0ms     # delete all but the last segment
+  spanlog clean --root /data/log                          # shows what would be deleted, and why
+  spanlog clean --root /data/log --apply
+  spanlog clean --root /data/log --min-age 0s --apply     # deletes all but the last segment
+  spanlog clean --root /data/log --before 2147483648 --apply
 
 Expired segments are deleted at any hour, oldest first. Other segments are deleted only if all disks
 are above the threshold `force`. The last segment and unfinished jobs are never deleted, and delayed
 and prepared messages are moved to the end of the log. The command works while a program shares the
-store. --retention applies only to this command; `spanlog config` changes it.
+store.
 
-In JSON the output is one object: dry_run, deleted, bytes, start, decisions (each with base,
-len_bytes, last_store_ms, held, deletes, reason, text, path).";
+--before does what `trim` does in the library. Segments in read-only directories and those that a
+cursor holds are kept, and so are all after them, so the plan is an upper bound.
+
+In JSON the output is one object: deleted, bytes, start, root, applied, and without --before
+decisions (each with base, len_bytes, last_store_ms, held, deletes, reason, text, path).";
 
 /// The number of segments that are deleted between two looks at signals.
 const STEP_SEGMENTS: usize = 32;
@@ -39,17 +44,19 @@ const STEP_SEGMENTS: usize = 32;
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct CleanArgs {
-    /// Show for each segment whether it would be deleted and why, without deleting anything
-    #[arg(long)]
-    pub dry_run: bool,
-    /// Treat segments as expired at this age, instead of the store's retention; not saved
+    /// Delete the segments that are at least this old [default: the retention of the store]
     #[arg(long, value_name = "DURATION", value_parser = spanlog::quantity::parse_duration_ms)]
-    pub retention: Option<u64>,
+    min_age: Option<u64>,
+    /// Delete the segments that end at or before this position, whatever their age
+    #[arg(long, value_name = "POSITION", conflicts_with = "min_age")]
+    before: Option<u64>,
+    #[command(flatten)]
+    apply: Apply,
     #[command(flatten)]
     pub store: StoreArgs,
 }
 
-/// The result of a cleaning round or dry run.
+/// The result of a cleaning round or of its plan.
 struct Round {
     plan: CleanPlan,
     files: BTreeMap<Position, PathBuf>,
@@ -60,20 +67,49 @@ struct Round {
 /// Runs `spanlog clean`.
 pub fn run(args: &CleanArgs, output: &mut Output) -> Outcome<()> {
     let target = args.store.target()?;
-    let retention = args.retention.map(Duration::from_millis);
-    let run = if args.dry_run { dry_run } else { clean };
-    let round = run(target, retention, output)?;
-    if output.is_json() {
-        return output.object(&round.to_json(args.dry_run));
+    if let Some(before) = args.before {
+        return trim(target, Position::new(before), args.apply, output);
     }
-    round.print(args.dry_run, output)
+    let root = target.root.clone();
+    let run = if args.apply.is_given { clean } else { plan };
+    let round = run(target, args.min_age.map(Duration::from_millis), output)?;
+    if !output.is_json() {
+        round.print_decisions(args.apply, output)?;
+    }
+    let text = summary(args.apply, round.deleted, round.bytes(), round.start);
+    args.apply.report(&root, round.to_json(), format_args!("\n{text}"), output)
+}
+
+fn summary(apply: Apply, deleted: usize, bytes: u64, start: Position) -> String {
+    let deleted = counted(deleted as u64, "segment");
+    let verb = apply.tense("would be deleted", "deleted");
+    let then = apply.tense("would start", "starts");
+    format!("{deleted} {verb} ({}); the log {then} at {start}", HumanBytes(bytes))
+}
+
+fn trim(target: Target, before: Position, apply: Apply, output: &mut Output) -> Outcome<()> {
+    let open = if apply.is_given { Target::open_for_delivery } else { Target::open_read_only };
+    let store = open(target, output)?;
+    let mut segments = store.segments()?;
+    let start = if apply.is_given {
+        store.trim(before)?
+    } else {
+        let first_kept = segments.iter().rfind(|segment| segment.base <= before);
+        first_kept.map_or(store.watermarks()?.start, |segment| segment.base)
+    };
+    store.close()?;
+    segments.retain(|segment| segment.base < start);
+    let bytes: u64 = segments.iter().map(|segment| segment.len_bytes).sum();
+    let object = json!({"deleted": segments.len(), "bytes": bytes, "start": start});
+    let text = summary(apply, segments.len(), bytes, start);
+    apply.report(store.root(), object, format_args!("{}{text}", apply.tense("up to ", "")), output)
 }
 
 fn files(store: &Store) -> Outcome<BTreeMap<Position, PathBuf>> {
     Ok(store.segments()?.into_iter().map(|segment| (segment.base, segment.path)).collect())
 }
 
-fn dry_run(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
+fn plan(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
     let store = target.open_read_only(output)?;
     let plan = store.clean(retention, 0)?;
     let start = plan.start.unwrap_or(store.watermarks()?.start);
@@ -82,7 +118,7 @@ fn dry_run(target: Target, retention: Option<Duration>, output: &Output) -> Outc
 
 fn clean(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
     let interrupt = Interrupt::listen()?;
-    let store = target.open_for_cleaning(output)?;
+    let store = target.open_for_delivery(output)?;
     let outcome = clean_round(&store, retention, &interrupt, output);
     let closed = store.close().map_err(Failure::from);
     let round = outcome?;
@@ -135,7 +171,7 @@ impl Round {
         deleted.map(|decision| decision.len_bytes).sum()
     }
 
-    fn to_json(&self, is_dry: bool) -> serde_json::Value {
+    fn to_json(&self) -> serde_json::Value {
         let decision = |decision: &SegmentDecision| {
             let mut row = json!(decision);
             let file = self.files.get(&decision.base);
@@ -143,7 +179,6 @@ impl Round {
             row
         };
         json!({
-            "dry_run": is_dry,
             "deleted": self.deleted,
             "bytes": self.bytes(),
             "start": self.start,
@@ -151,17 +186,11 @@ impl Round {
         })
     }
 
-    fn print(&self, is_dry: bool, output: &mut Output) -> Outcome<()> {
+    fn print_decisions(&self, apply: Apply, output: &mut Output) -> Outcome<()> {
         self.table().write(output)?;
-        let bytes = HumanBytes(self.bytes());
-        let start = self.start;
-        let deleted = counted(self.deleted as u64, "segment");
-        let verb = if is_dry { "would be deleted" } else { "deleted" };
-        let then = if is_dry { "would start" } else { "starts" };
-        output.line(format_args!("\n{deleted} {verb} ({bytes}); the log {then} at {start}"))?;
         let hint = match self.plan.obstacle() {
-            Some(Reason::KeptForParked) if is_dry => {
-                Some("without --dry-run, the command moves these messages, and deletes more")
+            Some(Reason::KeptForParked) if !apply.is_given => {
+                Some("with --apply, the command moves these messages, and deletes more")
             }
             Some(Reason::KeptYoung { .. }) | None => None,
             Some(reason) => reason.way_out(),

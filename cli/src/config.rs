@@ -17,7 +17,7 @@ const INIT_HELP: &str = "\
 Examples:
   spanlog init --root /data/log
   spanlog init --root /data/log --directory /mnt/a/log --directory /mnt/b/log --retention 30d
-  spanlog init --root /data/log --retention unlimited    # only `spanlog trim` deletes
+  spanlog init --root /data/log --retention unlimited    # nothing expires
 
 The options are saved with the store, and apply to every program and command that opens it.
 `spanlog config` changes them. The store is shared unless you give --shared=false, so that all

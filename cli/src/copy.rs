@@ -18,9 +18,9 @@ use crate::verify::run_steps;
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog copy --root /data/log --to /data/new --to-directory /mnt/a/log --to-directory /mnt/b/log
-  spanlog copy --conf broker.conf --to /data/new --to-segment-size 256MiB
-  spanlog copy --root /data/log --to /backup/log    # backup; later runs copy new messages
+  spanlog copy --root /data/log /data/new --copy-directory /mnt/a --copy-directory /mnt/b
+  spanlog copy --conf broker.conf /data/new --copy-segment-size 256MiB
+  spanlog copy --root /data/log /backup/log    # backup; later runs copy new messages
 
 The copy has the same messages, queue offsets, store times and unique IDs as the source. Records
 that are in no consume queue are copied too. Positions differ, and so do RocketMQ message IDs, which
@@ -29,7 +29,7 @@ unacknowledged message. A new copy has an unlimited retention, so it keeps messa
 the source; `spanlog config` changes that.
 
 The source is opened read-only, so another process may write it at the same time. To copy a damaged
-store, use `--on-damage skip`. To put the messages of a lost disk back, use `spanlog restore`.
+store, use `--on-damage skip`. `spanlog disks restore` puts the messages of a lost disk back.
 
 At the end the copy is verified. Exit code: 0 if it has no damage, 1 if it has.";
 
@@ -38,16 +38,15 @@ At the end the copy is verified. Exit code: 0 if it has no damage, 1 if it has."
 #[command(after_help = AFTER_HELP)]
 pub struct CopyArgs {
     /// Root directory of the copy: a new store, or an earlier copy to update
-    #[arg(long, value_name = "DIR")]
-    pub to: PathBuf,
+    pub destination: PathBuf,
     /// Directory for the segments of the copy; repeat the option for each directory
     /// [default: commitlog in the root directory]
-    #[arg(long, value_name = "DIR[=ROLE]",
+    #[arg(long, value_name = "DIR[=SETTING,...]",
         value_parser = directory::parser())]
-    pub to_directory: Vec<OsString>,
+    pub copy_directory: Vec<OsString>,
     /// Size of the segment files of the copy [default: as in the source]
     #[arg(long, value_name = "SIZE", value_parser = quantity::parse_size_bytes)]
-    pub to_segment_size: Option<u64>,
+    pub copy_segment_size: Option<u64>,
     #[command(flatten)]
     pub store: StoreArgs,
 }
@@ -55,10 +54,10 @@ pub struct CopyArgs {
 /// Runs `spanlog copy`. Fails with [`Failure::damaged`] if the verification of the copy fails.
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
-    let target = Store::open(&args.to, args.options(&source.options())?.deliver(false));
+    let target = Store::open(&args.destination, args.options(&source.options())?.deliver(false));
     let target = target.inspect_err(|error| {
         if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Offline) {
-            log::warn!("to put the messages of a lost disk back, use `spanlog restore`");
+            log::warn!("to put the messages of a lost disk back, use `spanlog disks restore`");
         }
     })?;
     let segment_size = target.options().segment_size;
@@ -66,13 +65,13 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let records = copy(&source, &target, output)?;
     let bytes = target.watermarks()?.appended - target.watermarks()?.start;
     target.close()?;
-    let mut verification = Verification::new(&args.to, &Options::new())?;
+    let mut verification = Verification::new(&args.destination, &Options::new())?;
     run_steps(&mut verification, output)?;
     let is_whole = verification.report().records == records || !is_new;
     let is_sound = verification.is_sound() && is_whole;
     if output.is_json() {
         output.object(&json!({
-            "root": args.to.to_string_lossy(),
+            "root": args.destination.to_string_lossy(),
             "records": records,
             "bytes": bytes,
             "segment_size": segment_size,
@@ -94,9 +93,9 @@ impl CopyArgs {
     /// nothing.
     fn options(&self, source: &Options) -> Outcome<Options> {
         let defaults = Options::new().exclusive();
-        let directories = directory::options(&self.to_directory, defaults.thresholds)?;
+        let directories = directory::options(&self.copy_directory, defaults.thresholds)?;
         Ok(Options { directories, ..defaults }
-            .segment_size(self.to_segment_size.unwrap_or(source.segment_size))
+            .segment_size(self.copy_segment_size.unwrap_or(source.segment_size))
             .queue_file_size(source.queue_file_size)
             .index_slots(source.index_slots)
             .index_entries(source.index_entries)

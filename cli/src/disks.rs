@@ -1,15 +1,16 @@
 //! `spanlog disks`: shows the disks of a store and judges their health, or changes them.
 
 mod change;
+mod moves;
+mod restore;
 mod show;
-
-use std::path::PathBuf;
 
 use clap::{Arg, Args, Subcommand};
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;
 use crate::output::Output;
+use crate::plan::Apply;
 use crate::status::{TimeoutArgs, Watchdog};
 
 pub use show::directory_table;
@@ -20,14 +21,14 @@ Tasks (all but the first work while a program runs, if it has opened the store w
   check      spanlog disks --root /data/log
   watch      spanlog serve --root /data/log --http 9470
   add        spanlog disks add /mnt/d3/log --root /data/log
-             spanlog rebalance --root /data/log          # optional; shows a plan, then use --apply
-  drain      spanlog drain /mnt/d1/log --root /data/log  # moves its segments to the other disks
-             spanlog disks remove /mnt/d1/log --root /data/log
-  lose       spanlog disks remove /mnt/d2/log --root /data/log            # shows what is lost
-             spanlog disks remove /mnt/d2/log --root /data/log --abandon  # gives it up
+             spanlog disks rebalance --root /data/log --apply   # optional
+  drain      spanlog disks drain /mnt/d1/log --root /data/log   # moves its segments to the others
+             spanlog disks remove /mnt/d1/log --root /data/log --apply
+  lose       spanlog disks remove /mnt/d2/log --root /data/log           # shows what is lost
+             spanlog disks remove /mnt/d2/log --root /data/log --apply   # gives it up
   replace    drain or lose the old disk as above, mount the new one, and add it
-  back up    spanlog copy --to /backup/log --root /data/log  # repeat it to update the backup
-  restore    spanlog restore /backup/log --root /data/log
+  back up    spanlog copy /backup/log --root /data/log          # repeat it to update the backup
+  restore    spanlog disks restore /backup/log --root /data/log
 
 Without a subcommand, this changes nothing and works beside any program. It answers even if disks
 are lost or hang, and names the next command for each problem. Only a program that has opened the
@@ -55,31 +56,29 @@ moves, next (delete_count, start, decisions).";
 
 /// The arguments of `spanlog disks`.
 #[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP, mut_args = share_with_subcommands)]
+#[command(after_help = AFTER_HELP, mut_args = |arg: Arg| arg.global(true))]
 pub struct DisksArgs {
     #[command(subcommand)]
     change: Option<Change>,
-    /// The earlier form of `disks remove`.
-    #[arg(long, value_name = "DIR", hide = true)]
-    remove: Option<PathBuf>,
     #[command(flatten)]
     timeout: TimeoutArgs,
     #[command(flatten)]
     pub store: StoreArgs,
 }
 
-/// Lets the store be selected before or after the subcommand.
-fn share_with_subcommands(arg: Arg) -> Arg {
-    let is_shared = arg.get_id() != "remove";
-    arg.global(is_shared)
-}
-
 #[derive(Debug, Subcommand)]
 enum Change {
     /// Add a directory, usually on a new disk
     Add(change::AddArgs),
+    /// Move segments so that the disks are evenly used
+    #[command(after_help = moves::REBALANCE_HELP)]
+    Rebalance(Apply),
+    /// Move all segments out of a directory, so that its disk can be removed
+    Drain(moves::DrainArgs),
     /// Remove a directory that is drained, or give up one that is lost
     Remove(change::RemoveArgs),
+    /// Put the messages of a lost disk back from a backup
+    Restore(restore::RestoreArgs),
     /// Change how a directory is used
     Role(change::RoleArgs),
 }
@@ -87,15 +86,13 @@ enum Change {
 /// Runs `spanlog disks`.
 pub fn run(args: &DisksArgs, output: &mut Output) -> Outcome<()> {
     let target = args.timeout.target(&args.store)?;
-    match (&args.change, &args.remove) {
-        (Some(Change::Add(add)), _) => change::add(add, target, output),
-        (Some(Change::Role(role)), _) => change::role(role, target, output),
-        (Some(Change::Remove(remove)), _) => change::remove(remove, target, args.timeout, output),
-        (None, Some(directory)) => {
-            let abandon = target.options.allow_offline;
-            let remove = change::RemoveArgs { directory: directory.clone(), abandon };
-            change::remove(&remove, target, args.timeout, output)
-        }
-        (None, None) => show::run(&Watchdog::new(target, args.timeout).look(), output),
+    match &args.change {
+        Some(Change::Add(add)) => change::add(add, target, output),
+        Some(Change::Rebalance(apply)) => moves::rebalance(*apply, target, output),
+        Some(Change::Drain(drain)) => moves::drain(drain, target, output),
+        Some(Change::Remove(remove)) => change::remove(remove, target, args.timeout, output),
+        Some(Change::Restore(restore)) => restore::run(restore, target, output),
+        Some(Change::Role(role)) => change::role(role, target, output),
+        None => show::run(&Watchdog::new(target, args.timeout).look(), output),
     }
 }

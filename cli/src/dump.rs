@@ -55,15 +55,15 @@ pub struct DumpArgs {
     /// Type of the file [default: detected from its path]
     #[arg(long, value_parser = PossibleValuesParser::new(KINDS.map(|(name, _)| name)))]
     pub kind: Option<String>,
-    /// Byte offset in the file to start at: the start of a record or entry
-    #[arg(long, value_name = "BYTE", default_value_t = 0)]
-    pub from: u64,
+    /// Skip this many bytes of the file. A record or entry must begin there
+    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    pub skip: u64,
     /// Stop after N elements [default: print all]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub count: Option<u64>,
     /// Number of slots of a key index file [default: a quarter of its entries, as in RocketMQ]
     #[arg(long, value_name = "N")]
-    pub slots: Option<u32>,
+    pub index_slots: Option<u32>,
 }
 
 /// Runs `spanlog dump`.
@@ -71,7 +71,7 @@ pub fn run(args: &DumpArgs, output: &mut Output) -> Outcome<()> {
     // The core does not follow symbolic links to files.
     let path = fs::canonicalize(&args.file);
     let path = path.map_err(|error| Failure::file("read the file", &args.file, &error))?;
-    let options = DescribeOptions { from: args.from, slots: args.slots };
+    let options = DescribeOptions { from: args.skip, slots: args.index_slots };
     let elements = describe_file(&OsDisk::new(), &path, kind(args)?, options)?;
     let mut first_damage = None;
     for element in elements.take(args.count.map_or(usize::MAX, |count| count as usize)) {

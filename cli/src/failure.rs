@@ -94,15 +94,15 @@ impl Cause {
         let Self::Store(kind) = self else { return None };
         match (kind, is_queue) {
             (ErrorKind::Full, false) => {
-                Some("`spanlog disks` shows disk usage, `spanlog clean` deletes expired segments")
+                Some("`spanlog disks` shows disk usage, `spanlog clean` what can be deleted")
             }
             (ErrorKind::Corrupt, false) => Some(
-                "`spanlog verify` lists the damage, `spanlog read --verify` reads all intact \
-                 messages, `spanlog repair` repairs the store",
+                "`spanlog verify` lists the damage, `spanlog read --skip-damaged` reads all \
+                 intact messages, `spanlog repair` repairs the store",
             ),
             (ErrorKind::Offline, false) => Some(
                 "`spanlog disks` shows what is missing. If it is a directory, --allow-offline \
-                 reads up to the missing messages, and `spanlog disks remove DIR --abandon` gives \
+                 reads up to the missing messages, and `spanlog disks remove DIR --apply` gives \
                  it up, after which reads skip them",
             ),
             (ErrorKind::NotLeader, false) => {

@@ -211,18 +211,21 @@ impl Health {
             self.advise("repair or mount the disk, and the store uses it again", "");
             let remove = format!("disks remove {path}");
             if directory.is_readable && directory.segments > 0 {
-                self.advise("it can still be read; move its segments", &format!("drain {path}"));
+                self.advise(
+                    "it can still be read; move its segments",
+                    &format!("disks drain {path}"),
+                );
                 self.advise("then take it out of the store", &remove);
             } else {
                 self.advise("if it is gone for good, see what is lost", &remove);
             }
         } else if directory.role == Role::Draining && directory.segments == 0 {
             self.add(Kind::Draining, format!("{name} is drained"), "");
-            self.advise("take it out of the store", &format!("disks remove {path}"));
+            self.advise("take it out of the store", &format!("disks remove {path} --apply"));
         } else if directory.role == Role::Draining && !reports.is_from_owner {
             let left = counted(directory.segments as u64, "segment");
             self.add(Kind::Draining, format!("{name} is draining"), format!("{left} left"));
-            self.advise("move them now", &format!("drain {path}"));
+            self.advise("move them now", &format!("disks drain {path}"));
         }
     }
 
@@ -251,7 +254,7 @@ impl Health {
         }
         if let Some(detail) = losses::summary(lost) {
             self.add(Kind::Abandoned, "messages were lost", detail);
-            self.advise("get them back from a backup", "restore BACKUP");
+            self.advise("get them back from a backup", "disks restore BACKUP");
         }
     }
 
@@ -286,7 +289,7 @@ impl Health {
             return self.advise("remove the cause if it still exists, and restart the program", "");
         }
         for directory in offline {
-            let abandon = format!("disks remove {} --abandon", quoted(&directory.path));
+            let abandon = format!("disks remove {} --apply", quoted(&directory.path));
             self.advise("first repair the disk or, if it is gone for good, give it up", &abandon);
         }
         self.advise("then restart the program", "");
@@ -297,7 +300,7 @@ impl Health {
             self.advise("change the capacity", "config --capacity SIZE");
         }
         self.advise("add a disk", "disks add DIR");
-        self.advise("see what keeps the oldest segments", "clean --dry-run");
+        self.advise("see what keeps the oldest segments", "clean");
         self.advise("keep messages for a shorter time", "config --retention DURATION");
     }
 

@@ -1,4 +1,4 @@
-//! `spanlog import`: appends messages written by `spanlog export`, or saved records.
+//! `spanlog import`: appends messages printed by `spanlog read --json`, or saved records.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,10 +10,10 @@ use clap::Args;
 use serde_json::json;
 use spanlog::{FileKind, Message, MessageView, OsDisk, Store, describe_file};
 
-use crate::export::Line;
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
+use crate::message::Line;
 use crate::opening::StoreArgs;
 use crate::options::Creating;
 use crate::output::{Output, counted};
@@ -22,12 +22,12 @@ use crate::progress::{self, Unit};
 const AFTER_HELP: &str = "\
 Examples:
   spanlog import --root /data/other all.jsonl
-  spanlog export --root /data/log | spanlog import --root /data/other -
+  spanlog read --root /data/log --json | spanlog import --root /data/other -
   spanlog import --root /data/log /data/log/.spanlog/saved/00000000000000004096-0.records
 
-Each line is one message in the format of `spanlog export`. The fields topic and queue are required.
-Body, tags, keys, properties, flags, born time and born host are imported. Queue offset, position,
-store time and store host are assigned by the store, as for any appended message.
+Each line is one message in the format of `spanlog read --json`. The fields topic and queue are
+required. Body, tags, keys, properties, flags, born time and born host are imported. Queue offset,
+position, store time and store host are assigned by the store, as for any appended message.
 
 The command also imports the intact records of files in .spanlog/saved. These files contain data
 that was truncated by a recovery or overwritten by a repair.";

@@ -1,17 +1,20 @@
 //! `spanlog inspect`: shows the state of a store.
 
+mod metrics;
+
 use anstyle::{AnsiColor, Style};
-use clap::Args;
+use clap::{Arg, Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount};
 use spanlog::Inspection;
 
 use crate::disks::directory_table;
 use crate::failure::Outcome;
-use crate::losses;
 use crate::message::time_text;
-use crate::opening::StoreArgs;
+use crate::opening::{StoreArgs, Target};
 use crate::output::Output;
+use crate::status::TimeoutArgs;
 use crate::table::Table;
+use crate::{losses, map};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -25,15 +28,35 @@ The store is opened read-only, so another process may write it at the same time.
 
 /// The arguments of `spanlog inspect`.
 #[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP, mut_args = |arg: Arg| arg.global(true))]
 pub struct InspectArgs {
+    #[command(subcommand)]
+    view: Option<View>,
     #[command(flatten)]
-    pub store: StoreArgs,
+    store: StoreArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum View {
+    /// Print metrics as OpenMetrics text
+    #[command(after_help = metrics::AFTER_HELP)]
+    Metrics,
+    /// Draw a map of the store as an HTML page
+    #[command(after_help = map::AFTER_HELP)]
+    Map(TimeoutArgs),
 }
 
 /// Runs `spanlog inspect`.
 pub fn run(args: &InspectArgs, output: &mut Output) -> Outcome<()> {
-    let store = args.store.target()?.open_read_only(output)?;
+    match args.view {
+        Some(View::Metrics) => metrics::run(args.store.target()?, output),
+        Some(View::Map(timeout)) => map::run(&args.store, timeout, output),
+        None => show(args.store.target()?, output),
+    }
+}
+
+fn show(target: Target, output: &mut Output) -> Outcome<()> {
+    let store = target.open_read_only(output)?;
     let inspection = store.inspect()?;
     if output.is_json() {
         return output.object(&inspection);

@@ -12,35 +12,30 @@ mod conf;
 mod config;
 mod copy;
 mod cursors;
-mod delete;
+mod delete_topic;
 mod destroy;
 mod directory;
 mod disks;
 mod dump;
 mod escape;
-mod export;
 mod failure;
 mod generate;
-mod groups;
 mod growth;
-mod hand_over;
 mod health;
 mod import;
 mod inspect;
 mod interrupt;
-mod jobs;
 mod lines;
 mod logger;
 mod long_call;
 mod losses;
 mod map;
 mod message;
-mod metrics;
-mod moves;
 mod opening;
 mod options;
 mod output;
 mod parked;
+mod plan;
 mod progress;
 mod properties;
 mod query;
@@ -49,21 +44,18 @@ mod read;
 mod recover;
 mod repair;
 mod replication;
-mod restore;
+mod rocketmq;
 mod serve;
 mod state;
 mod status;
 mod table;
-mod tail;
 mod totals;
-mod truncate;
 mod verify;
 
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use args::{Cli, Command};
-use clap::CommandFactory;
 pub use cursors::rocketmq::parse as parse_consumer_offsets;
 pub use failure::{Failure, Outcome};
 pub use logger::start as start_logger;
@@ -97,42 +89,28 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
     match &cli.command {
         Command::Init(args) => config::init(args, output),
         Command::Config(args) => config::run(args, output),
-        Command::Tail(args) => tail::run(args, output),
-        Command::Cursors(args) => cursors::run(args, output),
-        Command::Jobs(args) => jobs::run(args, output),
-        Command::Append(args) => append::run(args, output),
-        Command::State(args) => state::run(args, output),
-        Command::Parked(args) => parked::run(args, output),
-        Command::Read(args) => read::run(args, output),
-        Command::Query(args) => query::query(args, output),
-        Command::Get(args) => query::get(args, output),
         Command::Inspect(args) => inspect::run(args, output),
         Command::Disks(args) => disks::run(args, output),
-        Command::Drain(args) => moves::drain(args, output),
-        Command::Rebalance(args) => moves::rebalance(args, output),
-        Command::Clean(args) => clean::run(args, output),
-        Command::Metrics(args) => metrics::run(args, output),
-        Command::Trim(args) => delete::trim(args, output),
-        Command::DeleteTopic(args) => delete::topic(args, output),
-        Command::Recover(args) => recover::run(args, output),
-        Command::Verify(args) => verify::run(args, output),
-        Command::Repair(args) => repair::run(args, output),
-        Command::Truncate(args) => truncate::run(args, output),
-        Command::Serve(args) => serve::run(args, output),
-        Command::Promote(args) => replication::promote(args, output),
-        Command::Replication(args) => replication::run(args, output),
-        Command::Dump(args) => dump::run(args, output),
-        Command::Map(args) => map::run(args, output),
-        Command::Export(args) => export::run(args, output),
+        Command::Append(args) => append::run(args, output),
         Command::Import(args) => import::run(args, output),
-        Command::Copy(args) => copy::run(args, output),
-        Command::Restore(args) => restore::run(args, output),
-        Command::HandOver(args) => hand_over::run(args, output),
-        Command::Groups(args) => groups::run(args, output),
+        Command::Read(args) => read::run(args, output),
+        Command::Query(args) => query::run(args, output),
+        Command::Cursors(args) => cursors::run(args, output),
+        Command::Parked(args) => parked::run(args, output),
+        Command::State(args) => state::run(args, output),
+        Command::Clean(args) => clean::run(args, output),
+        Command::DeleteTopic(args) => delete_topic::run(args, output),
         Command::Destroy(args) => destroy::run(args, output),
-        Command::Bench(args) => bench::run(args, output),
+        Command::Copy(args) => copy::run(args, output),
+        Command::Verify(args) => verify::run(args, output),
+        Command::Recover(args) => recover::run(args, output),
+        Command::Repair(args) => repair::run(args, output),
+        Command::Dump(args) => dump::run(args, output),
+        Command::Serve(args) => serve::run(args, output),
+        Command::Replication(args) => replication::run(args, output),
+        Command::Rocketmq(args) => rocketmq::run(args, output),
         Command::Queue(args) => queue::run(args, output),
-        Command::Completions(args) => generate::completions(args, Cli::command(), output),
-        Command::Man(args) => generate::man(args, Cli::command(), output),
+        Command::Bench(args) => bench::run(args, output),
+        Command::Generate(args) => generate::run(args, args::definition(), output),
     }
 }

@@ -1,5 +1,6 @@
 //! Formats messages as a JSON object or a line of text.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,61 +8,118 @@ use std::time::{Duration, UNIX_EPOCH};
 use anstyle::{AnsiColor, Style};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use spanlog::MessageView;
-use spanlog::record::property;
+use spanlog::record::{property, sys_flag};
 
 use crate::escape::visible;
+use crate::failure::Outcome;
 use crate::output::Output;
 
-/// The JSON form of a message. Scripts rely on the field names and their order.
-#[derive(Debug, Serialize)]
-pub struct MessageLine<'a> {
-    topic: &'a str,
-    queue: u32,
-    offset: u64,
-    position: u64,
-    size_bytes: u32,
-    stored_ms: i64,
-    born_ms: i64,
-    tags: Option<&'a str>,
-    keys: Vec<&'a str>,
-    properties: BTreeMap<&'a str, &'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body_base64: Option<String>,
+/// The JSON form of a message, which `spanlog import` reads back. Scripts rely on the field names
+/// and their order.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Line<'a> {
+    /// Topic.
+    pub topic: String,
+    /// Queue ID.
+    pub queue: u32,
+    /// Queue offset.
+    #[serde(default)]
+    pub offset: u64,
+    /// Position in the commit log.
+    #[serde(default)]
+    pub position: u64,
+    /// Length of the record.
+    #[serde(default)]
+    pub size_bytes: u32,
+    /// Store time, in milliseconds since 1970.
+    #[serde(default)]
+    pub stored_ms: i64,
+    /// Address of the broker that stored the message.
+    #[serde(default)]
+    pub store_host: String,
+    /// Born time, in milliseconds since 1970.
+    #[serde(default)]
+    pub born_ms: i64,
+    /// Address of the producer.
+    #[serde(default)]
+    pub born_host: String,
+    /// User-defined flag.
+    #[serde(default)]
+    pub flag: i32,
+    /// System flags.
+    #[serde(default)]
+    pub sys_flag: i32,
+    /// Number of retries.
+    #[serde(default)]
+    pub reconsume_times: i32,
+    /// Position of the prepared message of the transaction.
+    #[serde(default)]
+    pub prepared_position: u64,
+    /// Tags.
+    #[serde(default)]
+    pub tags: Option<String>,
+    /// Keys.
+    #[serde(default)]
+    pub keys: Vec<String>,
+    /// Other properties.
+    #[serde(default)]
+    pub properties: BTreeMap<String, String>,
+    /// Body, if it is valid UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body: Option<Cow<'a, str>>,
+    /// Body in base64, otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body_base64: Option<String>,
 }
 
-impl<'a> MessageLine<'a> {
-    /// Creates the JSON form of a message with its decompressed body: text if it is valid UTF-8,
-    /// otherwise base64.
-    pub fn new(view: &MessageView<'a>, body: &'a [u8]) -> Self {
-        let (body, body_base64) = text_or_base64(body);
+/// Properties that have their own field or are computed.
+const OWN: [&str; 3] = [property::TAGS, property::KEYS, property::RECORD_CHECKSUM];
+
+impl<'a> Line<'a> {
+    /// Creates the JSON form of a message, with the given body and system flags.
+    pub fn new(view: &MessageView<'_>, bytes: &'a [u8], sys_flag: i32) -> Self {
+        let body = std::str::from_utf8(bytes).ok();
+        let others = view.properties().filter(|(name, _)| !OWN.contains(name));
         Self {
-            topic: view.topic(),
+            topic: view.topic().to_owned(),
             queue: view.queue(),
             offset: view.queue_offset(),
             position: view.position(),
             size_bytes: view.size(),
             stored_ms: view.store_ms(),
+            store_host: view.store_host().to_string(),
             born_ms: view.born_ms(),
-            tags: view.tags(),
-            keys: view.keys().collect(),
-            properties: properties(view).collect(),
-            body,
-            body_base64,
+            born_host: view.born_host().to_string(),
+            flag: view.flag(),
+            sys_flag,
+            reconsume_times: view.reconsume_times(),
+            prepared_position: view.prepared_position(),
+            tags: view.tags().map(str::to_owned),
+            keys: view.keys().map(str::to_owned).collect(),
+            properties: others.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            body: body.map(Into::into),
+            body_base64: body.is_none().then(|| STANDARD.encode(bytes)),
         }
     }
 }
 
-/// Returns the properties, except for tags and keys, which have their own fields.
-fn properties<'a>(view: &MessageView<'a>) -> impl Iterator<Item = (&'a str, &'a str)> {
-    view.properties().filter(|(name, _)| ![property::TAGS, property::KEYS].contains(name))
+/// Prints a message with its decompressed body, as a JSON object or a line of text.
+pub fn print(view: &MessageView<'_>, body: &[u8], output: &mut Output) -> Outcome<()> {
+    if output.is_json() {
+        let mut flags = view.sys_flag();
+        if view.is_compressed() {
+            flags &= !(sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK);
+        }
+        return output.object(&Line::new(view, body, flags));
+    }
+    let line = text_line(view, body, output);
+    output.styled_line(line)
 }
 
 /// Formats a message and its decompressed body as one line of text. Control characters are escaped.
-pub fn text_line(view: &MessageView<'_>, body: &[u8], output: &Output) -> String {
+fn text_line(view: &MessageView<'_>, body: &[u8], output: &Output) -> String {
     let time = output.paint(Style::new().dimmed(), time_text(view.store_ms()));
     let location = format!("{}/{} #{}", view.topic(), view.queue(), view.queue_offset());
     let mut line = format!("{time}  {}", output.paint(Style::new().bold(), &location));
@@ -76,9 +134,9 @@ pub fn text_line(view: &MessageView<'_>, body: &[u8], output: &Output) -> String
     if !keys.is_empty() {
         add("keys", &keys.join(","));
     }
-    // Omit the properties that the store adds.
-    let omitted = [property::UNIQ_KEY, property::RECORD_CHECKSUM];
-    for (name, value) in properties(view).filter(|(name, _)| !omitted.contains(name)) {
+    // Omit the ID, which the store adds to each message.
+    let is_shown = |name: &str| !OWN.contains(&name) && name != property::UNIQ_KEY;
+    for (name, value) in view.properties().filter(|(name, _)| is_shown(name)) {
         add(name, value);
     }
     line + "  " + &body_text(body)
@@ -111,7 +169,8 @@ pub fn time_text(time_ms: i64) -> String {
     }
 }
 
-/// Parses a time: RFC 3339, also with a space instead of the T, or milliseconds since 1970.
+/// Parses the value of any flag that takes a time: RFC 3339 in UTC, also with a space instead of
+/// the T, or milliseconds since 1970.
 ///
 /// # Errors
 /// A description of the expected format.

@@ -1,5 +1,6 @@
 //! The options that select and configure a store.
 
+use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::output::Output;
 #[command(next_help_heading = "Store")]
 pub struct StoreArgs<F: Flags = Usual> {
     /// Root directory of the store. Holds the consume queues and metadata, and the commit log
-    /// unless --directory is given
+    /// unless --directory is given [default: the environment variable SPANLOG_ROOT]
     #[arg(long, value_name = "DIR", conflicts_with = "conf")]
     pub root: Option<PathBuf>,
     /// Directory for commit log segments, or several separated by ':' or ','; the option can be
@@ -27,7 +28,7 @@ pub struct StoreArgs<F: Flags = Usual> {
     /// (read-write, draining, read-only) or a threshold of this directory (clean:75%, force:85%,
     /// refuse:2GiB of free space; `inherit` removes them). The store remembers all of this, so
     /// the option is only needed to create a store, to change it, or to find the log of a broker
-    #[arg(long = "directory", value_name = "DIR[=SETTING,...]", requires = "root",
+    #[arg(long = "directory", value_name = "DIR[=SETTING,...]", conflicts_with = "conf",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,
     /// Read root, directories, sizes, thresholds and retention from the configuration file of a
@@ -60,15 +61,21 @@ impl<F: Flags> StoreArgs<F> {
         self.root.is_some() || self.conf.is_some()
     }
 
-    /// Returns the selected store.
+    /// Returns the store that the command line selects, or else that of `SPANLOG_ROOT`.
     ///
     /// # Errors
-    /// A usage error without --root and --conf; `invalid` for a configuration file with errors.
+    /// A usage error if there is none; `invalid` for a configuration file with errors.
     pub fn target(&self) -> Outcome<Target> {
         match (&self.root, &self.conf) {
             (Some(root), _) => self.target_at(root),
             (None, Some(path)) => self.target_from_conf(path),
-            (None, None) => Err(Failure::usage("no store given: use --root DIR or --conf FILE")),
+            // clap's support for variables would make this one conflict with --conf.
+            (None, None) => match env::var_os("SPANLOG_ROOT").filter(|root| !root.is_empty()) {
+                Some(root) => self.target_at(Path::new(&root)),
+                None => Err(Failure::usage(
+                    "no store given: use --root DIR or --conf FILE, or set SPANLOG_ROOT",
+                )),
+            },
         }
     }
 
@@ -120,9 +127,9 @@ impl Target {
         }
     }
 
-    /// Like [`Target::open_for_change`], but the store may move parked messages out of the segments
-    /// that it deletes.
-    pub fn open_for_cleaning(self, output: &Output) -> Outcome<Store> {
+    /// Like [`Target::open_for_change`], but the store may deliver parked messages on request, and
+    /// move them out of the segments that it deletes.
+    pub fn open_for_delivery(self, output: &Output) -> Outcome<Store> {
         Self { options: self.options.deliver(true), ..self }.open_for_change(output)
     }
 

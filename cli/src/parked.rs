@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use spanlog::{Next, ParkedMessage, Store, Task, quantity};
+use spanlog::{Error, ErrorKind, Next, ParkedMessage, Store, Task, quantity};
 
 use crate::failure::Outcome;
 use crate::message::time_text;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
+use crate::plan::Apply;
 use crate::table::{Cell, Table};
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog append --root /data/log --topic reminders --key order-7 --delay 2h 'please pay'
+  spanlog append --root /data/log --topic reminders --keys order-7 --delay 2h 'please pay'
   spanlog parked delayed --root /data/log
-  spanlog parked cancel --root /data/log --topic reminders order-7
+  spanlog parked cancel --root /data/log --topic reminders order-7 --apply
   spanlog parked transactions --root /data/log --min-age 1m
 
 A program delivers delayed messages while it has the store open. Commands other than
@@ -48,6 +49,8 @@ enum Action {
         /// Key or unique ID of the messages
         key: String,
         #[command(flatten)]
+        apply: Apply,
+        #[command(flatten)]
         store: StoreArgs,
     },
     /// Deliver the delayed messages that are due
@@ -64,9 +67,12 @@ enum Action {
     /// Append a prepared message to its topic
     Commit(DecisionArgs),
     /// Discard a prepared message
-    Rollback(DecisionArgs),
-    /// Write the files that a RocketMQ broker needs to deliver only the parked messages
-    HandOver(StoreArgs),
+    Rollback {
+        #[command(flatten)]
+        apply: Apply,
+        #[command(flatten)]
+        decision: DecisionArgs,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -98,37 +104,62 @@ pub fn run(args: &ParkedArgs, output: &mut Output) -> Outcome<()> {
             let open = store.transactions(Duration::from_millis(*min_age), list.count)?;
             print(open, "created", output)
         }
-        Action::Cancel { topic, key, store } => {
-            let count = change(store, output, |store| store.cancel(topic, key))?;
-            if output.is_json() {
-                output.object(&json!({ "canceled": count }))
-            } else {
-                output.line(format!("canceled {}", counted(count as u64, "message")))
-            }
-        }
+        Action::Cancel { topic, key, apply, store } => cancel(topic, key, *apply, store, output),
         Action::Deliver(store) => change(store, output, deliver),
         Action::Commit(decision) => {
             change(&decision.store, output, |store| store.commit(&decision.id))
         }
-        Action::Rollback(decision) => {
-            change(&decision.store, output, |store| store.rollback(&decision.id))
-        }
-        Action::HandOver(store) => change(store, output, Store::hand_over),
+        Action::Rollback { apply, decision } => rollback(decision, *apply, output),
     }
 }
 
-fn change<T>(
+/// Without background threads, only the command can deliver. Closing updates the files of a broker.
+fn open(args: &StoreArgs, is_writing: bool, output: &Output) -> Outcome<Store> {
+    let target = args.target()?;
+    if is_writing { target.open_for_delivery(output) } else { target.open_read_only(output) }
+}
+
+fn change(
     args: &StoreArgs,
     output: &Output,
-    work: impl FnOnce(&Store) -> spanlog::Result<T>,
-) -> Outcome<T> {
-    let mut target = args.target()?;
-    // Without background threads, only `work` can deliver. Closing updates the files of a broker.
-    target.options.deliver = true;
-    let store = target.open_for_change(output)?;
-    let result = work(&store)?;
+    work: impl FnOnce(&Store) -> spanlog::Result<()>,
+) -> Outcome<()> {
+    let store = open(args, true, output)?;
+    work(&store)?;
+    Ok(store.close()?)
+}
+
+fn cancel(
+    topic: &str,
+    key: &str,
+    apply: Apply,
+    store: &StoreArgs,
+    output: &mut Output,
+) -> Outcome<()> {
+    let store = open(store, apply.is_given, output)?;
+    let count = if apply.is_given {
+        store.cancel(topic, key)?
+    } else {
+        let has_key = |row: &ParkedMessage| row.id == key || row.keys.iter().any(|one| one == key);
+        store.delayed(Some(topic), usize::MAX)?.into_iter().filter(has_key).count()
+    };
     store.close()?;
-    Ok(result)
+    let verb = apply.tense("would cancel", "canceled");
+    let text = format!("{verb} {}", counted(count as u64, "message"));
+    apply.report(store.root(), json!({ "canceled": count }), text, output)
+}
+
+fn rollback(args: &DecisionArgs, apply: Apply, output: &mut Output) -> Outcome<()> {
+    let id = &args.id;
+    let store = open(&args.store, apply.is_given, output)?;
+    if apply.is_given {
+        store.rollback(id)?;
+    } else if store.transactions(Duration::ZERO, usize::MAX)?.iter().all(|row| row.id != *id) {
+        return Err(Error::new(ErrorKind::Invalid, format!("transaction {id} is not open")).into());
+    }
+    store.close()?;
+    let text = format!("{} transaction {id}", apply.tense("would roll back", "rolled back"));
+    apply.report(store.root(), json!({ "id": id }), text, output)
 }
 
 fn deliver(store: &Store) -> spanlog::Result<()> {

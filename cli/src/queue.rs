@@ -24,8 +24,8 @@ Examples:
   spanlog queue import /var/lib/satellite/pipe --root /data/q
 
 A record queue is a persistent first-in, first-out queue with limited disk and memory usage. It has
-its own directory and file format, separate from message stores. `pop` acknowledges records after writing
-them to standard output.";
+its own directory and file format, separate from message stores. `pop` acknowledges records after
+writing them to standard output.";
 
 /// The arguments of `spanlog queue`.
 #[derive(Args, Debug)]
@@ -46,8 +46,8 @@ pub enum Action {
     Push(push::PushArgs),
     /// Print records and remove them from the queue
     Pop(pop::PopArgs),
-    /// Print the next record without removing it
-    Peek(pop::PeekArgs),
+    /// Print the next records without removing them
+    Peek(pop::PopArgs),
     /// Show positions, disk usage and readers
     Stat(stat::StatArgs),
     /// Verify the checksums of all records
@@ -64,8 +64,8 @@ pub fn run(command: &QueueCommand, output: &mut Output) -> Outcome<()> {
         Action::Init(args) => config::init(args, output),
         Action::Config(args) => config::run(args, output),
         Action::Push(args) => push::run(args, output),
-        Action::Pop(args) => pop::run(args, output),
-        Action::Peek(args) => pop::peek(args, output),
+        Action::Pop(args) => pop::run(args, false, output),
+        Action::Peek(args) => pop::run(args, true, output),
         Action::Stat(args) => stat::run(args, output),
         Action::Verify(args) => stat::verify(args, output),
         Action::Bench(args) => bench::run(args, output),

@@ -1,33 +1,34 @@
 //! `spanlog recover`: opens a store and reports the result of recovery.
 
 use clap::Args;
-use spanlog::{Damaged, Recovery, Store};
+use serde_json::json;
+use spanlog::{Damaged, Recovery};
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
+use crate::plan::Apply;
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog recover --root /data/log
-  spanlog recover --root /data/log --read-only          # report only
-  spanlog recover --root /data/log --on-damage skip     # keep the records after damage
+  spanlog recover --root /data/log                            # shows what recovery would do
+  spanlog recover --root /data/log --apply
+  spanlog recover --root /data/log --on-damage skip --apply   # keeps the records after damage
 
-Opening a store always recovers it if necessary; this command does nothing else. If a crash left an
-incomplete record, the log is truncated there. Intact records after that point are first saved to a
-file in .spanlog/saved.
+Opening a store for writing recovers it if necessary; this command does nothing else. If a crash
+left an incomplete record, the log is truncated there. Intact records after that point are first
+saved to a file in .spanlog/saved.
 
 In JSON the output is one object: was_clean, scanned_from, end, records,
 rebuilt_queues, torn_tail, salvaged_records, salvaged_path, skipped, offline,
-ignored.";
+ignored, root, applied.";
 
 /// The arguments of `spanlog recover`.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct RecoverArgs {
-    /// Only report what recovery would do; change nothing
-    #[arg(long)]
-    pub read_only: bool,
+    #[command(flatten)]
+    apply: Apply,
     #[command(flatten)]
     pub store: StoreArgs,
 }
@@ -39,26 +40,21 @@ pub struct RecoverArgs {
 pub fn run(args: &RecoverArgs, output: &mut Output) -> Outcome<()> {
     let mut target = args.store.target()?;
     target.options.background = false;
-    target.options.read_only |= args.read_only;
-    let changes = !target.options.read_only;
+    target.options.read_only = !args.apply.is_given;
     let store = target.open_existing(output)?;
     let recovery = store.recovery().clone();
     store.close()?;
-    if output.is_json() {
-        return output.object(&recovery);
+    if !output.is_json() {
+        for (name, value) in lines(&recovery, args.apply) {
+            output.line(format_args!("{name:<8}  {value}"))?;
+        }
     }
-    print(&store, &recovery, changes, output)
+    let end = recovery.end;
+    let text = format!("the log {} at {end}", args.apply.tense("would end", "ends"));
+    args.apply.report(store.root(), json!(recovery), text, output)
 }
 
-fn print(store: &Store, recovery: &Recovery, changes: bool, output: &mut Output) -> Outcome<()> {
-    output.heading(&format!("Store {}", store.root().display()))?;
-    for (name, value) in lines(recovery, changes) {
-        output.line(format_args!("  {name:<8}  {value}"))?;
-    }
-    Ok(())
-}
-
-fn lines(recovery: &Recovery, changes: bool) -> Vec<(&'static str, String)> {
+fn lines(recovery: &Recovery, apply: Apply) -> Vec<(&'static str, String)> {
     let closed = if recovery.was_clean { "was closed cleanly" } else { "was not closed cleanly" };
     let read = format!(
         "{} from position {} to {}",
@@ -71,7 +67,7 @@ fn lines(recovery: &Recovery, changes: bool) -> Vec<(&'static str, String)> {
         lines.push(("queues", "rebuilt from the commit log".into()));
     }
     lines.extend(recovery.torn_tail.as_ref().map(|torn| {
-        let verb = if changes { "truncated" } else { "would be truncated" };
+        let verb = apply.tense("would be truncated", "truncated");
         ("tail", format!("{verb}: {}", damaged(torn)))
     }));
     lines.extend(recovery.salvaged_path.as_ref().map(|path| {

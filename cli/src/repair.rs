@@ -9,6 +9,7 @@ use spanlog::{RepairAction, RepairPlan, Verification};
 use crate::failure::{Failure, Outcome};
 use crate::opening::{StoreArgs, Target};
 use crate::output::Output;
+use crate::plan::Apply;
 use crate::verify::{print_finding, run_steps};
 
 const AFTER_HELP: &str = "\
@@ -34,16 +35,15 @@ DIRECTORY.aside.
 Exit code: 0 if the store has no damage left, 1 if the plan was not applied or some damage cannot be
 repaired.
 
-In JSON the output is one object: applied, actions: [{action, path, range, text}], saved,
-findings, unrepairable, is_sound.";
+In JSON the output is one object: actions: [{action, path, range, text}], saved, findings,
+unrepairable, is_sound, root, applied.";
 
 /// The arguments of `spanlog repair`.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct RepairArgs {
-    /// Carry out the repairs instead of only printing them
-    #[arg(long)]
-    pub apply: bool,
+    #[command(flatten)]
+    apply: Apply,
     #[command(flatten)]
     pub store: StoreArgs,
 }
@@ -66,10 +66,10 @@ pub fn run(args: &RepairArgs, output: &mut Output) -> Outcome<()> {
     let (mut verification, mut plan) = verify_and_plan(&target, output)?;
     if !output.is_json() {
         verification.findings().iter().try_for_each(|finding| print_finding(finding, output))?;
-        print_plan(&plan, args.apply, output)?;
+        print_plan(&plan, args.apply.is_given, output)?;
     }
     for _ in 0..MAX_ROUNDS {
-        if !args.apply || plan.is_empty() {
+        if !args.apply.is_given || plan.is_empty() {
             break;
         }
         done.actions.extend_from_slice(plan.actions());
@@ -79,10 +79,15 @@ pub fn run(args: &RepairArgs, output: &mut Output) -> Outcome<()> {
         done.saved.extend(repaired?);
         (verification, plan) = verify_and_plan(&target, output)?;
     }
-    if output.is_json() {
-        output.object(&to_json(args.apply, &done, &verification, &plan))?;
+    if !output.is_json() {
+        print_end(&done, &plan, output)?;
+    }
+    let text = verdict(&done, &verification, &plan);
+    if plan.is_empty() && !output.is_json() {
+        output.line(text)?;
     } else {
-        print_end(args.apply, &done, &verification, &plan, output)?;
+        let object = to_json(args.apply.is_given, &done, &verification, &plan);
+        args.apply.report(&target.root, object, text, output)?;
     }
     let needs_repair = !plan.is_empty() || !verification.is_sound();
     if needs_repair { Err(Failure::damaged()) } else { Ok(()) }
@@ -106,13 +111,7 @@ fn print_plan(plan: &RepairPlan, applied: bool, output: &mut Output) -> Outcome<
     Ok(())
 }
 
-fn print_end(
-    applied: bool,
-    done: &Done,
-    verification: &Verification,
-    plan: &RepairPlan,
-    output: &mut Output,
-) -> Outcome<()> {
+fn print_end(done: &Done, plan: &RepairPlan, output: &mut Output) -> Outcome<()> {
     for path in &done.saved {
         output.line(format_args!("saved  {}", path.display()))?;
     }
@@ -120,15 +119,17 @@ fn print_end(
         output.heading("Unrepairable damage")?;
         plan.unrepairable().iter().try_for_each(|finding| print_finding(finding, output))?;
     }
-    let text = match (applied && !done.actions.is_empty(), plan.is_empty(), verification.is_sound())
-    {
+    Ok(())
+}
+
+fn verdict(done: &Done, verification: &Verification, plan: &RepairPlan) -> &'static str {
+    match (!done.actions.is_empty(), plan.is_empty(), verification.is_sound()) {
         (true, true, true) => "repaired: the store has no damage",
         (false, true, true) => "nothing to repair: the store has no damage",
         (_, true, false) => "the remaining damage is unrepairable",
         (true, false, _) => "the repairs did not remove all damage: `spanlog verify` lists it",
-        (false, false, _) => "repairs are needed: run the command with --apply",
-    };
-    output.line(text)
+        (false, false, _) => "repairs are needed",
+    }
 }
 
 fn to_json(
@@ -148,7 +149,6 @@ fn to_json(
         })
     };
     json!({
-        "applied": applied,
         "actions": shown.iter().map(action).collect::<Vec<_>>(),
         "saved": done.saved.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
         "findings": verification.findings(),

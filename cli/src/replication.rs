@@ -1,11 +1,13 @@
-//! `spanlog replication` and `spanlog promote`.
+//! `spanlog replication`: shows the role of a store, or changes it.
 
-use clap::Args;
+mod truncate;
+
+use clap::{Arg, Args, Subcommand};
 use serde_json::{Value, json};
 use spanlog::{FollowerReport, Replication, ReplicationState};
 
 use crate::failure::{Failure, Outcome};
-use crate::opening::StoreArgs;
+use crate::opening::{StoreArgs, Target};
 use crate::output::{Output, counted};
 use crate::table::Table;
 
@@ -20,7 +22,7 @@ States:
   leading    the store accepts appends
   following  it copies the log of a leader or of a RocketMQ master
   waiting    neither, for the reason that is shown; it keeps trying
-  diverged   it has acknowledged records that the leader lacks: see `spanlog truncate`
+  diverged   it has acknowledged records that the leader lacks: see the subcommand `truncate`
 
 Appends wait for the followers that are in sync.
 
@@ -29,8 +31,8 @@ store and for each follower.";
 
 const PROMOTE_HELP: &str = "\
 Examples:
-  spanlog promote --root /data/log           # a planned switchover in a group on etcd
-  spanlog promote --root /data/copy --force  # a standby, after its leader has failed
+  spanlog replication promote --root /data/log           # a planned switchover in a group on etcd
+  spanlog replication promote --root /data/copy --force  # a standby, after its leader has failed
 
 The command asks `spanlog serve`, or another program that has the store open with the option shared.
 In a group, the leader finishes its appends and hands over, if this node is in sync. Nothing is
@@ -42,38 +44,46 @@ The output is that of `spanlog replication`.";
 
 /// The arguments of `spanlog replication`.
 #[derive(Args, Debug)]
-#[command(after_help = REPLICATION_HELP)]
+#[command(after_help = REPLICATION_HELP, mut_args = |arg: Arg| arg.global(true))]
 pub struct ReplicationArgs {
+    #[command(subcommand)]
+    action: Option<Action>,
     #[command(flatten)]
-    pub store: StoreArgs,
+    store: StoreArgs,
 }
 
-/// The arguments of `spanlog promote`.
-#[derive(Args, Debug)]
-#[command(after_help = PROMOTE_HELP)]
-pub struct PromoteArgs {
-    /// Lead with the log that this store has. Acknowledged messages that it lacks are lost
-    #[arg(long)]
-    pub force: bool,
-    #[command(flatten)]
-    pub store: StoreArgs,
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Make the store the leader: a planned switchover, or by force
+    #[command(after_help = PROMOTE_HELP)]
+    Promote {
+        /// Lead with the log that this store has. Acknowledged messages that it lacks are lost
+        #[arg(long)]
+        force: bool,
+    },
+    /// Remove the end of the log, so that a store that has diverged can follow again
+    Truncate(truncate::TruncateArgs),
 }
 
 /// Runs `spanlog replication`.
 pub fn run(args: &ReplicationArgs, output: &mut Output) -> Outcome<()> {
     let mut target = args.store.target()?;
-    target.options.shared = true;
-    print(&target.open_read_only(output)?.replication()?, output)
+    match &args.action {
+        Some(Action::Promote { force }) => promote(target, *force, output),
+        Some(Action::Truncate(args)) => truncate::run(args, &target, output),
+        None => {
+            target.options.shared = true;
+            print(&target.open_read_only(output)?.replication()?, output)
+        }
+    }
 }
 
-/// Runs `spanlog promote`.
-pub fn promote(args: &PromoteArgs, output: &mut Output) -> Outcome<()> {
-    let mut target = args.store.target()?;
+fn promote(mut target: Target, force: bool, output: &mut Output) -> Outcome<()> {
     // Only a forced promotion works without an owner.
-    target.options.read_only = !args.force;
+    target.options.read_only = !force;
     target.options.shared = true;
     let store = target.open_existing(output)?;
-    store.promote(args.force).map_err(|error| Failure::from(error).without_hint())?;
+    store.promote(force).map_err(|error| Failure::from(error).without_hint())?;
     let report = store.replication()?;
     store.close()?;
     print(&report, output)

@@ -38,7 +38,7 @@ Examples:
       --name-server localhost:9876 --broker-name a
 
 With --http, the command serves:
-  /         the page of `spanlog map`, live
+  /         the page of `spanlog inspect map`, live
   /metrics  metrics for Prometheus
   /healthz  200, or 503 if `spanlog disks` would fail; the text lists the problems
 There is no authentication and no TLS, and no message is shown. The first line of the output is the

@@ -12,16 +12,17 @@ use crate::failure::Outcome;
 use crate::message::{body_text, text_or_base64, time_text};
 use crate::opening::StoreArgs;
 use crate::output::Output;
+use crate::plan::Apply;
 
 const AFTER_HELP: &str = "\
 Examples:
   spanlog state set --root /data/log --ttl 1h lock/backup host-7
   spanlog state list --root /data/log lock/
   spanlog state get --root /data/log lock/backup
-  spanlog state delete --root /data/log lock/backup
+  spanlog state delete --root /data/log lock/backup --apply
 
 In JSON, list and get print one object for each entry: key, value (null unless it is UTF-8),
-value_base64 (otherwise), expires_ms (or null). Changes print nothing.";
+value_base64 (otherwise), expires_ms (or null).";
 
 /// The arguments of `spanlog state`.
 #[derive(Args, Debug)]
@@ -53,7 +54,12 @@ enum Action {
         ttl: Option<u64>,
     },
     /// Delete an entry, if it exists
-    Delete(KeyArgs),
+    Delete {
+        #[command(flatten)]
+        apply: Apply,
+        #[command(flatten)]
+        entry: KeyArgs,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -82,19 +88,21 @@ pub fn run(args: &StateArgs, output: &mut Output) -> Outcome<()> {
         }
         Action::Set { entry, value, ttl } => {
             let update = StateUpdate::new().set(&entry.key, Some(value.as_bytes()));
-            change(&entry.store, &update.ttl(ttl.map(Duration::from_millis)), output)
+            let store = entry.store.target()?.open_for_change(output)?;
+            store.update_state(&update.ttl(ttl.map(Duration::from_millis)))?;
+            // Closing the store makes the change durable.
+            Ok(store.close()?)
         }
-        Action::Delete(KeyArgs { key, store }) => {
-            change(store, &StateUpdate::new().set(key, None), output)
+        Action::Delete { apply, entry: KeyArgs { key, store } } => {
+            let store = apply.open(store.target()?, output)?;
+            if apply.is_given {
+                store.update_state(&StateUpdate::new().set(key, None))?;
+            }
+            store.close()?;
+            let text = format!("{} the entry {key}", apply.tense("would delete", "deleted"));
+            apply.report(store.root(), json!({ "key": key }), text, output)
         }
     }
-}
-
-/// Closing the store makes the change durable.
-fn change(args: &StoreArgs, update: &StateUpdate<'_>, output: &Output) -> Outcome<()> {
-    let store = args.target()?.open_for_change(output)?;
-    store.update_state(update)?;
-    Ok(store.close()?)
 }
 
 fn print(entry: &StateEntry, output: &mut Output) -> Outcome<()> {

@@ -1,4 +1,4 @@
-//! One look at a store, for `spanlog disks`, `spanlog map` and `spanlog serve --http`.
+//! One look at a store, for `spanlog disks`, `spanlog inspect map` and `spanlog serve --http`.
 
 use std::io;
 use std::path::{self, PathBuf};
@@ -114,7 +114,7 @@ impl Reports {
     pub fn policy_rows(&self) -> Vec<(&'static str, String)> {
         let option = |name| self.policy.get(name).unwrap_or_default();
         let retention = if self.policy.retention == Duration::MAX {
-            "unlimited; only `spanlog trim` deletes".to_owned()
+            "unlimited; nothing expires".to_owned()
         } else {
             format!("{}, deleting at hours {}", option("retention"), option("delete_hours"))
         };

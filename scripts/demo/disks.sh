@@ -20,7 +20,7 @@ store=(--root root)
 say "One log in three directories: $kind"
 echo "   importing $lines lines of $input; tags from column 3, keys from column 4"
 "$spanlog" init "${store[@]}" --directory small --directory medium --directory large --segment-size 256KiB >/dev/null
-show append "${store[@]}" --topic packages --queues 4 --tag-column 3 --key-column 4 --lines lines --no-acks
+show append "${store[@]}" --topic packages --queues 4 --tag-column 3 --key-column 4 --lines lines --summary
 
 say 'Read every line back'
 "$spanlog" read "${store[@]}" --topic packages --bodies | sort >"$work/read"
@@ -34,7 +34,7 @@ for queue in $queues; do
         "$work/queue" "$work/lines" || fail "queue $queue is out of order"
 done
 well "all queues are in order: $(echo $queues)"
-show read "${store[@]}" --topic packages --count 3 --verify
+show read "${store[@]}" --topic packages --count 3
 
 say 'Query and follow'
 # Uses the most frequent tag and key. The results must have exactly the lines with them.
@@ -49,33 +49,33 @@ if [ -n "$key" ]; then
     well "key $key: $(wc -l <keyed) messages, found in the key index: spanlog query --topic packages $key"
 fi
 from=$("$spanlog" read "${store[@]}" --topic packages --json | grep -o '"stored_ms":[0-9]*' | cut -d: -f2 | sort -n | tail -n 1)
-"$spanlog" read "${store[@]}" --topic packages --from-time "$from" --json >timed
+"$spanlog" read "${store[@]}" --topic packages --since "$from" --json >timed
 last=$(grep -c "\"stored_ms\":$from[,}]" timed) || true
 [ "$last" -gt 0 ] && [ "$last" -eq "$(wc -l <timed)" ] || fail 'reading by time returned other messages'
-well "time: the $last messages of the last millisecond, found by binary search: spanlog read --from-time $from"
-"$spanlog" tail "${store[@]}" --topic packages --last 1 --follow --bodies >followed 2>/dev/null &
+well "time: the $last messages of the last millisecond, found by binary search: spanlog read --since $from"
+"$spanlog" read "${store[@]}" --topic packages --last 1 --follow --bodies >followed 2>/dev/null &
 running=$!
-wait_for 1 followed || fail 'spanlog tail printed nothing'
-"$spanlog" append "${store[@]}" --topic packages 'a new line' --no-acks >/dev/null
-wait_for 2 followed || fail 'spanlog tail did not print the new message'
+wait_for 1 followed || fail 'spanlog read printed nothing'
+"$spanlog" append "${store[@]}" --topic packages 'a new line' --summary >/dev/null
+wait_for 2 followed || fail 'spanlog read did not print the new message'
 end_running
-[ "$(tail -n 1 followed)" = 'a new line' ] || fail 'spanlog tail printed another message'
-well 'a second process received a new message: spanlog tail --follow'
+[ "$(tail -n 1 followed)" = 'a new line' ] || fail 'spanlog read printed another message'
+well 'a second process received a new message: spanlog read --follow'
 
 say 'Where the messages are stored'
 show inspect "${store[@]}"
 
 say 'Verify the store and draw a map of it'
 show verify "${store[@]}"
-"$spanlog" map "${store[@]}" --output "$work/map.html" >/dev/null
+"$spanlog" inspect map "${store[@]}" >"$work/map.html"
 grep -q '</html>' "$work/map.html" || fail 'the map is incomplete'
-well "$(wc -c <"$work/map.html") bytes of HTML without scripts: spanlog map --root ... --output map.html"
+well "$(wc -c <"$work/map.html") bytes of HTML without scripts: spanlog inspect map --root ... >map.html"
 
 say 'Kill a process while it appends'
 # The events fit on the disks, and the pipe stays open, so that the process does not end by itself.
 seq 1 20000 | sed 's/^/event /' >"$work/events"
 mkfifo "$work/feed"
-"$spanlog" append "${store[@]}" --topic events --lines --acks --no-color <"$work/feed" >"$work/acks" 2>/dev/null &
+"$spanlog" append "${store[@]}" --topic events --lines --receipts --no-color <"$work/feed" >"$work/acks" 2>/dev/null &
 running=$!
 exec 3>"$work/feed"
 cat "$work/events" >&3 &
@@ -86,7 +86,7 @@ exec 3>&-
 acknowledged=$(($(wc -l <"$work/acks")))
 [ "$acknowledged" -gt 0 ] || fail 'no message was acknowledged before the kill'
 echo "   killed with SIGKILL after $acknowledged acknowledged messages"
-show recover "${store[@]}"
+show recover "${store[@]}" --apply
 "$spanlog" read "${store[@]}" --topic events --queue 0 --bodies >"$work/survivors"
 survivors=$(wc -l <"$work/survivors")
 [ "$survivors" -ge "$acknowledged" ] || fail "only $survivors of $acknowledged acknowledged messages survived"
@@ -106,7 +106,7 @@ rounds=0
 # fill OPTION...: appends the filling, with the errors in the file `errors`.
 fill() {
     [ $((rounds += 1)) -le 1000 ] || fail 'the disks do not fill up'
-    "$spanlog" append "${store[@]}" --topic packages --queues 4 --lines filling --no-acks "$@" >/dev/null 2>errors
+    "$spanlog" append "${store[@]}" --topic packages --queues 4 --lines filling --summary "$@" >/dev/null 2>errors
 }
 # reports TEXT OPTION...: succeeds if the JSON report of the disks contains TEXT.
 reports() { [[ $("$spanlog" disks "${store[@]}" --json "${@:2}" 2>/dev/null) = *"$1"* ]]; }
@@ -157,10 +157,10 @@ well 'the append failed with the error kind "full"'
 [ "$("$spanlog" read "${store[@]}" --topic packages --count 100 --bodies 2>/dev/null | wc -l)" -ge 100 ] || fail 'reads fail'
 well 'reads continue'
 show config "${store[@]}" --forced-clean
-echo "   \$ spanlog clean ${store[*]}"
-"$spanlog" clean "${store[@]}" 2>/dev/null | grep -v ' kept: ' | indent
-"$spanlog" append "${store[@]}" --topic packages 'one more line' --no-acks >/dev/null 2>errors || fail "$(cat errors)"
+echo "   \$ spanlog clean ${store[*]} --apply"
+"$spanlog" clean "${store[@]}" --apply 2>/dev/null | grep -v ' kept: ' | indent
+"$spanlog" append "${store[@]}" --topic packages 'one more line' --summary >/dev/null 2>errors || fail "$(cat errors)"
 well 'by default, the oldest segments are deleted if all disks are above force; appends continue'
 
 say 'Remove the store'
-show destroy "${store[@]}" --yes
+show destroy "${store[@]}" --apply

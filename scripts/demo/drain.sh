@@ -17,7 +17,7 @@ store=(--root root)
 say 'Three disks, a writer and a reader'
 "$spanlog" init "${store[@]}" --directory one --directory two --directory three \
     --segment-size 256KiB --move-rate 2MiB >/dev/null
-seq 40000 | "$spanlog" append "${store[@]}" --topic events --lines --no-acks >/dev/null
+seq 40000 | "$spanlog" append "${store[@]}" --topic events --lines --summary >/dev/null
 # About 1,000 messages per second, until the file `stop` exists or the demo has ended.
 produce() {
     local next=40001
@@ -26,7 +26,7 @@ produce() {
         sleep 0.01
     done
 }
-produce | "$spanlog" append "${store[@]}" --topic events --lines --acks >acks 2>errors &
+produce | "$spanlog" append "${store[@]}" --topic events --lines --receipts >acks 2>errors &
 writer=$!
 "$spanlog" read "${store[@]}" --topic events --follow --bodies >followed 2>>errors &
 running=$!
@@ -35,13 +35,13 @@ show disks "${store[@]}"
 
 say 'Add a disk, and rebalance'
 show disks add "${store[@]}" four
-show rebalance "${store[@]}" --apply
+show disks rebalance "${store[@]}" --apply
 
 say 'Drain a disk and remove it, while both processes continue'
 before=$(wc -l <acks)
-show drain "${store[@]}" two
+show disks drain "${store[@]}" two
 during=$(($(wc -l <acks) - before))
-show disks remove "${store[@]}" two
+show disks remove "${store[@]}" two --apply
 [ -z "$(ls two)" ] || fail 'the drained disk still has files'
 show disks "${store[@]}"
 

@@ -76,7 +76,7 @@ def demonstrate(group):
     flip_bit(path, offset + record.index(b"\x06orders") - 1)
     confirm_healing(group, f"{follower.name} has fetched the record from a peer")
 
-    start = say(f"Switch over to {follower.name}, as `spanlog promote` does")
+    start = say(f"Switch over to {follower.name}, as `spanlog replication promote` does")
     group.promote(follower)
     confirm_appends(group, start)
     group.wait_until_healthy()

@@ -41,7 +41,7 @@ class Node:
 
     def run(self, command, *options):
         """Runs a command on the store, and returns the objects that it prints."""
-        lines = spanlog(command, "--json", "--root", self.root, *options).splitlines()
+        lines = spanlog(*command.split(), "--json", "--root", self.root, *options).splitlines()
         return [json.loads(line) for line in lines]
 
     def append(self, bodies, *options):

@@ -122,7 +122,7 @@ def test_promote_and_a_signal_hand_over_without_waiting_for_a_lease(create_etcd,
     nodes = start_group(create_node, etcd, LONG_LEASE)
     append(nodes, "first")
     follower = next(node for node in nodes if node.address != state(etcd)["leader"])
-    assert follower.run("promote")[0]["state"] == "leading"
+    assert follower.run("replication promote")[0]["state"] == "leading"
     other = next(node for node in nodes if node is not follower)
     wait_until(lambda: follower.address.encode() in run(other, "append", "--topic=t", "x").stderr)
 
@@ -164,7 +164,7 @@ def test_a_node_stays_in_its_group_when_a_program_owns_its_store(create_etcd, cr
     wait_until(lambda: '"group":null' in program.output)
     node.serve(*flags(node, etcd))
     wait_for_members(etcd, nodes)
-    wait_until(lambda: run(node, "promote").returncode == 0)
+    wait_until(lambda: run(node, "replication", "promote").returncode == 0)
     append(nodes, "first")
 
     # The agent still runs, but must not keep a store that hangs in the lead.
@@ -288,7 +288,7 @@ def test_mistakes_of_an_operator_do_not_harm_a_working_group(create_etcd, create
     stray.timeouts = ("--replication-timeout=1s",)
     stray.serve(*flags(stray, etcd), LONG_LEASE).wait_for("diverged")
     epoch = state(etcd)["epoch"]
-    assert b"stop the other nodes" in run(stray, "promote", "--force").stderr
+    assert b"stop the other nodes" in run(stray, "replication", "promote", "--force").stderr
     assert state(etcd)["epoch"] == epoch
 
 
@@ -317,6 +317,6 @@ def test_only_force_helps_after_etcd_has_lost_its_keys(create_etcd, create_node)
     etcd.ctl("del", "--prefix", "/spanlog/")
     for node in nodes:
         wait_until(lambda node=node: "by force" in (node.report()["problem"] or ""))
-    assert leader.run("promote", "--force")[0]["state"] == "leading"
+    assert leader.run("replication promote", "--force")[0]["state"] == "leading"
     append(nodes, "second")
     assert [node.bodies() for node in nodes] == [["first", "second"]] * 3

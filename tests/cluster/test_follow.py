@@ -36,7 +36,7 @@ def test_follower_survives_kills_and_replaces_its_master(create_broker, create_n
     master.kill()
     assert {message["status"] for message in sent} == {"SEND_OK"}
     assert_equal_logs(follower, master, segments=5)
-    assert follower.run("promote", "--force")[0]["state"] == "leading"
+    assert follower.run("replication promote", "--force")[0]["state"] == "leading"
     assert follower.bodies() == bodies(sent)
 
     ends = {message["queue"]: message["offset"] + 1 for message in sent}
@@ -53,7 +53,7 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
     ]
 
     def copy_and_append(copy):
-        spanlog("copy", "--root", original.root, "--to", copy.root)
+        spanlog("copy", "--root", original.root, copy.root)
         end = copy.report()["flushed"]
         copy.append(["only in the copy", "this too"])
         return end
@@ -64,9 +64,9 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
     positions = {diverged: copy_and_append(diverged)}
     original.append(["." * 20_000] * 4)
     positions[longer] = copy_and_append(longer)
-    assert original.run("trim", "--before=131072") == [{"start": 131072}]
+    assert original.run("clean", "--before=131072", "--apply")[0]["start"] == 131072
     kept = original.bodies()
-    lines = spanlog("hand-over", "--root", original.root).splitlines()
+    lines = spanlog("rocketmq", "hand-over", "--root", original.root).splitlines()
     master = create_broker(dict(line.split("=", 1) for line in lines if line[0] != "#")).start()
     options = ("--master", master.ha_address, "--segment-size=64KiB")
     for node in nodes[1:]:
@@ -76,7 +76,7 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
         assert node.wait_for("diverged")["diverged_at"] == position
         node.stop()
         # The first append to a copy also writes its journal to the log.
-        assert node.run("truncate", f"--at={position}", "--apply")[0]["records"] == 3
+        assert node.run("replication truncate", f"--at={position}", "--apply")[0]["records"] == 3
         node.serve(*options).wait_for("following")
         wait_until(lambda node=node: node.bodies()[-len(kept) :] == kept)
     wait_until(lambda: "begins at 131072" in (behind.report()["problem"] or ""))

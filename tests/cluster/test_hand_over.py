@@ -21,7 +21,7 @@ def bodies(messages):
 
 
 def lags(broker):
-    report = json.loads(spanlog("groups", "--conf", broker.conf, "--json"))
+    report = json.loads(spanlog("rocketmq", "groups", "--conf", broker.conf, "--json"))
     return {(row["group"], row["topic"]): row["lag"] for row in report["groups"]}
 
 
@@ -33,13 +33,13 @@ def create_store(directory):
     written = append(directory, "orders", 3, range(MESSAGES), *root, *disks, *sizes)
     offsets = {"offsetTable": {"orders@billing": dict.fromkeys(range(3), 10)}}
     (directory / "offsets").write_text(json.dumps(offsets))
-    spanlog("cursors", "import", *root, directory / "offsets")
+    spanlog("cursors", "import", "--apply", *root, directory / "offsets")
     return written
 
 
 def test_broker_and_spanlog_take_turns(create_broker, client, tmp_path):
     written = create_store(tmp_path)
-    lines = spanlog("hand-over", "--root", tmp_path / "store").splitlines()
+    lines = spanlog("rocketmq", "hand-over", "--root", tmp_path / "store").splitlines()
     settings = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
     broker = create_broker(settings | {"flushConsumerOffsetInterval": 500}).start()
     names, conf = broker.name_server, ["--conf", broker.conf]
@@ -63,7 +63,7 @@ def test_broker_and_spanlog_take_turns(create_broker, client, tmp_path):
     assert json.loads(spanlog("query", *conf, "--json", "--topic=orders", "key-1003"))["body"] == (
         "message-1003"
     )
-    assert json.loads(spanlog("hand-over", *conf, "--json"))["changed_topics"] == 2
+    assert json.loads(spanlog("rocketmq", "hand-over", *conf, "--json"))["changed_topics"] == 2
     broker.start()
 
     unbilled = sorted(bodies(sent) + more)

@@ -117,7 +117,7 @@ def test_leader_is_registered_until_it_steps_down(create_node, group_options):
     assert ask_topics_port(leader, struct.pack(">ii", 1 << 30, 2)) is None
 
     follower.serve(*member, "--peer-listen", follower.address).wait_for("following")
-    follower.run("promote")
+    follower.run("replication promote")
     with registration:
         assert receive(registration) is None
     wait_until(lambda: ask_topics_port(leader, request) is None)

@@ -89,7 +89,7 @@ class Machine:
 
     def append(self, count, size, topic="orders"):
         lines = ("x" * size + "\n") * count
-        self.run("append", "--topic", topic, "--lines", "--no-acks", "--queues=2", text=lines)
+        self.run("append", "--topic", topic, "--lines", "--summary", "--queues=2", text=lines)
 
     def serve(self, *options, root=None, wrapper=()):
         """Starts `spanlog serve`. Returns the process and the object of its first line."""

@@ -20,7 +20,7 @@ def test_a_healthy_store_shows_lag_and_time_until_full(machine, browser):
     machine.create(12, "16m", SMALL_SEGMENTS)
     machine.append(20_000, 3000)
     offsets = {"orders@billing": {"0": 4000, "1": 5000}, "orders@search": {"0": 9000, "1": 9000}}
-    machine.run("cursors", "import", text=json.dumps({"offsetTable": offsets}))
+    machine.run("cursors", "import", "--apply", text=json.dumps({"offsetTable": offsets}))
     leader = machine.serve("--peer-listen=0", "--peer-allow-plain=127.0.0.1")[1]["address"]
     machine.serve("--leader", leader, SMALL_SEGMENTS, root=machine.top / "follower")
     browser.open(machine.watch())

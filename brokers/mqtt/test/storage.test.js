@@ -79,7 +79,7 @@ test('an old message does not keep old segments, and a copy contains it', async 
   await churn(it);
   await until(() => segments(it) < 3);
   await it.destroy();
-  execFileSync(process.env.SPANLOG_COMMAND, ['copy', '--root', root, '--to', backup]);
+  execFileSync(process.env.SPANLOG_COMMAND, ['copy', '--root', root, backup]);
   for (const path of [root, backup]) assert.deepEqual(await queued(await openFor(t, path)), [1]);
 });
 

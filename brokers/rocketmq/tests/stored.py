@@ -20,7 +20,7 @@ def read_back(server, topic="orders"):
     """Stops the server, verifies the store and returns how often each body occurs in `topic`."""
     server.stop()
     spanlog("verify", "--root", server.root)
-    records = map(json.loads, spanlog("export", "--root", server.root).splitlines())
+    records = map(json.loads, spanlog("read", "--json", "--root", server.root).splitlines())
     bodies = [record["body"] for record in records if record["topic"] == topic]
     queues = [queue for queue in read_with_rocketmq(server.root) if queue["topic"] == topic]
     digests = [message["bodySha256"] for queue in queues for message in queue["messages"]]

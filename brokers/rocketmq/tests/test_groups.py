@@ -35,7 +35,7 @@ class Node(Server):
         return json.loads(spanlog("replication", "--root", self.root, "--json"))
 
     def stored(self, topic="orders"):
-        records = map(json.loads, spanlog("export", "--root", self.root).splitlines())
+        records = map(json.loads, spanlog("read", "--json", "--root", self.root).splitlines())
         return Counter(record["body"] for record in records if record["topic"] == topic)
 
 
@@ -187,7 +187,7 @@ def test_deliveries_and_transactions_move_with_the_leadership(cluster):
     first.restart()
     for node in first, second:
         wait_for_leader([first, *others])
-        spanlog("promote", "--root", node.root)
+        spanlog("replication", "promote", "--root", node.root)
         expect_route([first, *others], east=node)
         stub = connect_to_leader(node)
         if node is first:

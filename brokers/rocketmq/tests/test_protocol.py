@@ -194,7 +194,7 @@ def test_backup_of_a_running_server_has_messages_settings_and_progress(server, s
     stub.send(b"done")
     assert stub.ack(handle(stub.receive()[0])) == pb.OK
     stub.send(b"open")
-    spanlog("copy", "--root", server.root, "--to", tmp_path / "backup")
+    spanlog("copy", "--root", server.root, tmp_path / "backup")
     server.kill()
     server.root = tmp_path / "backup"
     assert bodies(Stub(server.start("--no-auto-create")).receive()) == [b"open"]

@@ -26,7 +26,8 @@ def test_example_and_commands_work(server, tmp_path):
     paths, output = {"data": server.root, "backup": tmp_path / "backup"}, {}
     for line in re.findall(r"^spanlog (.*)", README, re.M):
         words = shlex.split(line, comments=True)
-        output.setdefault(words[0], spanlog(*(paths.get(word, word) for word in words)))
+        name = "metrics" if "metrics" in words else words[0]
+        output.setdefault(name, spanlog(*(paths.get(word, word) for word in words)))
     assert "two teapots" in output["query"] and "two teapots" in output["read"]
     assert "billing" in output["cursors"] and "billing" in output["metrics"]
     assert subprocess.check_output(command, **options) == b"two teapots\n" * 2

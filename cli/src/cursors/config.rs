@@ -4,10 +4,10 @@ use clap::Args;
 use spanlog::quantity::{
     format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes,
 };
-use spanlog::{CursorOptions, CursorReport, Error, ErrorKind};
+use spanlog::{CursorOptions, CursorReport};
 
+use super::name::CursorName;
 use crate::failure::Outcome;
-use crate::opening::StoreArgs;
 use crate::output::Output;
 use crate::table::Table;
 
@@ -22,12 +22,6 @@ const UNLIMITED: &str = "unlimited";
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct ConfigArgs {
-    /// Topic of the cursor
-    #[arg(long)]
-    topic: String,
-    /// Name of the cursor
-    #[arg(long)]
-    name: String,
     /// Time after which a message that was not acknowledged is delivered again
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
     visibility: Option<u64>,
@@ -54,7 +48,7 @@ pub struct ConfigArgs {
         default_missing_value = "true")]
     ordered: Option<bool>,
     #[command(flatten)]
-    store: StoreArgs,
+    cursor: CursorName,
 }
 
 fn limit(text: &str, parse: fn(&str) -> spanlog::Result<u64>) -> spanlog::Result<u64> {
@@ -63,7 +57,7 @@ fn limit(text: &str, parse: fn(&str) -> spanlog::Result<u64>) -> spanlog::Result
 
 /// Runs `spanlog cursors config`.
 pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
-    let ConfigArgs { topic, name, .. } = args;
+    let CursorName { topic, name, store } = &args.cursor;
     let options = CursorOptions {
         visibility_ms: args.visibility,
         max_pending: args.max_pending,
@@ -74,7 +68,7 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
         ordered: args.ordered,
         ..CursorOptions::default()
     };
-    let target = args.store.target()?;
+    let target = store.target()?;
     let store = if options == CursorOptions::default() {
         target.open_read_only(output)?
     } else {
@@ -82,13 +76,9 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
         store.configure_cursor(topic, name, &options)?;
         store
     };
-    let reports = store.cursors()?;
+    let report = args.cursor.find(&store)?;
     store.close()?;
-    let missing = || Error::new(ErrorKind::Invalid, format!("topic {topic} has no cursor {name}"));
-    let mut reports = reports.iter();
-    let report = reports.find(|report| report.topic == *topic && report.name == *name);
-    let report = report.ok_or_else(missing)?;
-    if output.is_json() { output.object(report) } else { print(report, output) }
+    if output.is_json() { output.object(&report) } else { print(&report, output) }
 }
 
 fn print(report: &CursorReport, output: &mut Output) -> Outcome<()> {

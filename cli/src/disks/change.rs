@@ -14,6 +14,7 @@ use crate::health::{command_line, quoted};
 use crate::losses;
 use crate::opening::Target;
 use crate::output::{Output, counted};
+use crate::plan::Apply;
 use crate::status::{Reports, TimeoutArgs, Watchdog};
 
 const ADD_HELP: &str = "\
@@ -22,21 +23,23 @@ Examples:
   spanlog disks add /mnt/big/log=cold --root /data/log
 
 Mount the disk first. The directory is created if necessary, and receives new segments at once.
-`spanlog rebalance` moves existing segments to it.
+`spanlog disks rebalance` moves existing segments to it.
 
-To replace a lost disk with one at the same path, first run `spanlog disks remove DIR --abandon`.";
+To replace a lost disk with one at the same path, first run `spanlog disks remove DIR --apply`.";
 
 const REMOVE_HELP: &str = "\
 Examples:
-  spanlog drain /mnt/d1/log --root /data/log && spanlog disks remove /mnt/d1/log --root /data/log
-  spanlog disks remove /mnt/dead/log --root /data/log            # only shows what would be lost
-  spanlog disks remove /mnt/dead/log --root /data/log --abandon
+  spanlog disks remove /mnt/d1/log --root /data/log            # shows what would be lost
+  spanlog disks remove /mnt/d1/log --root /data/log --apply
 
-A directory that is online must be empty. Afterwards its disk can be unmounted.
+A directory that is online must be empty: run `spanlog disks drain` first. Afterwards its disk can
+be unmounted.
 
 Removing a directory that is offline gives up its messages: consumers skip them, and their offsets
-are never reused. Without --abandon, the command lists them, changes nothing, and exits with 7. If
-the disk still works, mount it again instead. `spanlog restore` gets messages back from a backup.";
+are never reused. If the disk still works, mount it again instead. `spanlog disks restore` gets
+messages back from a backup.
+
+In JSON the output is one object: directory, abandoned, losses, root, applied.";
 
 const ROLE_HELP: &str = "\
 Examples:
@@ -46,8 +49,8 @@ Examples:
 Roles:
   read-write  receives new segments
   cold        receives old segments from the other directories
-  draining    its segments move to the other directories while the store is open; `spanlog drain`
-              sets this role and waits until the directory is empty
+  draining    its segments move to the other directories while the store is open;
+              `spanlog disks drain` sets this role and waits until the directory is empty
   read-only   is never changed; its segments and all later ones are never deleted
 
 Setting a role also puts a directory back into use in which a flush had failed.";
@@ -67,10 +70,9 @@ pub struct AddArgs {
 pub struct RemoveArgs {
     /// The directory, as `spanlog disks` shows it
     #[arg(id = "old_directory", value_name = "DIR")]
-    pub directory: PathBuf,
-    /// Remove the directory although it is offline. Its messages are lost
-    #[arg(long)]
-    pub abandon: bool,
+    directory: PathBuf,
+    #[command(flatten)]
+    apply: Apply,
 }
 
 /// The arguments of `spanlog disks role`.
@@ -89,7 +91,7 @@ pub fn add(args: &AddArgs, target: Target, output: &mut Output) -> Outcome<()> {
     let options = DirectoryOptions::parse(&args.new_directory, target.options.thresholds)?;
     let path = absolute(&options.path)?;
     let remove = command_line(&format!("disks remove {}", quoted(&path)), &target.root);
-    let next = command_line("rebalance", &target.root);
+    let next = command_line("disks rebalance", &target.root);
     let rows = change(target, output, |store| {
         if store.disks()?.iter().any(|row| row.path == path && row.offline.is_some()) {
             let text =
@@ -122,7 +124,7 @@ fn is_on_same_disk(row: &DirectoryReport, added: &DirectoryReport) -> bool {
 /// Runs `spanlog disks role`.
 pub fn role(args: &RoleArgs, target: Target, output: &mut Output) -> Outcome<()> {
     let path = absolute(&args.directory)?;
-    let drain = command_line(&format!("drain {}", quoted(&path)), &target.root);
+    let drain = command_line(&format!("disks drain {}", quoted(&path)), &target.root);
     change(target, output, |store| store.set_role(&path, args.role))?;
     if output.is_json() {
         return output.object(&json!({"path": path.to_string_lossy(), "role": args.role}));
@@ -148,58 +150,50 @@ pub fn remove(
     // A disk that failed, and was drained since, has nothing to give up.
     let is_drained = row.is_readable && row.segments == 0;
     let gives_up = row.offline.is_some() && !is_drained;
-    if gives_up {
-        if row.is_readable {
-            let command = command_line(&format!("drain {path}"), &root);
-            log::warn!("the directory can still be read: `{command}` loses nothing");
-        }
-        print_cost(&reports, row, output)?;
-        if !args.abandon {
-            let command = command_line(&format!("disks remove {path} --abandon"), &root);
-            let text = format!("nothing was changed; to give up these messages, run `{command}`");
-            return Err(Failure::from(Error::new(ErrorKind::Offline, text)).without_hint());
-        }
-    } else if row.segments > 0 {
+    let drain = command_line(&format!("disks drain {path}"), &root);
+    if !gives_up && row.segments > 0 {
         let left = counted(row.segments as u64, "segment");
-        let command = command_line(&format!("drain {path}"), &root);
-        let text = format!("the directory still contains {left}; to move them, run `{command}`");
+        let text = format!("the directory still contains {left}; to move them, run `{drain}`");
         return Err(Error::new(ErrorKind::Invalid, text).into());
     }
-    let mut lost = change(target, output, |store| {
-        store.remove_directory(&row.path)?;
-        store.losses()
-    })?;
-    lost.retain(|loss| !loss.is_offline);
-    if output.is_json() {
-        let path = row.path.to_string_lossy();
-        return output.object(&json!({"removed": path, "abandoned": gives_up, "losses": lost}));
+    if gives_up && row.is_readable {
+        log::warn!("the directory can still be read: `{drain}` loses nothing");
     }
-    output.line(format_args!("removed {}", row.path.display()))?;
-    if gives_up {
+    let mut lost = if gives_up { possible_losses(&reports, row) } else { Vec::new() };
+    if !output.is_json() {
+        print_losses(&lost, output)?;
+        output.flush()?;
+    }
+    if args.apply.is_given {
+        // The store saves what it can still read, so this may be less than the plan has.
+        lost = change(target, output, |store| {
+            store.remove_directory(&row.path)?;
+            store.losses()
+        })?;
+        lost.retain(|loss| gives_up && !loss.is_offline);
+    }
+    let directory = row.path.to_string_lossy();
+    let verb = args.apply.tense("would remove", "removed");
+    let effect = args.apply.tense("can lose", "has lost");
+    let what = losses::summary(&lost).unwrap_or("no messages that it knows of".into());
+    let text = format!("{verb} {directory}; the store {effect} {what}");
+    let object = json!({"directory": directory, "abandoned": gives_up, "losses": lost});
+    args.apply.report(&root, object, text, output)?;
+    if args.apply.is_given && !lost.is_empty() && !output.is_json() {
         let add = command_line("disks add DIR", &root);
+        let restore = command_line("disks restore BACKUP", &root);
         output.line(format_args!("to add a replacement: {add}"))?;
-        // The store saves what it can still read, so this may be less than was announced.
-        let Some(summary) = losses::summary(&lost) else { return output.line("nothing was lost") };
-        let restore = command_line("restore BACKUP", &root);
-        output.line(format_args!("the store has lost {summary}"))?;
-        output.line(format_args!("to get them back from a backup: {restore}"))?;
+        output.line(format_args!("to get the messages back from a backup: {restore}"))?;
     }
     Ok(())
 }
 
-/// Prints what is lost if an offline directory is removed.
-fn print_cost(reports: &Reports, row: &DirectoryReport, output: &mut Output) -> Outcome<()> {
+/// Returns the messages that may be in an offline directory.
+fn possible_losses(reports: &Reports, row: &DirectoryReport) -> Vec<Loss> {
     let mut losses = reports.inspection.losses.clone();
     let may_be_here = |loss: &Loss| loss.directory.as_ref().is_none_or(|path| *path == row.path);
     losses.retain(|loss| loss.is_offline && may_be_here(loss));
-    if output.is_json() {
-        output.object(&json!({"losses": losses}))?;
-    } else {
-        let what = losses::summary(&losses).unwrap_or("no messages that the store knows of".into());
-        output.line(format_args!("removing {} can lose {what}", row.path.display()))?;
-        print_losses(&losses, output)?;
-    }
-    output.flush()
+    losses
 }
 
 fn absolute(path: &Path) -> Outcome<PathBuf> {

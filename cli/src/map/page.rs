@@ -45,7 +45,7 @@ pub fn page(status: &Status, health: &Health, trend: Option<Trend>) -> String {
     let _ = writeln!(
         out,
         "<header id=\"header\"><h1>{root}</h1><b class=\"verdict {class}\">{verdict}</b>\
-         <p>spanlog map, drawn {}. The store is {}.</p></header>",
+         <p>spanlog inspect map, drawn {}. The store is {}.</p></header>",
         time_text(status.time_ms),
         reports.map_or("not available", Reports::source)
     );

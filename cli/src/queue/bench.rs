@@ -27,7 +27,7 @@ pub struct BenchArgs {
     pub sizes: Vec<u64>,
     /// Number of records of each size [default: 128 MiB of records]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
-    pub records: Option<u64>,
+    pub count: Option<u64>,
     #[command(flatten)]
     pub options: QueueOptionArgs<AllFlags>,
 }
@@ -46,7 +46,7 @@ fn measure(args: &BenchArgs, dir: &Path, output: &mut Output) -> Outcome<()> {
     let queue = Queue::open(dir.join("queue"), args.options.options()?)?;
     let sizes = if args.sizes.is_empty() { &[128, 1024, 8192][..] } else { &args.sizes };
     for &size in sizes {
-        let records = args.records.unwrap_or(DEFAULT_BYTES / size.max(1));
+        let records = args.count.unwrap_or(DEFAULT_BYTES / size.max(1));
         let body = vec![7; usize::try_from(size).unwrap_or(usize::MAX)];
         let start = Instant::now();
         for _ in 0..records {

@@ -15,7 +15,7 @@ use crate::options::{Flags, OptionArgs, Usual};
 #[command(next_help_heading = "Queue")]
 pub struct QueueArgs<F: Flags = Usual> {
     /// Root directory of the queue. Holds the metadata, and the segments unless --directory
-    /// is given
+    /// is given. SPANLOG_ROOT does not apply, because it names a store
     #[arg(long, value_name = "DIR")]
     pub root: PathBuf,
     #[command(flatten)]

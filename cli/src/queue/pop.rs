@@ -1,6 +1,5 @@
 //! `spanlog queue pop` and `spanlog queue peek`: print records.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
@@ -8,7 +7,7 @@ use serde_json::{Value, json};
 use spanlog::{Error, ErrorKind, Queue, QueueBatch, QueueReader, QueueRecord, quantity};
 
 use super::opening::{QueueArgs, close_after};
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 
@@ -24,10 +23,10 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check for signals while waiting for records.
 const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The arguments of `spanlog queue pop`.
+/// The arguments of `spanlog queue pop` and `spanlog queue peek`.
 #[derive(Args, Debug)]
 pub struct PopArgs {
-    /// Maximum number of records [default: all]
+    /// Maximum number of records [default: all for pop, 1 for peek]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub count: Option<u64>,
     /// Name of the reader. Each reader gets all records; space is reused once all readers have
@@ -37,9 +36,6 @@ pub struct PopArgs {
     /// How long to wait for the next record if the queue is empty [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = quantity::parse_duration_ms)]
     pub wait: Option<u64>,
-    /// Do not acknowledge the records: the next pop returns them again
-    #[arg(long)]
-    pub no_ack: bool,
     /// Skip corrupt ranges with a warning instead of failing
     #[arg(long)]
     pub skip_damaged: bool,
@@ -47,42 +43,33 @@ pub struct PopArgs {
     pub queue: QueueArgs,
 }
 
-/// The arguments of `spanlog queue peek`.
-#[derive(Args, Debug)]
-pub struct PeekArgs {
-    /// Name of the reader. If it does not exist, the oldest record is printed
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    pub reader: String,
-    #[command(flatten)]
-    pub queue: QueueArgs,
-}
-
-/// Runs `spanlog queue pop`.
-pub fn run(args: &PopArgs, output: &mut Output) -> Outcome<()> {
+/// Runs `spanlog queue pop`, or `peek`, which acknowledges nothing.
+pub fn run(args: &PopArgs, is_peek: bool, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let queue = if args.no_ack && args.wait.is_none() {
+    let queue = if is_peek && args.wait.is_none() {
         args.queue.open_read_only()?
     } else {
         args.queue.open_existing()?
     };
-    let outcome = pop_all(args, &queue, &interrupt, output);
+    let outcome = pop_all(args, is_peek, &queue, &interrupt, output);
     close_after(&queue, outcome)
 }
 
 fn pop_all(
     args: &PopArgs,
+    is_peek: bool,
     queue: &Queue,
     interrupt: &Interrupt,
     output: &mut Output,
 ) -> Outcome<()> {
     let is_new = queue.stat()?.readers.iter().all(|reader| reader.name != args.reader);
-    if is_new && args.no_ack && args.wait.is_some() {
+    if is_new && is_peek && args.wait.is_some() {
         // A new reader that never acknowledges would keep all records for good.
-        let text = format!("--no-ack with --wait needs an existing reader: {}", args.reader);
+        let text = format!("peek with --wait needs an existing reader: {}", args.reader);
         return Err(Error::new(ErrorKind::Invalid, text).at(&args.queue.root).into());
     }
     let reader = queue.reader(&args.reader)?;
-    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut left = args.count.unwrap_or(if is_peek { 1 } else { u64::MAX });
     let mut batch = QueueBatch::new();
     let mut flushed = Instant::now();
     while left > 0 && !interrupt.is_set() {
@@ -96,7 +83,7 @@ fn pop_all(
         // Acknowledge only records that were written to the output.
         output.flush()?;
         left -= batch.len() as u64;
-        if let Some(end) = batch.end().filter(|_| !args.no_ack) {
+        if let Some(end) = batch.end().filter(|_| !is_peek) {
             reader.ack_up_to(end)?;
             if flushed.elapsed() >= FLUSH_INTERVAL {
                 queue.flush()?;
@@ -158,21 +145,6 @@ fn print(record: &QueueRecord, output: &mut Output) -> Outcome<()> {
     output.bytes(b"\n")
 }
 
-/// Runs `spanlog queue peek`.
-///
-/// # Errors
-/// `invalid` if the queue is empty.
-pub fn peek(args: &PeekArgs, output: &mut Output) -> Outcome<()> {
-    let queue = args.queue.open_read_only()?;
-    let record = queue.reader(&args.reader).and_then(|reader| retry_after_drop(|| reader.peek()));
-    let outcome = match record {
-        Ok(Some(record)) => print(&record, output),
-        Ok(None) => Err(empty_queue(&args.queue.root)),
-        Err(error) => Err(error.into()),
-    };
-    close_after(&queue, outcome)
-}
-
 /// Returns a record in JSON: as text if it is valid UTF-8, otherwise in base64.
 fn record_object(record: &QueueRecord) -> Value {
     let (text, base64) = crate::message::text_or_base64(&record.body);
@@ -183,9 +155,4 @@ fn record_object(record: &QueueRecord) -> Value {
         "body": text,
         "body_base64": base64,
     })
-}
-
-/// Returns the error for an empty queue.
-fn empty_queue(root: &Path) -> Failure {
-    Error::new(ErrorKind::Invalid, "the queue is empty").at(root).into()
 }

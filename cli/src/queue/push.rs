@@ -30,7 +30,7 @@ pub struct PushArgs {
     pub batch: u32,
     /// Print one line after each push: the number of records so far and their end position
     #[arg(long)]
-    pub acks: bool,
+    pub receipts: bool,
     #[command(flatten)]
     pub queue: QueueArgs<Creating>,
 }
@@ -79,7 +79,7 @@ impl Pusher<'_> {
         self.pushed += self.bodies.len() as u64;
         self.bodies.clear();
         self.end = Some(end);
-        if self.args.acks {
+        if self.args.receipts {
             self.report()?;
             self.output.flush()?;
         }
@@ -104,7 +104,7 @@ impl Pusher<'_> {
 
     fn finish(&mut self) -> Outcome<()> {
         self.push()?;
-        if self.args.acks { Ok(()) } else { self.report() }
+        if self.args.receipts { Ok(()) } else { self.report() }
     }
 
     fn report(&mut self) -> Outcome<()> {

@@ -116,7 +116,7 @@ pub struct Merge<'a> {
     heads: BinaryHeap<Reverse<(Position, usize)>>,
     /// Numbers of the cursors whose next message is not fetched yet.
     empty: Vec<usize>,
-    verify: bool,
+    skips_damage: bool,
 }
 
 #[derive(Debug)]
@@ -130,13 +130,13 @@ struct Cursor {
 }
 
 impl<'a> Merge<'a> {
-    /// Creates a stream without queues. With `verify`, checksums are verified, and a message that
+    /// Creates a stream without queues. It verifies checksums. With `skips_damage`, a message that
     /// cannot be read becomes [`Step::Failed`] instead of ending the stream.
-    pub fn new(store: &'a Store, filter: &'a TagFilter, verify: bool) -> Self {
+    pub fn new(store: &'a Store, filter: &'a TagFilter, skips_damage: bool) -> Self {
         let cursors = Vec::new();
         let heads = BinaryHeap::new();
         let empty = Vec::new();
-        Self { store, filter, cursors, heads, empty, verify }
+        Self { store, filter, cursors, heads, empty, skips_damage }
     }
 
     /// Adds queues. Returns the number of messages to skip at the start of the stream: for
@@ -179,7 +179,7 @@ impl<'a> Merge<'a> {
             let cursor = &mut self.cursors[at];
             let head = match cursor.fetch(self.store, self.filter) {
                 Ok(head) => head,
-                Err(error) if self.verify && is_local(&error) => {
+                Err(error) if self.skips_damage && is_local(&error) => {
                     cursor.next += 1;
                     return Ok(Step::Failed(error));
                 }
@@ -197,10 +197,9 @@ impl<'a> Merge<'a> {
         let cursor = &mut self.cursors[at];
         let batch = cursor.batch.as_ref().expect("a cursor in the heap has a batch");
         let stored = batch.get(cursor.returned).expect("the batch contains the next message");
-        let decoded = if self.verify { stored.decode_verified() } else { stored.decode() };
-        let step = match decoded {
+        let step = match stored.decode_verified() {
             Ok(view) => Step::Message(visit(&view)),
-            Err(error) if self.verify => Step::Failed(error),
+            Err(error) if self.skips_damage => Step::Failed(error),
             Err(error) => return Err(error),
         };
         cursor.returned += 1;

@@ -13,13 +13,14 @@ fn config(cli: &Cli, name: &str) -> Value {
 }
 
 fn import(cli: &Cli, table: &Value) {
-    cli.run_with("cursors import", json!({ "offsetTable": table }).to_string().as_bytes()).text();
+    cli.run_with("cursors import --apply", json!({ "offsetTable": table }).to_string().as_bytes())
+        .text();
 }
 
 /// Returns the message with which `hand-over` fails.
 #[track_caller]
 fn refusal(cli: &Cli, arguments: &str, code: i32) -> String {
-    cli.run(&format!("hand-over --json {arguments}")).error(code)["message"].to_string()
+    cli.run(&format!("rocketmq hand-over --json {arguments}")).error(code)["message"].to_string()
 }
 
 /// Unpacks the store of a real broker, and writes `broker.conf`.
@@ -38,9 +39,9 @@ fn of_broker(version: &str) -> Cli {
 fn files_are_written_and_the_printed_lines_pass_the_check() {
     let cli = Cli::filled(900);
     import(&cli, &json!({"web@billing": {"0": 7, "2": 300}}));
-    cli.run("recover --directory @/a=draining --directory @/b").text();
-    let text = cli.run("hand-over").text();
-    let expected = "# spanlog hand-over updated 1 topic and the offsets of 1 cursor\n\
+    cli.run("recover --apply --directory @/a=draining --directory @/b").text();
+    let text = cli.run("rocketmq hand-over").text();
+    let expected = "# spanlog updated 1 topic and the offsets of 1 cursor\n\
         storePathRootDir=@store\nstorePathCommitLog=@a,@b\nreadOnlyCommitLogStorePaths=@a\n\
         mappedFileSizeCommitLog=65536\nmappedFileSizeConsumeQueue=6000000\n\
         messageIndexEnable=true\nmaxHashSlotNum=305\nmaxIndexNum=1220\n";
@@ -51,7 +52,7 @@ fn files_are_written_and_the_printed_lines_pass_the_check() {
     assert_eq!(offsets, json!({"offsetTable": {"web@billing": {"0": 7, "1": 0, "2": 300}}}));
 
     fs::write(cli.path("broker.conf"), text).unwrap();
-    let again = cli.run("hand-over --conf @/broker.conf --json").object();
+    let again = cli.run("rocketmq hand-over --conf @/broker.conf --json").object();
     assert_eq!([&again["changed_topics"], &again["changed_offsets"]], [0, 0]);
     assert_eq!(again["settings"]["maxIndexNum"], "1220");
 }
@@ -67,12 +68,12 @@ fn files_of_a_broker_are_extended_and_never_set_back() {
         };
         let before = files();
         let topics = config(&cli, "topics.json");
-        cli.run("hand-over --conf @/broker.conf").text_with_warnings();
+        cli.run("rocketmq hand-over --conf @/broker.conf").text_with_warnings();
         assert_eq!(files(), before);
 
         import(&cli, &json!({"Orders@billing": {"0": 1, "2": 5}}));
         cli.run("append --topic Orders --queue 5 more").text();
-        cli.run("hand-over --conf @/broker.conf").text();
+        cli.run("rocketmq hand-over --conf @/broker.conf").text();
         let offsets = config(&cli, "consumerOffset.json");
         let billing = json!({"0": 9, "1": 9, "2": 5, "3": 2, "5": 0});
         assert_eq!(offsets["offsetTable"]["Orders@billing"], billing);
@@ -99,9 +100,9 @@ fn backup_replaces_an_empty_file_and_an_invalid_file_is_kept() {
     assert!(refusal(&cli, "", 3).contains("cannot parse consumerOffset.json"));
     assert_eq!(fs::read(&path).unwrap(), b"{");
     // A running broker may be in the middle of writing the file.
-    assert_eq!(cli.run("groups --json").object()["groups"][0]["lag"], 22);
+    assert_eq!(cli.run("rocketmq groups --json").object()["groups"][0]["lag"], 22);
     fs::write(&path, "").unwrap();
-    cli.run("hand-over").text();
+    cli.run("rocketmq hand-over").text();
     let offsets = config(&cli, "consumerOffset.json");
     assert_eq!(offsets["offsetTable"]["web@billing"], json!({"0": 8, "1": 2, "2": 0}));
 }
@@ -127,7 +128,7 @@ fn key_index_is_built_in_the_size_that_the_broker_expects() {
     fs::write(cli.path("broker.conf"), format!("storePathRootDir={}\n{sizes}", cli.text("store")))
         .unwrap();
     for (arguments, slots, entries) in [("", 4882, 19531), ("--conf @/broker.conf", 10, 100)] {
-        cli.run(&format!("hand-over {arguments}")).text_with_warnings();
+        cli.run(&format!("rocketmq hand-over {arguments}")).text_with_warnings();
         let files = fs::read_dir(cli.path("store/index")).unwrap();
         let files: Vec<_> = files.map(|file| fs::read(file.unwrap().path()).unwrap()).collect();
         assert_eq!((files.len(), files[0].len()), (1, 40 + 4 * slots + 20 * entries));
@@ -139,7 +140,7 @@ fn key_index_is_built_in_the_size_that_the_broker_expects() {
 fn names_that_a_broker_refuses_are_reported() {
     let cli = Cli::filled(3);
     import(&cli, &json!({"web@a.b": {"0": 1}}));
-    let output = cli.run("hand-over --json");
+    let output = cli.run("rocketmq hand-over --json");
     assert_eq!(output.object_with_warnings()["changed_offsets"], 0);
     assert!(output.stderr.contains("skipping cursor a.b"), "{output:?}");
     cli.run(&format!("append --topic {} --queue 70000 body", "t".repeat(128))).text();
@@ -168,7 +169,7 @@ fn topics_of_the_embedded_broker_keep_their_queues() {
         store.set_state(&format!("rocketmq/topic/{topic}"), Some(br#"{"queues":8}"#)).unwrap();
     }
     store.close().unwrap();
-    cli.run("hand-over").text();
+    cli.run("rocketmq hand-over").text();
     let table = &config(&cli, "topics.json")["topicConfigTable"];
     assert_eq!([&table["web"]["writeQueueNums"], &table["empty"]["writeQueueNums"]], [8, 8]);
 }
@@ -177,7 +178,7 @@ fn topics_of_the_embedded_broker_keep_their_queues() {
 fn groups_of_a_broker_are_shown_with_their_lag() {
     for version in ["v49", "v5"] {
         let cli = of_broker(version);
-        let report = cli.run("groups --conf @/broker.conf --json").object_with_warnings();
+        let report = cli.run("rocketmq groups --conf @/broker.conf --json").object_with_warnings();
         let orders = json!({"topic": "Orders", "queues": 4, "messages": 36});
         assert!(report["topics"].as_array().unwrap().contains(&orders), "{report}");
         let mut groups = report["groups"].as_array().unwrap().iter();
@@ -190,7 +191,7 @@ fn groups_of_a_broker_are_shown_with_their_lag() {
             [16, 0, 2, 7]
         );
         assert!(done["age_ms"].is_null() && behind["age_ms"].is_u64(), "{billing}");
-        let text = cli.run("groups --conf @/broker.conf").text_with_warnings();
+        let text = cli.run("rocketmq groups --conf @/broker.conf").text_with_warnings();
         let is_row = |line: &str| line.split_whitespace().take(3).eq(["billing", "Orders", "16"]);
         assert!(text.lines().any(is_row) && !text.contains("RMQ_SYS"), "{text}");
         assert!(!cli.path("store/.spanlog").exists());

@@ -37,8 +37,8 @@ fn other_commands_cannot_change_saved_options() {
     assert!(refused.code == 2 && refused.stderr.contains("spanlog config"), "{refused:?}");
     assert!(!run_with(&["append", "--help"], b"").text().contains("--durability"));
     cli.run("config --retention unlimited").text();
-    assert_eq!(cli.run("clean --json").object()["deleted"], 0);
-    assert_ne!(cli.run("clean --retention 0s --json").object()["deleted"], 0);
+    assert_eq!(cli.run("clean --apply --json").object()["deleted"], 0);
+    assert_ne!(cli.run("clean --apply --min-age 0s --json").object()["deleted"], 0);
     assert_eq!(cli.run("config --json").object()["options"]["retention"], "unlimited");
 }
 
@@ -59,7 +59,7 @@ fn commands_join_a_program_that_shares_the_store() {
     assert!(cli.run(append).stderr.contains("changed from read-write to draining"));
     let roles: Vec<_> = program.disks().unwrap().iter().map(|disk| disk.role).collect();
     assert_eq!(roles[..3], [Role::Draining, Role::ReadWrite, Role::ReadWrite]);
-    assert_eq!(cli.run("clean --retention 0s --json").object()["deleted"], 9);
+    assert_eq!(cli.run("clean --apply --min-age 0s --json").object()["deleted"], 9);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn locked_error_says_how_to_share_the_store() {
 fn backup_and_store_without_saved_options_delete_nothing() {
     let cli = Cli::filled(100);
     cli.run("config --retention 1h --delete-hours 5").text();
-    cli.run("copy --to @/backup").text();
+    cli.run("copy @/backup").text();
     let backup = cli.run("config --root @/backup --json").object();
     assert_eq!(backup["options"]["retention"], "unlimited");
     assert_eq!(backup["options"]["delete_hours"], "05");

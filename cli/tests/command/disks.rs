@@ -49,14 +49,14 @@ fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
     assert_eq!((code, found["problems"][0]["kind"].as_str()), (7, Some("offline")));
 
     let early = cli.run("disks add @/b");
-    assert_eq!(follow(&cli, &early.stderr, "to replace it").code, 7);
+    assert_eq!(follow(&cli, &early.stderr, "to replace it").code, 0);
 
     let shown = String::from_utf8(cli.run("disks").stdout).unwrap();
     let asked = follow(&cli, &shown, "gone for good");
-    assert_eq!((asked.code, roles(&cli).len()), (7, 2), "{asked:?}");
+    assert_eq!((asked.code, roles(&cli).len()), (0, 2), "{asked:?}");
     let listed = String::from_utf8_lossy(&asked.stdout);
     assert!(listed.contains(" of web, stored") && listed.contains("offline  web"), "{listed}");
-    assert_eq!(follow(&cli, &asked.stderr, "to give up").code, 0);
+    cli.run("disks remove @/b --apply").text_with_warnings();
     cli.run("disks add @/b").text_with_warnings();
     let (code, found) = report(&cli);
     assert_eq!((code, found["problems"][0]["kind"].as_str()), (0, Some("abandoned")));
@@ -73,15 +73,6 @@ fn the_command_answers_although_a_system_call_hangs() {
 }
 
 #[test]
-fn the_earlier_flag_still_removes_a_directory() {
-    let cli = Cli::filled(2000);
-    fs::rename(cli.path("b"), cli.path("lost")).unwrap();
-    assert_eq!(cli.run("disks --remove @/b").code, 7);
-    assert_eq!(cli.run("disks --remove @/b --allow-offline").code, 0);
-    assert_eq!(roles(&cli).len(), 1);
-}
-
-#[test]
 fn directories_of_a_stopped_and_of_a_running_store_are_changed() {
     let cli = Cli::filled(2000);
     let mut program = None;
@@ -92,8 +83,8 @@ fn directories_of_a_stopped_and_of_a_running_store_are_changed() {
         assert_eq!(roles(&cli), ["read-write", "read-write", "draining"]);
         follow(&cli, &cli.run("disks").text(), "is drained").text();
         assert_eq!(roles(&cli).len(), 2);
-        let used = cli.run("disks remove @/a --abandon");
-        assert!(used.code == 3 && used.stderr.contains("spanlog drain"), "{used:?}");
+        let used = cli.run("disks remove @/a --apply");
+        assert!(used.code == 3 && used.stderr.contains("spanlog disks drain"), "{used:?}");
         program =
             program.or_else(|| Store::open(cli.path("store"), Options::new().shared(true)).ok());
     }

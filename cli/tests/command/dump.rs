@@ -55,7 +55,7 @@ fn dump_supports_all_file_types() {
     assert_eq!((slots.len(), values(&slots[0], "start")), (2, vec!["0"]));
     let table = elements(&cli, "store/.spanlog/queues");
     assert_eq!(values(&table[0], "queue"), ["web/0: 0..667", "web/1: 0..667", "web/2: 0..666"]);
-    cli.run_with("cursors import", br#"{"offsetTable":{"web@billing":{0:3,1:4}}}"#).text();
+    cli.run_with("cursors import --apply", br#"{"offsetTable":{"web@billing":{0:3,1:4}}}"#).text();
     let cursors = elements(&cli, "store/.spanlog/journal");
     assert_eq!(values(&cursors[0], "settings").len(), 1);
     assert_eq!(

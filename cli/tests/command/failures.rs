@@ -96,7 +96,7 @@ fn missing_input_file_creates_no_store() {
 fn empty_directory_is_not_a_store() {
     let cli = Cli::new();
     fs::create_dir(cli.path("store")).unwrap();
-    for row in ["inspect", "read", "disks", "clean", "recover", "destroy --yes"] {
+    for row in ["inspect", "read", "disks", "clean", "recover", "destroy --apply"] {
         let error = cli.run(&format!("{row} --json")).error(3);
         assert_eq!(error["message"], "no store found", "{row}");
         assert_eq!(fs::read_dir(cli.path("store")).unwrap().count(), 0, "{row}");
@@ -169,12 +169,12 @@ fn few_file_descriptors_are_sufficient() {
         assert!(output.status.success(), "{output:?}");
         serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap()
     };
-    let line = "append --topic web --lines --queues 200 --segment-size 4KiB --json --no-acks";
+    let line = "append --topic web --lines --queues 200 --segment-size 4KiB --json --summary";
     assert_eq!(run_limited(line)["appended"], 3000);
     assert!(fs::read_dir(cli.path("store/commitlog")).unwrap().count() > 64);
-    assert_eq!(run_limited("read --topic web --verify --summary --json")["messages"], 3000);
+    assert_eq!(run_limited("read --topic web --skip-damaged --summary --json")["messages"], 3000);
     run_limited("append --topic web --durable --json one-more");
-    assert_eq!(run_limited("read --topic web --verify --summary --json")["messages"], 3001);
+    assert_eq!(run_limited("read --topic web --skip-damaged --summary --json")["messages"], 3001);
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn missing_directory_is_offline() {
     assert!(text.stderr.contains("--allow-offline"), "{text:?}");
     let found = cli.run("inspect --allow-offline --json").object();
     assert!(!found["offline"].as_array().unwrap().is_empty(), "{found}");
-    let read = cli.run("read --allow-offline --verify --summary --json");
+    let read = cli.run("read --allow-offline --skip-damaged --summary --json");
     assert_eq!(read.error(7)["kind"], "offline");
     let summary = String::from_utf8(read.stdout).unwrap();
     assert!(summary.contains("\"damaged\":0"), "{summary}");
@@ -204,7 +204,7 @@ fn directory_of_another_store_is_foreign() {
 }
 
 #[test]
-fn read_verify_continues_after_corrupt_message() {
+fn read_can_continue_after_corrupt_message() {
     let cli = Cli::filled(300);
     let message = cli.run("read --count 100 --json").objects().remove(99);
     let segment = cli.run("inspect --json").object()["segments"][0]["path"].clone();
@@ -214,13 +214,15 @@ fn read_verify_continues_after_corrupt_message() {
     let at = bytes[position..].windows(4).position(|w| w == b"line").unwrap();
     bytes[position + at] ^= 1;
     fs::write(segment, bytes).unwrap();
-    let read = cli.run("read --verify --summary --json");
+    let stopped = cli.run("read --bodies");
+    assert_eq!((stopped.code, String::from_utf8_lossy(&stopped.stdout).lines().count()), (11, 99));
+    let read = cli.run("read --skip-damaged --summary --json");
     let error = read.error(11);
     assert_eq!((&error["kind"], &error["path"]), (&json!("corrupt"), &json!(segment)));
     assert_eq!(error["offset"], message["position"]);
     let summary: serde_json::Value = serde_json::from_slice(&read.stdout).unwrap();
     assert_eq!((&summary["messages"], &summary["damaged"]), (&json!(299), &json!(1)));
-    let text = cli.run("read --verify --summary");
+    let text = cli.run("read --skip-damaged --summary");
     assert_eq!(text.code, 11);
     assert!(text.stderr.contains("error: corrupt: 1 message cannot be read"), "{text:?}");
 }
@@ -241,7 +243,8 @@ fn full_disk_refuses_appends_but_not_reads() {
     let full = cli.run_with(line, input.repeat(10_000).as_bytes());
     let error = full.error(5);
     let acks = String::from_utf8(full.stdout).unwrap().lines().count();
-    let read = cli.run("read --root @/small/s --verify --summary --json").object_with_warnings();
+    let read =
+        cli.run("read --root @/small/s --skip-damaged --summary --json").object_with_warnings();
     let disks = cli.run("inspect --root @/small/s --json").object_with_warnings();
     assert_eq!(error["kind"], "full");
     assert!(acks > 1000, "{acks}");

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::run::{Cli, command, run_with};
 
@@ -27,14 +27,14 @@ fn append(cli: &Cli, words: &str) {
 }
 
 #[test]
-fn tail_prints_last_messages_and_follows_writer() {
+fn read_prints_last_messages_and_follows_writer() {
     let cli = Cli::filled(500);
-    let last = cli.run("tail -n 3 --bodies").text();
+    let last = cli.run("read -n 3 --bodies").text();
     assert_eq!(last.lines().count(), 3);
     assert!(last.lines().last().unwrap().ends_with("line 499"), "{last}");
-    assert_eq!(cli.run("tail -n 0").text(), "");
-    assert_eq!(cli.run("tail -n 9999 --json").objects().len(), 500);
-    let (mut child, mut lines) = start(&cli, "tail -f -n 2 --topic web --json");
+    assert_eq!(cli.run("read -n 0").text(), "");
+    assert_eq!(cli.run("read -n 9999 --json").objects().len(), 500);
+    let (mut child, mut lines) = start(&cli, "read -f -n 2 --topic web --json");
     let first = queues_and_bodies(lines.by_ref().take(2));
     assert!(first[1].1.ends_with("line 499"), "{first:?}");
     append(&cli, "--queue 1 fresh");
@@ -49,7 +49,7 @@ fn tail_prints_last_messages_and_follows_writer() {
 
 /// The last messages with a tag can be far from the end of the log, and all in one queue.
 #[test]
-fn tail_finds_last_messages_with_tag() {
+fn read_finds_last_messages_with_tag() {
     let cli = Cli::new();
     let append = |words: &str| cli.run(&format!("append --segment-size 64KiB {words}")).text();
     append("--topic web --tags paid --queue 1 p0");
@@ -59,10 +59,10 @@ fn tail_finds_last_messages_with_tag() {
     cli.run_with(words, many.as_bytes()).text();
     append("--topic web --tags paid --queue 1 p2");
     append("--topic web --tags shipped --queue 0 s0");
-    let tail = |words: &str| cli.run(&format!("tail --bodies {words}")).text();
+    let tail = |words: &str| cli.run(&format!("read --bodies {words}")).text();
     assert_eq!(tail("-n 2 --tags paid"), "p1\np2\n");
     assert_eq!(tail("-n 9 --tags paid"), "p0\np1\np2\n");
-    let both = cli.run_with("tail --bodies -n 2 --tags paid||shipped", b"").text();
+    let both = cli.run_with("read --bodies -n 2 --tags paid||shipped", b"").text();
     assert_eq!(both, "p2\ns0\n");
     assert_eq!(tail("-n 3 --tags unknown"), "");
     assert_eq!(tail("-n 0 --tags paid"), "");
@@ -106,8 +106,8 @@ fn cursors_import_list_reset_copy_and_export() {
     let cli = Cli::filled(30);
     assert_eq!(cli.run("cursors list --json").text(), "");
     let text = r#"{"offsetTable":{"web@billing":{0:5,1:3},"web@audit":{2:1}}}"#;
-    let imported = cli.run_with("cursors import --json", text.as_bytes()).object();
-    assert_eq!(imported, json!({"cursors": 2}));
+    let imported = cli.run_with("cursors import --apply --json", text.as_bytes()).object();
+    assert_eq!(imported["cursors"], 2);
     let rows = cli.run("cursors lag --topic web --name billing --json").objects();
     assert_eq!(rows.len(), 1);
     assert_eq!(rows[0]["lag"]["messages"], 5 + 7 + 10);
@@ -115,20 +115,28 @@ fn cursors_import_list_reset_copy_and_export() {
     let table = cli.run("cursors list").text();
     assert_eq!(table.lines().count(), 3, "{table}");
     assert!(cli.run("cursors lag").text().contains("billing"));
-    cli.run("cursors copy --topic web --name billing --as copy").text();
-    cli.run("cursors reset --topic web --name billing --to end").text();
-    cli.run("cursors reset --topic web --name audit --queue 2 --to 7").text();
-    cli.run("cursors delete --topic web --name copy").text();
+    cli.run("cursors copy --topic web --name billing copy").text();
+    cli.run("cursors reset --apply --topic web --name billing --to end").text();
+    cli.run("cursors reset --apply --topic web --name audit --queue 2 --offset 7").text();
+    cli.run("cursors delete --apply --topic web --name copy").text();
     let exported = cli.run("cursors export").text();
     assert!(exported.contains("\"web@billing\":{0:10,1:10,2:10"), "{exported}");
     assert!(exported.contains("\"web@audit\":{0:0,1:0,2:7"), "{exported}");
-    let back = cli.run_with("cursors import --json", exported.as_bytes()).object();
-    assert_eq!(back, json!({"cursors": 2}));
-    let missing = cli.run("cursors delete --topic web --name copy --json").error(3);
+    let back = cli.run_with("cursors import --apply --json", exported.as_bytes()).object();
+    assert_eq!(back["cursors"], 2);
+    let missing = cli.run("cursors delete --apply --topic web --name copy --json").error(3);
     assert_eq!(missing["kind"], "invalid");
-    cli.run("cursors reset --topic web --name audit --to 7 --json").error(2);
-    let malformed = cli.run_with("cursors import --json", b"{\"offsetTable\":3}").error(3);
+    for place in ["--to 7", "--offset 7", "--queue 2 --to end", "--since 7 --to end", ""] {
+        cli.run(&format!("cursors reset --topic web --name audit {place} --json")).error(2);
+    }
+    for (time, lag) in [("2999-01-01T00:00:00Z", false), ("0", true)] {
+        cli.run(&format!("cursors reset --topic web --name audit --since {time} --apply")).text();
+        let audit = cli.run("cursors list --name audit --json").object();
+        assert_eq!(audit["lag"]["messages"] != 0, lag, "{time}");
+    }
+    let malformed = cli.run_with("cursors import --apply --json", b"{\"offsetTable\":3}").error(3);
     assert_eq!(malformed["offset"], 15);
-    let past_end = cli.run("cursors reset --topic web --name audit --queue 2 --to 70 --json");
+    let past_end =
+        cli.run("cursors reset --apply --topic web --name audit --queue 2 --offset 70 --json");
     assert_eq!(past_end.error(3)["limit"], 10);
 }

@@ -25,19 +25,19 @@ fn overwrite(cli: &Cli, name: &str) {
     fs::write(&path, bytes).unwrap();
 }
 
-/// Regression test: `read --verify`, which the hint recommends, failed with the same hint.
+/// Regression test: `read --skip-damaged`, which the hint recommends, failed with the same hint.
 #[test]
 fn hints_for_corrupt_store_work() {
     let cli = Cli::filled(2000);
     overwrite(&cli, "a/00000000000000000000");
-    let parts = ["spanlog verify", "spanlog read --verify", "spanlog repair"];
+    let parts = ["spanlog verify", "spanlog read --skip-damaged", "spanlog repair"];
     hint(&cli, "read --topic web", 11, &parts);
     // Without the offset table, opening the store scans the whole log.
     fs::remove_file(cli.path("store/.spanlog/queues")).unwrap();
     hint(&cli, "read --topic web", 11, &parts);
 
     assert_eq!(cli.run("verify").code, 1);
-    let read = cli.run("read --verify --json");
+    let read = cli.run("read --skip-damaged --json");
     let left = String::from_utf8(read.stdout).unwrap().lines().count();
     assert!((1990..2000).contains(&left), "{left} messages are left");
     assert_eq!(cli.run("repair --apply").code, 0);
@@ -51,13 +51,13 @@ fn hints_for_corrupt_store_work() {
 fn hints_for_missing_directory_work() {
     let cli = Cli::filled(2000);
     fs::rename(cli.path("b"), cli.path("lost")).unwrap();
-    let remove = "spanlog disks remove DIR --abandon";
+    let remove = "spanlog disks remove DIR --apply";
     hint(&cli, "read --topic web", 7, &["--allow-offline reads", remove]);
     hint(&cli, "append --topic web --allow-offline more", 7, &[remove]);
 
-    let summary = cli.run("read --verify --summary --allow-offline --json");
+    let summary = cli.run("read --skip-damaged --summary --allow-offline --json");
     assert!(!summary.stdout.is_empty(), "{summary:?}");
-    assert_eq!(cli.run("disks remove @/b --abandon").code, 0);
+    assert_eq!(cli.run("disks remove @/b --apply").code, 0);
     assert_eq!(cli.run("append --topic web more").code, 0);
     cli.run("verify").text();
 }
@@ -124,6 +124,6 @@ fn interrupted_destroy_can_be_finished() {
     let cli = Cli::filled(100);
     fs::write(cli.path("store/.spanlog/destroying"), "").unwrap();
     advice(&cli, "append --topic web more", 3, "destroy it again to finish");
-    assert_eq!(cli.run("destroy --yes").code, 0);
+    assert_eq!(cli.run("destroy --apply").code, 0);
     assert_eq!(cli.run("append --topic web more").code, 0);
 }

@@ -5,20 +5,24 @@ use crate::run::{Cli, run_with};
 #[test]
 fn metrics_omit_the_counters_of_the_writer() {
     let cli = Cli::filled(10);
-    let text = cli.run("metrics").text();
+    let text = cli.run("inspect metrics").text();
     assert!(text.contains("\nspanlog_appended_messages_total 10\n"), "{text}");
     assert!(text.ends_with("# EOF\n") && !text.contains("flush_seconds"), "{text}");
-    assert_eq!(cli.run("metrics --json").object()["appended_messages"], 10);
+    assert_eq!(cli.run("inspect metrics --json").object()["appended_messages"], 10);
 }
 
 #[test]
-fn trim_deletes_whole_segments() {
+fn clean_before_a_position_deletes_whole_segments() {
     let cli = Cli::new();
     for _ in 0..3 {
         cli.run(&format!("append --segment-size 4096 --topic t {}", "x".repeat(3000))).text();
     }
-    assert_eq!(cli.run("trim --before 5000 --json").object()["start"], 4096);
-    assert_eq!(cli.run("trim --before 0").text(), "the log starts at 4096\n");
+    assert_eq!(cli.run("clean --before 5000 --json").object()["deleted"], 1);
+    assert_eq!(cli.run("clean --apply --before 5000 --json").object()["start"], 4096);
+    assert_eq!(
+        cli.run("clean --apply --before 0").text(),
+        "0 segments deleted (0 B); the log starts at 4096\n"
+    );
     assert_eq!(cli.run("read --json").objects().len(), 2);
 }
 
@@ -27,7 +31,7 @@ fn a_deleted_topic_is_not_read() {
     let cli = Cli::new();
     cli.run("append --topic old one").text();
     cli.run("append --topic kept two").text();
-    assert_eq!(cli.run("delete-topic --topic old").text(), "deleted topic old\n");
+    assert!(cli.run("delete-topic --apply --topic old").text().starts_with("deleted topic old "));
     assert_eq!(cli.run("read --json").object()["topic"], "kept");
     cli.run("verify").text();
 }
@@ -39,7 +43,7 @@ fn entries_of_the_state_are_set_listed_and_deleted() {
     cli.run("state set --ttl 1d lock/ab two").text();
     assert_eq!(cli.run("state get lock/a").text(), "one");
     assert!(cli.run("state list").text().starts_with("lock/a  one\nlock/ab (expires 2"));
-    cli.run("state delete lock/a").text();
+    cli.run("state delete --apply lock/a").text();
     assert_eq!(cli.run("state get --json lock/a").error(3)["kind"], "invalid");
     let entry = cli.run("state list --json lock/").object();
     assert!(entry["value"] == "two" && entry["expires_ms"].is_i64(), "{entry}");

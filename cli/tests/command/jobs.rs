@@ -1,4 +1,4 @@
-//! Tests for `spanlog jobs`.
+//! Tests for the jobs of `spanlog cursors`.
 
 use std::time::Duration;
 
@@ -24,24 +24,28 @@ fn jobs_are_managed_while_a_shared_store_is_in_use() {
     let job = delivery.iter().next().unwrap();
     cursor.dead_letter(job.lease(), Some("no such user")).unwrap();
 
-    let counts = json!({
-        "topic": "mail", "name": "workers", "ready": 1, "running": 1, "delayed": 0, "dead": 1,
-    });
-    assert_eq!(cli.run("jobs count --json").object(), counts);
+    let counts = json!({"ready": 1, "running": 1, "delayed": 0, "dead": 1});
+    assert_eq!(cli.run("cursors list --json").object()["counts"], counts);
     let line = r#"spanlog_jobs{topic="mail",cursor="workers",state="running"} 1"#;
-    assert!(cli.run("metrics").text().contains(line));
-    let running = cli.run(&format!("jobs list {CURSOR} --state running --json")).object();
+    assert!(cli.run("inspect metrics").text().contains(line));
+    let running = cli.run(&format!("cursors jobs {CURSOR} --state running --json")).object();
     assert_eq!(running["text"], "runs");
-    assert!(cli.run(&format!("jobs list {CURSOR} --state dead")).text().contains("no such user"));
-    assert_eq!(cli.run(&format!("jobs purge {CURSOR}")).text().trim(), "purged 1 ready job");
-    cli.run(&format!("jobs purge {CURSOR} --state running --json")).error(3);
-    assert_eq!(cli.run(&format!("jobs redrive {CURSOR} --json")).object()["redriven"], 1);
-    assert_eq!(cli.run(&format!("jobs list {CURSOR} --json")).object()["text"], "dies");
+    assert!(
+        cli.run(&format!("cursors jobs {CURSOR} --state dead")).text().contains("no such user")
+    );
+    assert!(cli.run(&format!("cursors purge {CURSOR}")).text().starts_with("would purge 1 ready"));
+    assert_eq!(
+        cli.run(&format!("cursors purge --apply {CURSOR}")).text().trim(),
+        "purged 1 ready job"
+    );
+    cli.run(&format!("cursors purge --apply {CURSOR} --state running --json")).error(3);
+    assert_eq!(cli.run(&format!("cursors redrive {CURSOR} --json")).object()["redriven"], 1);
+    assert_eq!(cli.run(&format!("cursors jobs {CURSOR} --json")).object()["text"], "dies");
 
-    cli.run("delete-topic --topic mail --json").error(9);
-    cli.run("delete-topic --topic mail --force").text();
+    cli.run("delete-topic --apply --topic mail --json").error(9);
+    cli.run("delete-topic --apply --topic mail --force").text();
     cursor.close().unwrap();
     store.close().unwrap();
-    assert!(cli.run("jobs count --json").objects().is_empty());
-    cli.run(&format!("jobs redrive {CURSOR} --json")).error(3);
+    assert!(cli.run("cursors list --json").objects().is_empty());
+    cli.run(&format!("cursors redrive {CURSOR} --json")).error(3);
 }

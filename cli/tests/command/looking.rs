@@ -1,4 +1,4 @@
-//! Commands that only look change nothing, whatever state the store or queue is in.
+//! Commands that only look or plan change nothing, whatever state the store or queue is in.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,51 +14,60 @@ const LOOKING: &[&str] = &[
     "read",
     "read --topic unknown --queue 7",
     "query --topic web key",
-    "get 0",
-    "tail",
+    "query --by position 0",
+    "read --last 10",
     "parked delayed",
     "parked transactions",
+    "parked cancel --topic web key",
+    "parked rollback unknown",
     "cursors list",
     "cursors lag",
     "cursors export",
-    "jobs count",
-    "jobs list --topic web --name billing",
+    "cursors jobs --topic web --name billing",
+    "cursors purge --topic web --name billing",
+    "cursors reset --topic web --name billing --to end",
+    "cursors delete --topic web --name billing",
     "state list",
     "state get key",
+    "state delete key",
     "inspect",
+    "inspect metrics",
+    "inspect map",
     "disks",
-    "rebalance",
-    "metrics",
-    "clean --dry-run --retention 1ms",
-    "verify",
-    "repair",
-    "truncate --at 0",
-    "replication",
-    "map",
-    "export",
-    "groups",
+    "disks rebalance",
+    "clean --min-age 1ms",
+    "clean --before 65536",
+    "delete-topic --topic web",
     "destroy",
+    "verify",
+    "recover",
+    "repair",
+    "replication",
+    "replication truncate --at 0",
+    "rocketmq groups",
     "queue config",
     "queue peek",
     "queue peek --reader unknown",
-    "queue pop --no-ack",
+    "queue peek --count 9",
     "queue stat",
     "queue verify",
 ];
 
 /// The other commands: they change a store, or do not open one.
-const OTHERS: &str = "init, append, trim, delete-topic, recover, serve, promote, import, copy, \
-    hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
-    parked rollback, parked hand-over, cursors config, cursors reset, cursors copy, cursors delete, \
-    cursors import, queue init, queue push, queue bench, queue import, disks add, disks remove, \
-    disks role, drain, restore, state set, state delete, jobs purge, jobs redrive";
+const OTHERS: &str = "init, append, serve, replication promote, import, copy, rocketmq hand-over, \
+    bench, dump, generate completions, generate man, parked deliver, parked commit, \
+    cursors config, cursors copy, cursors import, cursors redrive, queue init, queue push, \
+    queue pop, queue bench, queue import, disks add, disks remove, disks role, disks drain, \
+    disks restore, state set";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {
     let words: Vec<_> = parent.split_whitespace().chain(["-h"]).collect();
     let help = run_with(&words, b"").text();
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let rows = lines.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("   "));
+    let is_heading = |line: &str| line.ends_with(':') && !line.starts_with(' ');
+    let lines = help.lines().skip_while(|line| !is_heading(line));
+    let lines = lines.take_while(|line| !["Arguments:", "Options:"].contains(line));
+    let rows = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = rows.filter_map(|row| row.split_whitespace().next()).filter(|name| *name != "help");
     let below: Vec<_> = names.flat_map(|name| commands(&format!("{parent} {name}"))).collect();
     if below.is_empty() { vec![parent.trim().to_owned()] } else { below }
@@ -93,7 +102,7 @@ fn look(cli: &Cli, state: &str) -> BTreeSet<&'static str> {
         let flag = if line.ends_with("config") { "" } else { "--shared" };
         for shared in ["", flag] {
             let ran = cli.run(&format!("{line} --root @/{root} {shared}"));
-            assert!(ran.code != 2 || line == "destroy", "{line}: {ran:?}");
+            assert!(ran.code != 2, "{line}: {ran:?}");
             failed.extend((ran.code != 0).then_some(line));
         }
         let after = contents(&cli.path(""));
@@ -122,7 +131,7 @@ fn looking_changes_nothing() {
     let options = QueueOptions::new().segment_size(4096).background(false);
     let queue = Queue::open(cli.path("queue"), options).unwrap();
     queue.reader("sender").and_then(|_| queue.push(b"tea")).unwrap();
-    let refused = BTreeSet::from(["destroy", "read --topic unknown --queue 7"]);
+    let refused = BTreeSet::from(["parked rollback unknown", "read --topic unknown --queue 7"]);
     assert_eq!(look(&cli, "open"), refused);
 
     store.close().and(queue.close()).unwrap();
@@ -142,7 +151,7 @@ fn looking_at_a_shared_queue_leaves_no_reader() {
         [(); 2].map(|()| Queue::open(cli.path("store"), options.clone()).unwrap());
     owner.push(b"tea").unwrap();
     assert_eq!(cli.run("queue peek --shared").text(), "tea\n");
-    assert_eq!(cli.run("queue pop --no-ack --wait 1ms --shared").code, 3);
+    assert_eq!(cli.run("queue peek --wait 1ms --shared").code, 3);
     for queue in [&owner, &client] {
         assert_eq!(&*queue.peek().unwrap().unwrap().body, b"tea");
     }

@@ -47,13 +47,13 @@ fn read_filters_by_tag_and_time() {
     assert_eq!(cli.run("read --tags none --json").objects().len(), 0);
     let time = all[6]["stored_ms"].as_i64().unwrap();
     for time in [time.to_string(), humantime_of(&cli, 6)] {
-        let line = format!("read --from-time {time} --json");
+        let line = format!("read --since {time} --json");
         assert_eq!(bodies(&cli.run(&line).objects()), expected(6..10), "{time}");
-        let line = format!("read --from-time {time} --tags even --topic t --json");
+        let line = format!("read --since {time} --tags even --topic t --json");
         assert_eq!(bodies(&cli.run(&line).objects()), expected([6, 8]), "{time}");
     }
-    assert_eq!(cli.run("read --from-time 2999-01-01T00:00:00Z --json").objects().len(), 0);
-    for invalid in ["--from-time yesterday", "--from-time 5 --from 3", "--tags ||"] {
+    assert_eq!(cli.run("read --since 2999-01-01T00:00:00Z --json").objects().len(), 0);
+    for invalid in ["--since yesterday", "--since 5 --offset 3", "--tags ||"] {
         assert_eq!(cli.run(&format!("read {invalid}")).code, 2, "{invalid}");
     }
 }
@@ -78,7 +78,7 @@ fn query_finds_messages_by_key_id_and_tag() {
     assert_eq!(by_id, [all[2].clone()]);
     let from = &all[3]["stored_ms"];
     let to = &all[5]["stored_ms"];
-    let line = format!("query --topic t all --from-time {from} --to-time {to} --json");
+    let line = format!("query --topic t all --since {from} --until {to} --json");
     assert_eq!(bodies(&cli.run(&line).objects()), expected([5, 4, 3]));
     assert!(cli.run("query --topic t n4").text().contains("body 4"));
     assert_eq!(cli.run("query --topic t none").text(), "");
@@ -87,18 +87,22 @@ fn query_finds_messages_by_key_id_and_tag() {
 }
 
 #[test]
-fn get_finds_messages_by_position_and_id() {
+fn query_finds_messages_by_position_and_id() {
     let (cli, all) = filled();
     let position = &all[7]["position"];
-    assert_eq!(cli.run(&format!("get {position} --json")).object(), all[7]);
-    assert_eq!(cli.run(&format!("get {position} --body")).text(), "body 7");
+    assert_eq!(cli.run(&format!("query --by position {position} --json")).object(), all[7]);
+    assert_eq!(cli.run(&format!("query --by position {position} --body")).text(), "body 7");
     let id = all[7]["properties"]["UNIQ_KEY"].as_str().unwrap();
-    assert_eq!(cli.run(&format!("get --topic t {id} --json")).object(), all[7]);
+    assert_eq!(cli.run(&format!("query --by id --topic t {id} --json")).object(), all[7]);
     let offset_id = format!("7F00000100002A9F{:016X}", position.as_u64().unwrap());
-    assert_eq!(cli.run(&format!("get --topic t {offset_id} --json")).object(), all[7]);
-    for invalid in ["get 1", "get --topic u 7F00000100002A9F0000000000000000", "get nowhere"] {
-        let error = cli.run(&format!("{invalid} --json")).error(3);
-        assert_eq!(error["kind"], json!("invalid"), "{invalid}");
+    assert_eq!(cli.run(&format!("query --by id --topic t {offset_id} --json")).object(), all[7]);
+    assert_eq!(cli.run(&format!("query --by id --topic t {offset_id} --until 5")).text(), "");
+    assert_eq!(cli.run(&format!("query --by position {position} --topic u")).text(), "");
+    assert_eq!(cli.run("query --topic t all --body").text(), "body 9");
+    assert_eq!(cli.run("query --topic t none --body").code, 3);
+    assert_eq!(cli.run("query --by position 1 --json").error(3)["kind"], json!("invalid"));
+    for invalid in ["query --by position nowhere", "query all"] {
+        assert_eq!(cli.run(invalid).code, 2, "{invalid}");
     }
 }
 

@@ -17,6 +17,7 @@ mod lookups;
 mod messages;
 mod operating;
 mod parked;
+mod plans;
 mod queue;
 mod replication;
 mod reports;

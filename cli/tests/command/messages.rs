@@ -27,7 +27,13 @@ fn json_message_has_documented_fields() {
         "position",
         "size_bytes",
         "stored_ms",
+        "store_host",
         "born_ms",
+        "born_host",
+        "flag",
+        "sys_flag",
+        "reconsume_times",
+        "prepared_position",
         "tags",
         "keys",
         "properties",
@@ -78,7 +84,7 @@ fn text_and_binary_bodies_round_trip() {
 fn appended_lines_round_trip() {
     let cli = Cli::new();
     let mut input = b"first\n\n  with blanks \r\n\xFF\xFE\nlast without newline".to_vec();
-    let summary = cli.run_with("append --topic t --lines --json --no-acks", &input).object();
+    let summary = cli.run_with("append --topic t --lines --json --summary", &input).object();
     assert_eq!(summary["appended"], 5);
     assert_eq!(summary["body_bytes"].as_u64().unwrap(), input.len() as u64 - 4);
     input.push(b'\n');
@@ -125,7 +131,7 @@ fn acks_report_queue_offset_and_position() {
             assert!(bodies.iter().map(|m| m["body"].as_str().unwrap()).eq(numbers));
         }
     }
-    let text = cli.run_with("append --topic a --lines --acks", b"x\ny\n").text();
+    let text = cli.run_with("append --topic a --lines --receipts", b"x\ny\n").text();
     let rows: Vec<_> = text.lines().collect();
     assert!(rows[0].starts_with("a/0 #0 at position "), "{text}");
     assert!(rows[2].starts_with("appended 2 messages"), "{text}");
@@ -149,25 +155,25 @@ fn read_merges_queues_in_log_order() {
     let positions: Vec<_> = found.iter().map(|m| m["position"].as_u64().unwrap()).collect();
     assert!(positions.is_sorted() && positions.len() == 1000);
     assert_eq!(found[999]["body"], "INFO key-999 line 999");
-    let some = cli.run("read --topic web --queue 1 --from 300 --count 2 --json").objects();
+    let some = cli.run("read --topic web --queue 1 --offset 300 --count 2 --json").objects();
     let offsets: Vec<_> = some.iter().map(|m| m["offset"].as_u64().unwrap()).collect();
     assert_eq!(offsets, [300, 301]);
-    assert_eq!(cli.run("read --topic web --queue 2 --from 333").text(), "");
-    let past_end = cli.run("read --topic web --queue 2 --from 999");
+    assert_eq!(cli.run("read --topic web --queue 2 --offset 333").text(), "");
+    let past_end = cli.run("read --topic web --queue 2 --offset 999");
     assert_eq!((past_end.code, past_end.stdout.len()), (0, 0));
     assert!(past_end.stderr.contains("web/2: offset 999 is past the end, 333"), "{past_end:?}");
 }
 
 #[test]
-fn read_verify_reports_counts() {
+fn summary_reports_counts() {
     let cli = Cli::filled(500);
-    let summary = cli.run("read --verify --summary --json").object();
+    let summary = cli.run("read --summary --json").object();
     assert_eq!((&summary["messages"], &summary["damaged"]), (&json!(500), &json!(0)));
-    assert_eq!((&summary["queues"], &summary["verified"]), (&json!(3), &json!(true)));
-    let text = cli.run("read --verify --summary --topic web --queue 0").text();
+    assert_eq!(summary["queues"], 3);
+    let text = cli.run("read --summary --topic web --queue 0").text();
     assert!(text.starts_with("read 167 messages from 1 consume queue"), "{text}");
     assert!(text.contains("all checksums are valid"), "{text}");
-    assert_eq!(cli.run("read --verify --json").objects().len(), 500);
+    assert_eq!(cli.run("read --json").objects().len(), 500);
 }
 
 #[test]
@@ -177,7 +183,7 @@ fn a_command_with_ids_can_be_repeated() {
     let second = cli.run("append --topic t --id a --json other").object();
     assert_eq!((&second["queue"], &second["position"]), (&json!(1), &first["position"]));
     assert_eq!((first.get("is_duplicate"), &second["is_duplicate"]), (None, &json!(true)));
-    let words = cli.words("append --topic t --lines --id-column 2 --json --no-acks");
+    let words = cli.words("append --topic t --lines --id-column 2 --json --summary");
     let summary = run_with(&words, b"x a\ny b\nz b\n").object();
     assert_eq!((&summary["appended"], &summary["duplicates"]), (&json!(1), &json!(2)));
     let stored = cli.run("read --topic t --queue 1 --json").object();

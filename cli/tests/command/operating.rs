@@ -1,4 +1,4 @@
-//! Tests for `verify`, `repair`, `export`, `import`, `copy` and `map`.
+//! Tests for `verify`, `repair`, `import`, `copy`, `inspect map` and `disks restore`.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -66,7 +66,7 @@ fn damage_is_reported_planned_and_repaired() {
     assert_eq!(saved, before[at as usize..at as usize + saved.len()]);
     cli.run("verify").text();
     assert!(cli.run("repair --apply").text().contains("nothing to repair"));
-    let left = cli.run("read --summary --verify --json").object();
+    let left = cli.run("read --summary --skip-damaged --json").object();
     assert_eq!((&left["messages"], &left["damaged"]), (&json!(1999), &json!(0)));
 }
 
@@ -124,7 +124,7 @@ fn append_varied_messages(cli: &Cli) {
 /// Removes the fields that an import does not preserve.
 fn imported_fields(line: &Value) -> Value {
     let mut line = line.clone();
-    for name in ["position", "stored_ms", "store_host"] {
+    for name in ["position", "size_bytes", "stored_ms", "store_host"] {
         line.as_object_mut().unwrap().remove(name);
     }
     line
@@ -134,14 +134,12 @@ fn imported_fields(line: &Value) -> Value {
 fn exported_messages_can_be_imported() {
     let cli = Cli::new();
     append_varied_messages(&cli);
-    let exported = cli.run("export").text();
+    let exported = cli.run("read --json").text();
     let file = cli.text("all.jsonl");
-    let summary = cli.run(&format!("export --output {file} --json")).object();
-    assert_eq!(summary["messages"], 6);
-    assert_eq!(fs::read_to_string(&file).unwrap(), exported);
+    fs::write(&file, &exported).unwrap();
     let imported = cli.run(&format!("import {file} --root @/other --segment-size 256KiB --json"));
     assert_eq!(imported.object()["messages"], 6);
-    let again = cli.run("export --root @/other").objects();
+    let again = cli.run("read --json --root @/other").objects();
     let first: Vec<Value> =
         exported.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(
@@ -151,8 +149,7 @@ fn exported_messages_can_be_imported() {
     assert!(bodies(&cli, "other") == bodies(&cli, "store"));
     assert!(first.iter().any(|line| line["body_base64"] == "/wAB"), "{exported}");
     cli.run("verify --root @/other").text();
-    // Export does not overwrite files, and import reports the number of an invalid line.
-    assert_eq!(cli.run(&format!("export --output {file}")).code, 1);
+    // Import reports the number of an invalid line.
     let bad = cli.run_with("import - --json", b"{\"topic\":\"a\",\"queue\":0}\n{\"topic\":1}\n");
     let error = bad.error(3);
     assert!(error["message"].as_str().unwrap().contains("line 2"), "{error}");
@@ -170,7 +167,7 @@ fn saved_records_can_be_imported() {
     overwrite(&segment, 300, b"XXXX");
     // Without the offset table, opening the store scans the whole log.
     fs::remove_file(cli.path("store/.spanlog/queues")).unwrap();
-    assert_eq!(cli.run("recover --on-damage truncate").code, 0);
+    assert_eq!(cli.run("recover --apply --on-damage truncate").code, 0);
     let left = bodies(&cli, "store").split(|&byte| byte == b'\n').count();
     assert!(left < 10, "{left} messages are left");
     let dir = cli.path("store/.spanlog/saved");
@@ -212,16 +209,17 @@ fn compressed_bodies_are_decompressed() {
     let long = "x".repeat(4096);
     assert_eq!((read.code, read.stdout), (11, format!("{long}\n{long}\nlast\n").into_bytes()));
     assert!(read.stderr.contains("cannot decompress the body"), "{}", read.stderr);
-    assert_eq!(cli.run("get 0 --body").stdout, long.as_bytes());
+    assert_eq!(cli.run("query --by position 0 --body").stdout, long.as_bytes());
     let segment = cli.text("store/commitlog/00000000000000000000");
     let dumped = run_with(&["dump", &segment, "--count", "1"], b"").text();
     assert!(dumped.contains("decompressed"), "{dumped}");
     assert!(dumped.contains("4096 bytes: xxx"), "{dumped}");
 
-    let exported = cli.run("export").text();
-    cli.run_with("import - --root @/other --segment-size 64KiB", exported.as_bytes()).text();
+    let exported = cli.run("read --json");
+    assert_eq!(exported.code, 11);
+    cli.run_with("import - --root @/other --segment-size 64KiB", &exported.stdout).text();
     for store in ["store", "other"] {
-        let lines = cli.run(&format!("export --root @/{store}")).objects();
+        let lines = self::lines(&cli.run(&format!("read --json --root @/{store}")));
         let flags_and_body = |line: &Value| (line["sys_flag"].clone(), line["body"].clone());
         let found: Vec<_> = lines.iter().map(flags_and_body).collect();
         let expected = [(0, &*long), (0, &*long), (1, "tea"), (0, "last")];
@@ -233,14 +231,14 @@ fn compressed_bodies_are_decompressed() {
 fn copy_preserves_messages() {
     let cli = Cli::filled(2000);
     let line =
-        "copy --to @/new --to-directory @/c --to-directory @/d --to-segment-size 16KiB --json";
+        "copy @/new --copy-directory @/c --copy-directory @/d --copy-segment-size 16KiB --json";
     let copied = cli.run(line).object();
     assert_eq!((&copied["records"], &copied["is_sound"]), (&json!(2000), &json!(true)));
     assert_eq!(copied["segment_size"], 16_384);
-    let automatic = cli.run("copy --to @/automatic --to-segment-size 0 --json").object();
+    let automatic = cli.run("copy @/automatic --copy-segment-size 0 --json").object();
     assert!(automatic["segment_size"].as_u64() >= Some(8 << 20));
     let messages = |root: &str| {
-        let lines = cli.run(&format!("export --root @/{root}")).objects();
+        let lines = cli.run(&format!("read --json --root @/{root}")).objects();
         let strip = |mut line: Value| {
             line.as_object_mut().unwrap().remove("position");
             line
@@ -263,8 +261,8 @@ fn repeated_copy_adds_new_messages() {
     let cli = Cli::filled(2000);
     let offsets = r#"{"offsetTable":{"web@billing":{0:10,1:20}}}"#;
     fs::write(cli.path("offsets.json"), offsets).unwrap();
-    cli.run("cursors import @/offsets.json").text();
-    let copy = "copy --to @/backup --json";
+    cli.run("cursors import --apply @/offsets.json").text();
+    let copy = "copy @/backup --json";
     assert_eq!(cli.run(copy).object()["records"], 2000);
     assert_eq!(cli.run(copy).object()["records"], 0);
     // The first append also writes the new cursor to the log.
@@ -284,9 +282,7 @@ fn repeated_copy_adds_new_messages() {
 #[test]
 fn map_is_a_self_contained_page() {
     let cli = Cli::filled(2000);
-    let summary = cli.run("map --output @/map.html --json").object();
-    let page = fs::read_to_string(cli.path("map.html")).unwrap();
-    assert_eq!(summary["bytes"], page.len());
+    let page = cli.run("inspect map").text();
     for part in ["<svg", "start", "appended", "prefers-color-scheme: dark", "2 of 2"] {
         assert!(page.contains(part), "{part} is not on the page");
     }
@@ -294,15 +290,8 @@ fn map_is_a_self_contained_page() {
         assert!(!page.contains(external), "the page needs {external}");
     }
     let blocks = page.matches("title=\"positions ").count();
-    assert_eq!(summary["segments"], blocks, "one block for each segment");
-    // The page on standard output is the same, except for times and disk usage.
-    let constant_lines = |page: &str| {
-        let variable =
-            ["spanlog map, drawn", " old", "class=\"gauge\"", " % used", "headroom", "expires"];
-        let is_constant = |line: &&str| !variable.iter().any(|part| line.contains(part));
-        page.lines().filter(is_constant).map(str::to_owned).collect::<Vec<_>>()
-    };
-    assert_eq!(constant_lines(&cli.run("map").text()), constant_lines(&page));
+    let segments = cli.run("inspect --json").object()["segments"].take();
+    assert_eq!(segments.as_array().unwrap().len(), blocks, "one block for each segment");
 }
 
 /// The map shows each cursor at its first unacknowledged message.
@@ -311,8 +300,8 @@ fn map_shows_cursors() {
     let cli = Cli::filled(900);
     let text =
         r#"{"offsetTable":{"web@billing":{0:150,1:200,2:300},"web@done":{0:300,1:300,2:300}}}"#;
-    cli.run_with("cursors import", text.as_bytes()).text();
-    let page = cli.run("map").text();
+    cli.run_with("cursors import --apply", text.as_bytes()).text();
+    let page = cli.run("inspect map").text();
     let cursors =
         page.lines().filter(|line| line.contains("class=\"cursor\"") && line.contains("<path"));
     let [billing, done] = &*cursors.collect::<Vec<_>>() else { panic!("expected two cursors") };
@@ -340,8 +329,8 @@ fn conf_option_selects_the_store() {
     fs::write(cli.path("broker.conf"), conf).unwrap();
     assert_eq!(cli.run("verify --conf @/broker.conf --json").object()["records"], 500);
     assert_eq!(cli.run("repair --conf @/broker.conf --json").object()["actions"], json!([]));
-    assert_eq!(cli.run("export --conf @/broker.conf").objects().len(), 500);
-    assert!(cli.run("map --conf @/broker.conf").text().contains("</html>"));
+    assert_eq!(cli.run("read --json --conf @/broker.conf").objects().len(), 500);
+    assert!(cli.run("inspect map --conf @/broker.conf").text().contains("</html>"));
 }
 
 /// Regression test: the checkpoint counted as damage that no repair removed, and `repair --apply`
@@ -360,14 +349,18 @@ fn an_offline_end_of_the_log_needs_no_repair() {
 fn restore_puts_a_lost_disk_back_and_fails_while_messages_are_missing() {
     let cli = Cli::filled(2000);
     let before = bodies(&cli, "store");
-    cli.run("copy --to @/backup").text();
+    cli.run("copy @/backup").text();
     fs::remove_dir_all(cli.path("b")).unwrap();
-    assert_ne!(cli.run("restore @/backup").code, 0, "the directory was not removed yet");
-    cli.run("disks remove @/b --abandon").text_with_warnings();
-    let copied = cli.run("copy --root @/backup --to @/store");
-    assert!(copied.code != 0 && copied.stderr.contains("spanlog restore"), "{}", copied.stderr);
+    assert_ne!(cli.run("disks restore @/backup").code, 0, "the directory was not removed yet");
+    cli.run("disks remove @/b --apply").text_with_warnings();
+    let copied = cli.run("copy --root @/backup @/store");
+    assert!(
+        copied.code != 0 && copied.stderr.contains("spanlog disks restore"),
+        "{}",
+        copied.stderr
+    );
     assert!(cli.run("verify").text().contains("messages are lost: web/0 offsets"));
-    let restored = cli.run("restore --from @/backup --json").object_with_warnings();
+    let restored = cli.run("disks restore @/backup --json").object_with_warnings();
     assert_eq!(restored["missing"], json!([]));
     assert!(bodies(&cli, "store") == before);
     assert!(cli.run("verify").text().starts_with("no problems found"));

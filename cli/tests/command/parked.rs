@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spanlog::{Clock, Message, Options, OsDisk, Store};
 
-use crate::run::{Cli, run_with};
+use crate::run::Cli;
 
 /// Creates a store with an overdue message and the open transactions `a` and `b`.
 fn filled() -> Cli {
@@ -25,15 +25,24 @@ fn filled() -> Cli {
 #[test]
 fn messages_are_only_delivered_on_request() {
     let cli = filled();
-    let copy = format!("copy --to {}", cli.text("copy"));
-    let append = "append --topic t --key k --delay 2d later";
-    for line in [append, "recover", "clean", "repair --apply", &copy, &copy, "parked hand-over"] {
+    let copy = format!("copy {}", cli.text("copy"));
+    let append = "append --topic t --keys k --delay 2d later";
+    for line in [
+        append,
+        "recover --apply",
+        "clean --apply",
+        "repair --apply",
+        &copy,
+        &copy,
+        "rocketmq hand-over",
+    ] {
         cli.run(line).text();
         assert_eq!(cli.run("parked delayed --json").objects().len(), 2, "{line}");
     }
     cli.run("parked deliver").text();
     assert_eq!(cli.run("read --topic t --json").object()["body"], "overdue");
-    assert_eq!(cli.run("parked cancel --topic t k").text().trim(), "canceled 1 message");
+    assert_eq!(cli.run("parked cancel --topic t k --json").object()["canceled"], 1);
+    assert_eq!(cli.run("parked cancel --apply --topic t k").text().trim(), "canceled 1 message");
     assert!(cli.run("parked delayed --json").objects().is_empty());
 }
 
@@ -41,6 +50,7 @@ fn messages_are_only_delivered_on_request() {
 fn transactions_are_listed_and_decided() {
     let cli = filled();
     cli.run("parked rollback a").text();
+    cli.run("parked rollback --apply a").text();
     assert!(cli.run("parked transactions --min-age 1d").text().contains("2023-11-14"));
     cli.run("parked commit b").text();
     assert_eq!(cli.run("parked commit a --json").error(3)["kind"], "invalid");
@@ -51,27 +61,23 @@ fn transactions_are_listed_and_decided() {
 fn commands_work_as_clients_of_a_shared_store() {
     let cli = Cli::filled(1);
     let _owner = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();
-    let receipt = cli.run("append --shared --json --topic t --key k --delay 2d later").object();
+    let receipt = cli.run("append --shared --json --topic t --keys k --delay 2d later").object();
     assert_eq!(receipt["topic"], "rmq_sys_wheel_timer");
-    assert_eq!(cli.run("parked cancel --shared --json --topic t k").object()["canceled"], 1);
-    assert_eq!(cli.run("metrics --shared --json").object()["is_writer"], true);
-    cli.run("recover --shared --json").error(2);
+    assert_eq!(
+        cli.run("parked cancel --apply --shared --json --topic t k").object()["canceled"],
+        1
+    );
+    assert_eq!(cli.run("inspect metrics --shared --json").object()["is_writer"], true);
+    cli.run("recover --apply --shared --json").error(2);
 }
 
 #[test]
-fn the_old_name_is_a_hidden_alias() {
-    let cli = filled();
-    assert_eq!(cli.run("pending delayed --json").objects().len(), 1);
-    assert!(!run_with(&["--help"], b"").text().contains(" pending"));
-}
-
-#[test]
-fn clean_and_trim_move_parked_messages_without_delivering_them() {
-    for line in ["clean --retention 0s --json", "trim --before 131072 --json"] {
+fn clean_moves_parked_messages_without_delivering_them() {
+    for line in ["clean --min-age 0s --apply --json", "clean --apply --before 131072 --json"] {
         let cli = filled();
         let lines = "0123456789".repeat(1000) + "\n";
         cli.run_with("append --topic other --lines", lines.repeat(15).as_bytes()).text();
-        assert!(cli.run("clean --retention 0s --dry-run").text().contains("hint: "));
+        assert!(cli.run("clean --min-age 0s").text().contains("hint: "));
         assert_eq!(cli.run(line).object()["start"], 131_072, "{line}");
         assert_eq!(cli.run("parked delayed --json").objects().len(), 1, "{line}");
     }

@@ -33,7 +33,7 @@ fn pushed_lines_can_be_popped() {
     assert_eq!(cli.run("queue peek").text(), "line 1\n");
     let first = cli.run("queue pop --count 2 --json").objects();
     assert_eq!((&first[0]["body"], &first[1]["number"]), (&json!("line 1"), &json!(2)));
-    assert_eq!(cli.run("queue pop --count 1 --no-ack").text(), "line 3\n");
+    assert_eq!(cli.run("queue peek --count 2").text(), "line 3\nline 4\n");
     let rest = cli.run("queue pop --wait 10ms");
     assert_eq!((rest.code, &*rest.stdout), (0, &text[21..]));
     assert_eq!(cli.run("queue pop").text(), "");
@@ -68,7 +68,7 @@ fn full_and_missing_queues_have_exit_codes() {
 fn bench_removes_its_temporary_queue() {
     let cli = Cli::new();
     fs::create_dir(cli.path("in")).unwrap();
-    let words = ["queue", "bench", "--in", &cli.text("in"), "--records", "100", "--json"];
+    let words = ["queue", "bench", "--in", &cli.text("in"), "--count", "100", "--json"];
     let figures = run_with(&words, b"").objects();
     assert_eq!(figures.len(), 6);
     assert!(figures.iter().all(|row| row["records"] == 100));
@@ -116,7 +116,7 @@ fn inspecting_a_queue_respects_its_capacity() {
     cli.run(INIT_SMALL).text();
     cli.run_with("queue push --lines", &lines(100)).text();
     assert!(segment_files(&cli) <= 4);
-    for action in ["stat", "peek", "verify", "pop --count 1", "pop --no-ack"] {
+    for action in ["stat", "peek", "verify", "pop --count 1", "peek --count 9"] {
         let ran = cli.run(&format!("queue {action}"));
         let files = segment_files(&cli);
         assert!(ran.code == 0 && files <= 4, "{action}: {files} files, {ran:?}");

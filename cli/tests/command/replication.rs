@@ -96,13 +96,13 @@ fn a_standby_copies_the_log_and_is_promoted() {
     let refused = two.run("append --shared --topic t no");
     assert!(refused.code == 15 && refused.stderr.contains(&leader.address), "{refused:?}");
 
-    assert_eq!(two.run("promote --json").error(3)["kind"], "invalid");
+    assert_eq!(two.run("replication promote --json").error(3)["kind"], "invalid");
     leader.stop("TERM");
-    assert_eq!(two.run("promote --force --json").object()["state"], "leading");
+    assert_eq!(two.run("replication promote --force --json").object()["state"], "leading");
     two.run("append --shared --topic t --delay 1ms second").text();
     wait_until(|| bodies(&two) == ["first", "second"]);
     follower.stop("INT");
-    assert_eq!(two.run("recover --json").object()["was_clean"], true);
+    assert_eq!(two.run("recover --apply --json").object()["was_clean"], true);
 }
 
 #[test]
@@ -136,9 +136,9 @@ fn a_store_that_is_not_open_is_promoted_only_by_force() {
     let leader = three_segments();
     let server = Server::start(&leader, "");
     Server::start(&cli, &format!("--segment-size 4096 --leader {}", server.address)).stop("TERM");
-    assert_eq!(cli.run("promote --json").error(3)["kind"], "invalid");
+    assert_eq!(cli.run("replication promote --json").error(3)["kind"], "invalid");
     assert_eq!(report(&cli)["state"], "waiting");
-    assert_eq!(cli.run("promote --force --json").object()["state"], "leading");
+    assert_eq!(cli.run("replication promote --force --json").object()["state"], "leading");
     cli.run("append --topic t tea").text();
 }
 
@@ -146,13 +146,16 @@ fn a_store_that_is_not_open_is_promoted_only_by_force() {
 fn truncate_needs_apply_and_a_record() {
     let cli = three_segments();
     let end = report(&cli)["flushed"].clone();
-    let expected = json!({"applied": false, "range": {"start": 4096, "end": end}, "records": 2});
-    assert_eq!(cli.run("truncate --at 4096 --json").object(), expected);
+    let expected = json!({
+        "range": {"start": 4096, "end": end}, "records": 2,
+        "root": cli.text("store"), "applied": false,
+    });
+    assert_eq!(cli.run("replication truncate --at 4096 --json").object(), expected);
     for position in [4097, 1 << 20] {
-        assert_eq!(cli.run(&format!("truncate --at {position} --apply")).code, 3);
+        assert_eq!(cli.run(&format!("replication truncate --at {position} --apply")).code, 3);
     }
     assert_eq!(bodies(&cli).len(), 3);
-    let text = cli.run("truncate --at 4096 --apply").text_with_warnings();
+    let text = cli.run("replication truncate --at 4096 --apply").text_with_warnings();
     assert_eq!(text, format!("removed 2 records from position 4096 to {end}\n"));
     assert_eq!(cli.run("append --topic t tea --json").object()["offset"], 1);
     cli.run("verify").text();
@@ -161,7 +164,7 @@ fn truncate_needs_apply_and_a_record() {
 #[test]
 fn slaves_with_another_log_are_refused_with_a_reason() {
     let cli = three_segments();
-    cli.run("trim --before 4096").text();
+    cli.run("clean --apply --before 4096").text();
     for (end, reason) in [(100, "ends before"), (1 << 20, "is longer"), (4100, "within a record")] {
         // A server limits the rate of these warnings.
         let leader = Server::start(&cli, "");

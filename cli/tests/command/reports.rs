@@ -7,12 +7,12 @@ use std::process::{Child, ChildStdin, Stdio};
 
 use serde_json::json;
 
-use crate::run::{Cli, CommandOutput, command, run_with};
+use crate::run::{Cli, command, run_with};
 
 /// Starts an `append` that keeps the store open after its first message.
 fn writer(cli: &Cli) -> (Child, ChildStdin) {
     let words =
-        cli.words("append --topic live --lines --acks --directory @/a --segment-size 64KiB");
+        cli.words("append --topic live --lines --receipts --directory @/a --segment-size 64KiB");
     let mut child = command(&words).stdin(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(b"hello\n").unwrap();
@@ -48,15 +48,15 @@ fn read_only_commands_work_while_store_is_open() {
     assert_eq!(message["body"], "hello");
     assert_eq!(cli.run("inspect --json").object()["queues"][0]["bounds"]["max"], 1);
     assert!(cli.run("disks").text().contains("accepted"));
-    assert!(cli.run("clean --dry-run").text().contains("the last segment is never deleted"));
-    let locked = cli.run("clean --json").error(9);
+    assert!(cli.run("clean").text().contains("the last segment is never deleted"));
+    let locked = cli.run("clean --apply --json").error(9);
     assert_eq!(locked["kind"], "locked");
-    cli.run("recover --json").error(9);
-    cli.run("destroy --yes --json").error(9);
+    cli.run("recover --apply --json").error(9);
+    cli.run("destroy --apply --json").error(9);
     drop(stdin);
     assert!(child.wait().unwrap().success());
     let before = files(&cli);
-    for line in ["read", "inspect", "disks", "clean --dry-run", "recover --read-only"] {
+    for line in ["read", "inspect", "disks", "clean", "recover"] {
         cli.run(line).text();
     }
     assert!(before == files(&cli), "a read-only command changed a file");
@@ -108,11 +108,11 @@ fn disks_shows_usage_and_next_deletions() {
 }
 
 #[test]
-fn clean_deletes_what_the_dry_run_shows() {
+fn clean_deletes_what_its_plan_shows() {
     let cli = Cli::filled(2000);
-    let young = cli.run("clean --json").object();
+    let young = cli.run("clean --apply --json").object();
     assert_eq!((&young["deleted"], &young["start"]), (&json!(0), &json!(0)));
-    let plan = cli.run("clean --dry-run --retention 0ms --json").object();
+    let plan = cli.run("clean --min-age 0ms --json").object();
     let segments = plan["decisions"].as_array().unwrap().clone();
     let count = segments.len() - 1;
     assert!(count > 1, "{plan}");
@@ -120,7 +120,7 @@ fn clean_deletes_what_the_dry_run_shows() {
     assert_eq!(segments[0]["reason"], "expired");
     assert_eq!(segments[count]["reason"], "kept_last");
     assert!(fs::exists(segments[0]["path"].as_str().unwrap()).unwrap());
-    let text = cli.run("clean --retention 0ms").text();
+    let text = cli.run("clean --min-age 0ms --apply").text();
     assert!(text.contains(&format!("\n{count} segments deleted")), "{text}");
     for segment in &segments[..count] {
         assert!(!fs::exists(segment["path"].as_str().unwrap()).unwrap());
@@ -129,7 +129,7 @@ fn clean_deletes_what_the_dry_run_shows() {
     assert_eq!(cli.run("inspect --json").object()["watermarks"]["start"], *start);
     let first = cli.run("read --count 1 --json").object();
     assert!(first["position"].as_u64() >= start.as_u64());
-    let deleted = cli.run("read --topic web --queue 0 --from 0 --count 1 --json");
+    let deleted = cli.run("read --topic web --queue 0 --offset 0 --count 1 --json");
     assert_eq!(deleted.code, 0);
     assert!(deleted.stderr.contains("was deleted, continuing at"), "{deleted:?}");
 }
@@ -137,35 +137,33 @@ fn clean_deletes_what_the_dry_run_shows() {
 #[test]
 fn recover_reports_its_result() {
     let cli = Cli::filled(100);
-    let clean = cli.run("recover --json").object();
+    let clean = cli.run("recover --apply --json").object();
     assert_eq!((&clean["was_clean"], &clean["records"]), (&json!(true), &json!(0)));
     fs::remove_dir_all(cli.path("store/consumequeue")).unwrap();
     let _ = fs::remove_file(cli.path("store/.spanlog/offset_table"));
     fs::write(cli.path("store/abort"), "").unwrap();
-    let report = cli.run("recover --read-only --json").object_with_warnings();
+    let report = cli.run("recover --json").object_with_warnings();
     assert_eq!(report["was_clean"], false);
     assert!(!fs::exists(cli.path("store/consumequeue")).unwrap());
-    let done = cli.run("recover").text_with_warnings();
+    let done = cli.run("recover --apply").text_with_warnings();
     assert!(done.contains("was not closed cleanly"), "{done}");
     assert!(done.contains("rebuilt from the commit log"), "{done}");
     assert_eq!(cli.run("read --json").objects().len(), 100);
-    assert_eq!(cli.run("recover --json").object()["was_clean"], true);
+    assert_eq!(cli.run("recover --apply --json").object()["was_clean"], true);
 }
 
 #[test]
 fn destroy_keeps_files_of_others() {
     let cli = Cli::filled(100);
     fs::write(cli.path("a/mine.txt"), "keep").unwrap();
-    let asked = cli.run("destroy --json");
-    assert_eq!(asked.error(2)["kind"], "usage");
-    let done = cli.run("destroy --yes --json").object();
-    assert_eq!(done["destroyed"], cli.text("store"));
+    let done = cli.run("destroy --apply --json").object();
+    assert_eq!(done["root"], cli.text("store"));
     assert!(done["segments"].as_u64().unwrap() > 0);
     assert!(!fs::exists(cli.path("store")).unwrap());
     assert!(!fs::exists(cli.path("b")).unwrap());
     assert_eq!(fs::read_to_string(cli.path("a/mine.txt")).unwrap(), "keep");
     assert_eq!(fs::read_dir(cli.path("a")).unwrap().count(), 1);
-    cli.run("destroy --yes --json").error(3);
+    cli.run("destroy --apply --json").error(3);
 }
 
 #[test]
@@ -196,7 +194,7 @@ fn path_option_sets_directory_thresholds() {
 #[test]
 fn bench_removes_its_temporary_store() {
     let cli = Cli::new();
-    let line = "bench --in @/ --size 100 --messages 500 --threads 2 --batch 4 --json";
+    let line = "bench --in @/ --size 100 --count 500 --threads 2 --batch 4 --json";
     let words: Vec<_> = cli.words(line).into_iter().take(12).collect();
     let figures = run_with(&words, b"").objects();
     let names: Vec<_> = figures.iter().map(|figure| figure["name"].as_str().unwrap()).collect();
@@ -206,7 +204,7 @@ fn bench_removes_its_temporary_store() {
         assert!(figure["messages_per_s"].as_u64().unwrap() > 0);
     }
     assert_eq!(fs::read_dir(cli.path("")).unwrap().count(), 0);
-    let kept = cli.run("bench --size 100 --messages 10 --durable");
+    let kept = cli.run("bench --size 100 --count 10 --durable");
     assert!(kept.text().contains("durable"));
     assert_eq!(cli.run("read --topic spanlog_bench --json").objects().len(), 10);
 }
@@ -214,16 +212,14 @@ fn bench_removes_its_temporary_store() {
 #[test]
 fn manual_pages_and_completions_are_generated() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let text = run_with(&["completions", shell], b"").text();
+        let text = run_with(&["generate", "completions", shell], b"").text();
         assert!(text.contains("durability"), "{shell}");
     }
     let cli = Cli::new();
-    let text = run_with(&["man"], b"").text();
+    run_with(&["generate", "man", &cli.text("pages")], b"").text();
+    let text = fs::read_to_string(cli.path("pages/spanlog.1")).unwrap();
     assert!(text.contains(".TH spanlog 1") && text.contains("poisoned"), "{text}");
-    assert!(run_with(&["man", "read"], b"").text().contains("spanlog\\-read"));
-    run_with(&["man", "--dir", &cli.text("pages")], b"").text();
-    assert!(fs::exists(cli.path("pages/spanlog-append.1")).unwrap());
-    assert!(fs::exists(cli.path("pages/spanlog.1")).unwrap());
-    let CommandOutput { code, .. } = run_with(&["man", "nothing"], b"");
-    assert_eq!(code, 2);
+    for name in ["append", "disks-drain"] {
+        assert!(fs::exists(cli.path(&format!("pages/spanlog-{name}.1"))).unwrap(), "{name}");
+    }
 }

@@ -56,7 +56,7 @@ pub fn entries_below(dir: &Path) -> Vec<(PathBuf, Metadata)> {
 /// Returns the command with the given arguments, not yet started.
 pub fn command<S: AsRef<OsStr>>(args: &[S]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_spanlog"));
-    command.args(args).env_remove("NO_COLOR").stdin(Stdio::null());
+    command.args(args).env_remove("NO_COLOR").env_remove("SPANLOG_ROOT").stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -165,7 +165,7 @@ impl Cli {
         let cli = Self::new();
         let lines: String = (0..count).map(|n| format!("INFO key-{n} line {n}\n")).collect();
         let line = "append --directory @/a --directory @/b --segment-size 64KiB --topic web --lines \
-            --queues 3 --tag-column 1 --json --no-acks";
+            --queues 3 --tag-column 1 --json --summary";
         let summary = cli.run_with(line, lines.as_bytes()).object();
         assert_eq!(summary["appended"], count);
         cli

@@ -38,7 +38,7 @@ fn stop(child: &mut Child, acks: usize, signal: &str) -> BTreeMap<(u64, u64), u6
 
 fn check_acknowledged(cli: &Cli, acks: &BTreeMap<(u64, u64), u64>) {
     let mut found = BTreeMap::new();
-    for message in cli.run("read --verify --json").objects() {
+    for message in cli.run("read --skip-damaged --json").objects() {
         let number = |name: &str| message[name].as_u64().unwrap();
         found.insert((number("queue"), number("offset")), number("position"));
     }
@@ -54,13 +54,13 @@ fn killed_append_keeps_acknowledged_messages() {
         let mut child = feed(&cli, more);
         let acks = stop(&mut child, acks, "KILL");
         child.wait().unwrap();
-        let report = cli.run("recover --read-only --json").object();
+        let report = cli.run("recover --json").object();
         assert_eq!(report["was_clean"], false);
         check_acknowledged(&cli, &acks);
         // Recovery may warn about a partially written message.
-        cli.run("recover").text_with_warnings();
+        cli.run("recover --apply").text_with_warnings();
         check_acknowledged(&cli, &acks);
-        assert_eq!(cli.run("recover --json").object()["was_clean"], true);
+        assert_eq!(cli.run("recover --apply --json").object()["was_clean"], true);
     }
 }
 
@@ -75,7 +75,7 @@ fn interrupted_append_closes_store() {
         assert_eq!(child.wait().unwrap().code(), Some(130), "{stderr}");
         let error: Value = serde_json::from_str(&stderr).unwrap();
         assert_eq!(error["error"]["kind"], "interrupted");
-        assert_eq!(cli.run("recover --json").object()["was_clean"], true);
+        assert_eq!(cli.run("recover --apply --json").object()["was_clean"], true);
         check_acknowledged(&cli, &acks);
         assert_eq!(cli.run("read --json").objects().len(), acks.len());
     }
@@ -84,7 +84,7 @@ fn interrupted_append_closes_store() {
 #[test]
 fn append_waiting_for_input_can_be_interrupted() {
     let cli = Cli::new();
-    let words = cli.words("append --topic t --lines --acks");
+    let words = cli.words("append --topic t --lines --receipts");
     let mut child = command(&words).stdin(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(b"one\n").unwrap();
@@ -120,16 +120,17 @@ fn append_stops_quietly_if_pipe_is_closed() {
     let cli = Cli::new();
     let child = feed(&cli, "");
     assert_eq!(first_line(child), (Some(1), String::new()));
-    assert_eq!(cli.run("recover --json").object()["was_clean"], true);
+    assert_eq!(cli.run("recover --apply --json").object()["was_clean"], true);
 }
 
-/// Regression test: SIGXFSZ killed `export` if the size of files was limited.
+/// Regression test: SIGXFSZ killed the command if the size of files was limited.
 #[test]
-fn export_reports_file_size_limit() {
+fn read_reports_file_size_limit() {
     let cli = Cli::filled(100);
     let mut limited = Command::new("sh");
-    limited.args(["-c", "ulimit -f 1; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_spanlog")]);
-    let output = limited.args(cli.words("export --output @/e")).output().unwrap();
+    limited.args(["-c", "ulimit -f 1; exec \"$@\" >\"$0\"", &cli.text("output")]);
+    limited.arg(env!("CARGO_BIN_EXE_spanlog"));
+    let output = limited.args(cli.words("read --json")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code().is_some() && text.contains("(os error 27)"), "{output:?}");
 }

@@ -37,13 +37,13 @@ fn control_characters_are_escaped() {
     assert_eq!(appended.code, 0, "{appended:?}");
     let offsets = serde_json::json!({"offsetTable": {(format!("t@{NAME}")): {"0": 0}}});
     let offsets = offsets.to_string();
-    assert_eq!(run("cursors import", offsets.as_bytes()).0, 0);
+    assert_eq!(run("cursors import --apply", offsets.as_bytes()).0, 0);
     for command in [
         "inspect",
         "disks",
         "read",
         "query --topic t k",
-        "clean --dry-run",
+        "clean",
         "recover",
         "verify",
         "repair",
@@ -59,6 +59,6 @@ fn control_characters_are_escaped() {
     std::fs::write(cli.path(NAME).join(".spanlog/store"), "spanlog 9\n").unwrap();
     for json in ["", " --json"] {
         assert_eq!(run(&format!("inspect{json}"), b"").0, 10);
-        assert_eq!(run(&format!("destroy --yes{json}"), b"").0, 10);
+        assert_eq!(run(&format!("destroy --apply{json}"), b"").0, 10);
     }
 }

@@ -98,7 +98,7 @@ pub fn copy_failed(
     let is_kept = |(name, _): &(&str, &str)| *name != "DELAY" && !name.starts_with("TIMER_");
     let mut properties = broker.parse_properties(view.properties().filter(is_kept))?;
     let source = format!("{}/{}", view.topic(), view.queue());
-    // So that `spanlog jobs` sends a dead letter back to the queue of the first attempt.
+    // So that a redrive sends a dead letter back to the queue of the first attempt.
     if properties.get("RETRY_TOPIC").is_none() {
         properties.others.push(("DLQ_SOURCE", &source));
     }

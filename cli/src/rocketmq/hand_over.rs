@@ -1,8 +1,7 @@
-//! `spanlog hand-over`: prepares a store for a RocketMQ broker.
+//! `spanlog rocketmq hand-over`: prepares a store for a RocketMQ broker.
 
 use std::path::Path;
 
-use clap::Args;
 use serde_json::json;
 use spanlog::{Error, ErrorKind, Store, Verification};
 
@@ -12,19 +11,20 @@ use crate::broker::topics::{self, Topics};
 use crate::broker::{self, Object};
 use crate::conf::{Conf, INDEX_ENTRIES, INDEX_SLOTS};
 use crate::failure::Outcome;
-use crate::opening::StoreArgs;
+use crate::opening::Target;
 use crate::output::{Output, counted};
 use crate::verify::run_steps;
 
-const AFTER_HELP: &str = "\
+/// The end of the help.
+pub const AFTER_HELP: &str = "\
 Examples:
-  spanlog hand-over --root /data/log >> broker.conf
-  spanlog hand-over --conf broker.conf
+  spanlog rocketmq hand-over --root /data/log >> broker.conf
+  spanlog rocketmq hand-over --conf broker.conf
 
 The command adds the missing topics and queues to config/topics.json, advances the offsets in
-config/consumerOffset.json to those of the cursors, and does the work of `spanlog parked
-hand-over`. It never removes a topic or moves an offset back, so it can be repeated. Then it
-completes the key index, verifies the store, and prints the lines that broker.conf needs.
+config/consumerOffset.json to those of the cursors, and tells the broker which delayed messages are
+still to be delivered. It never removes a topic or moves an offset back, so it can be repeated. Then
+it completes the key index, verifies the store, and prints the lines that broker.conf needs.
 
 With --conf, it checks that a broker with this file would load the store, and rebuilds the key
 index if the broker expects another size. No other process may have the store open.
@@ -35,17 +35,8 @@ store is open, 11 if it is damaged; see `spanlog --help` for others.
 In JSON the output is one object: settings (the keys and values for broker.conf), changed_topics,
 changed_offsets (the number of cursors).";
 
-/// The arguments of `spanlog hand-over`.
-#[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
-pub struct HandOverArgs {
-    #[command(flatten)]
-    pub store: StoreArgs,
-}
-
-/// Runs `spanlog hand-over`.
-pub fn run(args: &HandOverArgs, output: &mut Output) -> Outcome<()> {
-    let mut target = args.store.target()?;
+/// Runs `spanlog rocketmq hand-over`.
+pub fn run(mut target: Target, output: &mut Output) -> Outcome<()> {
     // Without background threads, nothing is delivered or deleted.
     target.options.background = false;
     target.options.deliver = true;
@@ -71,8 +62,7 @@ pub fn run(args: &HandOverArgs, output: &mut Output) -> Outcome<()> {
     }
     let topics = counted(topics as u64, "topic");
     let offsets = counted(offsets as u64, "cursor");
-    output
-        .line(format_args!("# spanlog hand-over updated {topics} and the offsets of {offsets}"))?;
+    output.line(format_args!("# spanlog updated {topics} and the offsets of {offsets}"))?;
     output.bytes(settings::to_text(&settings).as_bytes())
 }
 

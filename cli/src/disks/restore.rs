@@ -1,22 +1,22 @@
-//! `spanlog restore`: puts the messages of a lost disk back from a backup.
+//! `spanlog disks restore`: puts the messages of a lost disk back from a backup.
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use indicatif::HumanBytes;
 use spanlog::{Error, ErrorKind, Restoration, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::long_call;
 use crate::losses;
-use crate::opening::StoreArgs;
+use crate::opening::Target;
 use crate::output::{Output, counted};
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog disks remove /mnt/d2/log --root /data/log --abandon   # first give up the lost disk
+  spanlog disks remove /mnt/d2/log --root /data/log --apply     # first give up the lost disk
   spanlog disks add /mnt/d2/log --root /data/log                # optional: its replacement
-  spanlog restore --root /data/log --from /backup/log
+  spanlog disks restore --root /data/log /backup/log
 
 The backup is a store made by `spanlog copy`, a follower, or a directory with copies of the segment
 files, such as the old disk itself. It is only read. The messages return to their queue offsets and
@@ -31,24 +31,17 @@ backup of another store is refused with 8.
 
 In JSON the output is one object: messages, segments, bytes, missing.";
 
-/// The arguments of `spanlog restore`.
+/// The arguments of `spanlog disks restore`.
 #[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP, group(ArgGroup::new("source").required(true)))]
+#[command(after_help = AFTER_HELP)]
 pub struct RestoreArgs {
-    /// The same as --from
-    #[arg(value_name = "BACKUP", group = "source")]
-    backup: Option<PathBuf>,
     /// Root directory of the backup, or a directory that contains copies of the segment files
-    #[arg(long, value_name = "BACKUP", group = "source")]
-    from: Option<PathBuf>,
-    #[command(flatten)]
-    pub store: StoreArgs,
+    backup: PathBuf,
 }
 
-/// Runs `spanlog restore`. Fails if messages are still missing.
-pub fn run(args: &RestoreArgs, output: &mut Output) -> Outcome<()> {
-    let backup = args.backup.as_ref().or(args.from.as_ref()).expect("one of them is required");
-    let mut target = args.store.target()?;
+/// Runs `spanlog disks restore`. Fails if messages are still missing.
+pub fn run(args: &RestoreArgs, mut target: Target, output: &mut Output) -> Outcome<()> {
+    let backup = &args.backup;
     target.options.allow_offline = true;
     target.options.shared = true;
     let store = target.open_existing(output)?;
@@ -67,7 +60,7 @@ pub fn run(args: &RestoreArgs, output: &mut Output) -> Outcome<()> {
         missing if missing.iter().any(|loss| loss.is_offline) => (
             ErrorKind::Offline,
             "messages are offline: mount their disk, or give it up with `spanlog disks remove DIR \
-             --abandon` and restore again",
+             --apply` and restore again",
         ),
         _ => (ErrorKind::Gone, "the backup lacks the messages above; another backup may have them"),
     };

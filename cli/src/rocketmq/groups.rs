@@ -1,8 +1,7 @@
-//! `spanlog groups`: shows the topics and consumer groups of a RocketMQ broker.
+//! `spanlog rocketmq groups`: shows the topics and consumer groups of a RocketMQ broker.
 
 use std::time::UNIX_EPOCH;
 
-use clap::Args;
 use indicatif::HumanCount;
 use serde::Serialize;
 use spanlog::record::is_system_topic;
@@ -12,14 +11,15 @@ use crate::broker::topics::{TABLE, Topics};
 use crate::broker::{self, offsets};
 use crate::cursors::{age_text, rocketmq};
 use crate::failure::Outcome;
-use crate::opening::StoreArgs;
+use crate::opening::Target;
 use crate::output::Output;
 use crate::table::Table;
 
-const AFTER_HELP: &str = "\
+/// The end of the help.
+pub const AFTER_HELP: &str = "\
 Examples:
-  spanlog groups --conf /etc/rocketmq/broker.conf
-  spanlog groups --conf /etc/rocketmq/broker.conf --json | jq '.groups[] | select(.lag > 1000)'
+  spanlog rocketmq groups --conf /etc/rocketmq/broker.conf
+  spanlog rocketmq groups --conf broker.conf --json | jq '.groups[] | select(.lag > 1000)'
 
 The command reads config/topics.json and config/consumerOffset.json, and omits system topics. It
 changes nothing, and the broker may be running; a broker saves its offsets every 5 seconds by
@@ -28,14 +28,6 @@ default. `spanlog cursors list` shows the consumers of spanlog itself.
 In JSON the output is one object: topics (each with topic, queues, messages) and groups (each with
 group, topic, lag, age_ms, queues). Each queue has queue, offset (null if the group has none),
 bounds, lag, age_ms (of the oldest message that is not consumed, or null).";
-
-/// The arguments of `spanlog groups`.
-#[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
-pub struct GroupsArgs {
-    #[command(flatten)]
-    pub store: StoreArgs,
-}
 
 #[derive(Serialize)]
 struct Report {
@@ -69,9 +61,9 @@ struct GroupQueue {
     age_ms: Option<u64>,
 }
 
-/// Runs `spanlog groups`.
-pub fn run(args: &GroupsArgs, output: &mut Output) -> Outcome<()> {
-    let store = args.store.target()?.open_read_only(output)?;
+/// Runs `spanlog rocketmq groups`.
+pub fn run(target: Target, output: &mut Output) -> Outcome<()> {
+    let store = target.open_read_only(output)?;
     let queues = store.queues()?;
     let report = Report { topics: topics(&store, &queues)?, groups: groups(&store, &queues)? };
     if output.is_json() { output.object(&report) } else { print(report, output) }

@@ -1,16 +1,16 @@
-//! `spanlog metrics`: prints the metrics of a store.
+//! `spanlog inspect metrics`: prints the metrics of a store.
 
-use clap::Args;
 use spanlog::Observer;
 
 use crate::failure::Outcome;
-use crate::opening::StoreArgs;
+use crate::opening::Target;
 use crate::output::Output;
 
-const AFTER_HELP: &str = "\
+/// The end of the help.
+pub const AFTER_HELP: &str = "\
 Examples:
-  spanlog metrics --root /data/log
-  spanlog metrics --root /data/log --json
+  spanlog inspect metrics --root /data/log
+  spanlog inspect metrics --root /data/log --json
 
 The output is OpenMetrics text. The command works while another process has the store open. It omits
 the counters that only that process has, such as flushes and deliveries, unless that process shares
@@ -18,17 +18,8 @@ the store. `spanlog serve --http` serves the metrics to Prometheus.
 
 In JSON the output is one object: see Metrics in docs/reference/reports.md.";
 
-/// The arguments of `spanlog metrics`.
-#[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
-pub struct MetricsArgs {
-    #[command(flatten)]
-    pub store: StoreArgs,
-}
-
-/// Runs `spanlog metrics`.
-pub fn run(args: &MetricsArgs, output: &mut Output) -> Outcome<()> {
-    let target = args.store.target()?;
+/// Runs `spanlog inspect metrics`.
+pub fn run(target: Target, output: &mut Output) -> Outcome<()> {
     // The metrics are needed most when a disk is lost.
     let options = target.options.shared(true).allow_offline(true);
     let metrics = Observer::new(target.root, options).metrics()?;

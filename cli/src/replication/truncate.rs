@@ -1,4 +1,4 @@
-//! `spanlog truncate`: removes the end of the log, or prints what would be removed.
+//! `spanlog replication truncate`: removes the end of the log.
 
 use clap::Args;
 use serde_json::json;
@@ -6,13 +6,14 @@ use spanlog::record::{PADDING_BYTES, is_padding};
 use spanlog::{Position, Store};
 
 use crate::failure::Outcome;
-use crate::opening::StoreArgs;
+use crate::opening::Target;
 use crate::output::{Output, counted};
+use crate::plan::Apply;
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog truncate --root /data/log --at 52480            # change nothing
-  spanlog truncate --root /data/log --at 52480 --apply
+  spanlog replication truncate --root /data/log --at 52480            # change nothing
+  spanlog replication truncate --root /data/log --at 52480 --apply
 
 A follower removes records that were never acknowledged by itself. It is `diverged` if it has
 acknowledged ones that its leader lacks, for example after a forced promotion. To give them up, stop
@@ -23,46 +24,35 @@ The removed records are saved in .spanlog/saved first; `spanlog import` appends 
 positions and queue offsets are reused, and cursors move back. The indexes are rebuilt, which reads
 the whole log.
 
-In JSON the output is one object: applied, range, records.";
+In JSON the output is one object: range, records, root, applied.";
 
-/// The arguments of `spanlog truncate`.
+/// The arguments of `spanlog replication truncate`.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct TruncateArgs {
     /// Position of the first record to remove
     #[arg(long, value_name = "POSITION")]
     pub at: u64,
-    /// Remove the records instead of only counting them
-    #[arg(long)]
-    pub apply: bool,
     #[command(flatten)]
-    pub store: StoreArgs,
+    apply: Apply,
 }
 
-/// Runs `spanlog truncate`.
-pub fn run(args: &TruncateArgs, output: &mut Output) -> Outcome<()> {
-    let target = args.store.target()?;
+/// Runs `spanlog replication truncate`.
+pub fn run(args: &TruncateArgs, target: &Target, output: &mut Output) -> Outcome<()> {
     let at = Position::new(args.at);
     let store = target.clone().open_read_only(output)?;
     let end = store.watermarks()?.appended;
     let records = count_records(&store, at, end)?;
     store.close()?;
-    if args.apply {
+    if args.apply.is_given {
         let spinner = output.spinner("truncating");
         let truncated = Store::truncate_to(&target.root, &target.options, at);
         spinner.finish_and_clear();
         truncated?;
     }
-    if output.is_json() {
-        return output
-            .object(&json!({"applied": args.apply, "range": at..end, "records": records}));
-    }
-    let removed = format!("{} from position {at} to {end}", counted(records, "record"));
-    if args.apply {
-        output.line(format_args!("removed {removed}"))
-    } else {
-        output.line(format_args!("would remove {removed}: run the command with --apply"))
-    }
+    let verb = args.apply.tense("would remove", "removed");
+    let text = format!("{verb} {} from position {at} to {end}", counted(records, "record"));
+    args.apply.report(&target.root, json!({"range": at..end, "records": records}), text, output)
 }
 
 /// Counts the records from `position` to `end`. Fails unless a record or padding begins there.

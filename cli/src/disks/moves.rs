@@ -1,4 +1,4 @@
-//! `spanlog drain` and `spanlog rebalance`: move segments between directories.
+//! `spanlog disks drain` and `spanlog disks rebalance`: move segments between directories.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,18 @@ use serde_json::json;
 use spanlog::{Move, Store};
 
 use crate::failure::{Failure, Outcome};
+use crate::health::{command_line, quoted};
 use crate::long_call;
-use crate::opening::StoreArgs;
+use crate::opening::Target;
 use crate::output::{Output, counted};
+use crate::plan::Apply;
 use crate::table::Table;
 
 const DRAIN_HELP: &str = "\
 Examples:
-  spanlog drain --root /data/log /mnt/d3
-  spanlog disks remove --root /data/log /mnt/d3      # afterwards; then unmount the disk
-  spanlog config --root /data/log --move-rate 1GiB   # copy faster, also during a drain
+  spanlog disks drain --root /data/log /mnt/d3
+  spanlog disks remove --root /data/log /mnt/d3 --apply   # afterwards; then unmount the disk
+  spanlog config --root /data/log --move-rate 1GiB        # copy faster, also during a drain
 
 A program that has the store open continues to append and read. Each segment is copied, flushed and
 compared before its old file is deleted, so the command can be stopped or killed at any time. The
@@ -29,39 +31,27 @@ The command changes nothing if the other disks have too little room: add one fir
 
 In JSON the output is one object: directory, moved_segments, moved_bytes.";
 
-const REBALANCE_HELP: &str = "\
+/// The end of the help of `spanlog disks rebalance`.
+pub const REBALANCE_HELP: &str = "\
 Examples:
   spanlog disks add --root /data/log /mnt/d13
-  spanlog rebalance --root /data/log           # shows the plan
-  spanlog rebalance --root /data/log --apply
+  spanlog disks rebalance --root /data/log           # shows the plan
+  spanlog disks rebalance --root /data/log --apply
 
 Segments move from fuller disks to emptier ones, among the read-write directories and among the cold
 ones. A program that has the store open continues to append and read, and finishes the moves if the
 command is stopped. The option move_rate of `spanlog config` limits the speed.
 
-In JSON the output is one object: applied, moves (each with base, len_bytes, from, to),
-moved_segments, moved_bytes.";
+In JSON the output is one object: moves (each with base, len_bytes, from, to), moved_segments,
+moved_bytes, root, applied.";
 
-/// The arguments of `spanlog drain`.
+/// The arguments of `spanlog disks drain`.
 #[derive(Args, Debug)]
 #[command(after_help = DRAIN_HELP)]
 pub struct DrainArgs {
     /// The directory to empty
     #[arg(value_name = "DIR")]
     pub path: PathBuf,
-    #[command(flatten)]
-    pub store: StoreArgs,
-}
-
-/// The arguments of `spanlog rebalance`.
-#[derive(Args, Debug)]
-#[command(after_help = REBALANCE_HELP)]
-pub struct RebalanceArgs {
-    /// Carry out the plan instead of only printing it
-    #[arg(long)]
-    pub apply: bool,
-    #[command(flatten)]
-    pub store: StoreArgs,
 }
 
 /// What the store has moved during a command.
@@ -77,12 +67,12 @@ impl Moved {
     }
 }
 
-/// Runs `spanlog drain`.
-pub fn drain(args: &DrainArgs, output: &mut Output) -> Outcome<()> {
+/// Runs `spanlog disks drain`.
+pub fn drain(args: &DrainArgs, target: Target, output: &mut Output) -> Outcome<()> {
     // The owner of a shared store may have another working directory.
     let path = std::path::absolute(&args.path)
         .map_err(|error| Failure::other("find the directory", &error))?;
-    let store = args.store.target()?.open_existing(output)?;
+    let store = target.open_existing(output)?;
     let moved = run_and_close(&store, "draining", output, |store| store.drain(&path))?;
     if output.is_json() {
         return output.object(&json!({
@@ -91,46 +81,40 @@ pub fn drain(args: &DrainArgs, output: &mut Output) -> Outcome<()> {
             "moved_bytes": moved.bytes,
         }));
     }
-    let root = store.root().display();
-    let path = path.display();
-    output.line(format_args!("{}; the store no longer needs {path}", moved.text()))?;
-    output.line(format_args!("to remove it: spanlog disks remove --root {root} {path}"))
+    let remove = command_line(&format!("disks remove {} --apply", quoted(&path)), store.root());
+    output.line(format_args!("{}; the store no longer needs {}", moved.text(), path.display()))?;
+    output.line(format_args!("to remove it: {remove}"))
 }
 
-/// Runs `spanlog rebalance`.
-pub fn rebalance(args: &RebalanceArgs, output: &mut Output) -> Outcome<()> {
-    let target = args.store.target()?;
-    let store =
-        if args.apply { target.open_existing(output)? } else { target.open_read_only(output)? };
+/// Runs `spanlog disks rebalance`.
+pub fn rebalance(apply: Apply, target: Target, output: &mut Output) -> Outcome<()> {
+    let open = if apply.is_given { Target::open_existing } else { Target::open_read_only };
+    let store = open(target, output)?;
     let moves = store.plan_rebalance()?;
     if !output.is_json() {
+        if moves.is_empty() {
+            output.line("the disks are balanced: no segment has to move")?;
+            return Ok(store.close()?);
+        }
         print_plan(&moves, output)?;
         output.flush()?;
     }
     let mut moved = Moved::default();
-    if args.apply {
+    let text = if apply.is_given {
         moved = run_and_close(&store, "rebalancing", output, Store::rebalance)?;
-    }
-    if output.is_json() {
-        return output.object(&json!({
-            "applied": args.apply,
-            "moves": moves,
-            "moved_segments": moved.segments,
-            "moved_bytes": moved.bytes,
-        }));
-    }
-    if moves.is_empty() {
-        return Ok(());
-    }
-    let result = if args.apply { moved.text() } else { "to move them, add --apply".to_owned() };
-    output.line(format_args!("{result}"))
+        moved.text()
+    } else {
+        let bytes = HumanBytes(moves.iter().map(|planned| planned.len_bytes).sum());
+        format!("would move {} ({bytes})", counted(moves.len() as u64, "segment"))
+    };
+    let object =
+        json!({"moves": moves, "moved_segments": moved.segments, "moved_bytes": moved.bytes});
+    apply.report(store.root(), object, format_args!("\n{text}"), output)
 }
 
 /// Prints the segments that each directory gives and receives.
 fn print_plan(moves: &[Move], output: &mut Output) -> Outcome<()> {
-    let Some(first) = moves.first() else {
-        return output.line(format_args!("the disks are balanced: no segment has to move"));
-    };
+    let len_bytes = moves.first().map_or(0, |first| first.len_bytes);
     let mut changes = BTreeMap::<&Path, i64>::new();
     for planned in moves {
         *changes.entry(&planned.from).or_default() -= 1;
@@ -139,17 +123,14 @@ fn print_plan(moves: &[Move], output: &mut Output) -> Outcome<()> {
     let mut table = Table::new(&["directory", ">segments", ">size"]);
     for (path, change) in changes {
         let sign = if change < 0 { "-" } else { "+" };
-        let bytes = HumanBytes(change.unsigned_abs() * first.len_bytes);
+        let bytes = HumanBytes(change.unsigned_abs() * len_bytes);
         table.row([
             path.display().to_string().into(),
             format!("{change:+}").into(),
             format!("{sign}{bytes}").into(),
         ]);
     }
-    table.write(output)?;
-    let count = moves.len() as u64;
-    let bytes = HumanBytes(count * first.len_bytes);
-    output.line(format_args!("\n{} to move ({bytes})", counted(count, "segment")))
+    table.write(output)
 }
 
 /// Calls `work` and shows its progress. Closes the store afterwards, or at a signal.

@@ -257,7 +257,7 @@ fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
         if bounds.min.max(lost.offsets.start) < bounds.max.min(lost.offsets.end) {
             let text = format!(
                 "the target has lost messages of queue {}/{}, and a copy cannot put them back: \
-                 use `spanlog restore --root {} --from {}`",
+                 use `spanlog disks restore --root {} {}`",
                 lost.topic,
                 lost.queue,
                 target.root().display(),

@@ -396,7 +396,7 @@ fn a_backup_of_a_store_with_a_loss_can_be_updated_but_not_copied_back() {
             let backup = open_other(&disk, "/backup", Options::new().read_only(true));
             check(&backup, 0..MESSAGES + 3 * round + 3);
             if round == 0 {
-                assert!(copy(&backup, &store).unwrap_err().message().contains("spanlog restore"));
+                assert!(copy(&backup, &store).unwrap_err().message().contains("disks restore"));
             } else {
                 store.restore("/backup").unwrap();
             }

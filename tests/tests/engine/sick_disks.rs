@@ -267,7 +267,7 @@ fn a_poisoned_store_abandons_its_dead_disk() {
             store.flush().unwrap_err();
             let error = small_store::try_append(&store, 0).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Poisoned);
-            assert!(error.to_string().contains(&format!("remove {} --abandon", dead.display())));
+            assert!(error.to_string().contains(&format!("remove {} --apply", dead.display())));
 
             store.remove_directory(&dead).unwrap();
             let mem =

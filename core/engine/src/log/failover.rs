@@ -208,7 +208,7 @@ fn with_way_out(cause: Error, failed: &Segment) -> Error {
     let dir = failed.path().parent().expect("a segment file is in a directory").display();
     cause.with_advice(&format!(
         "the segment cannot be copied: repair its disk, or give it up with `spanlog disks remove \
-         {dir} --abandon`; then reopen the store"
+         {dir} --apply`; then reopen the store"
     ))
 }
 

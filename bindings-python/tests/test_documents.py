@@ -145,3 +145,17 @@ def test_every_example_is_tested_short_and_formatted() -> None:
     for path in paths:
         assert len(path.read_text(encoding="utf-8").splitlines()) <= 60, path
         run_python("-m", "ruff", "format", "--check", "--no-cache", "--line-length", "100", path)
+
+
+def unknown_methods(text: str) -> set[str]:
+    """Returns the methods that the Python programs of a document call and Store does not have."""
+    code = "".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL))
+    return set(re.findall(r"\bstore\.(\w+)\(", code)) - set(dir(spanlog.Store))
+
+
+def test_guides_call_only_methods_that_a_store_has() -> None:
+    """Most of their programs are fragments, which no test runs."""
+    guides = list(PROJECT.glob("docs/guides/*.md"))
+    assert guides and unknown_methods("```python\nstore.put(b'')\n```") == {"put"}
+    for path in guides:
+        assert unknown_methods(path.read_text(encoding="utf-8")) == set(), path

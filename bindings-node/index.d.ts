@@ -1,7 +1,7 @@
 /// <reference types="node" />
 
 /**
- * spanlog: a fast queue and message log on disk, inside your program.
+ * spanlog: a message log and queue on one disk or many, inside your program.
  *
  * Most programs need only a queue. It keeps its records when the program ends or crashes:
  *

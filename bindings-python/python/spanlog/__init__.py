@@ -1,4 +1,4 @@
-"""A fast queue and message log on disk, inside your program.
+"""A message log and queue on one disk or many, inside your program.
 
 Most programs need only a queue. It keeps its records when the program ends or crashes::
 

@@ -31,14 +31,14 @@ impl Jobs {
     /// Opens the store and its cursor.
     pub fn open(dir: &Path, options: Options, batch: usize) -> Outcome<Self> {
         let store = Store::open(dir, options)?;
-        let cursor = store.cursor(TOPIC, "workers", CursorOptions::default())?;
+        let cursor = store.cursor(TOPIC, "workers", CursorOptions::new())?;
         Ok(Self { cursor, store, batch })
     }
 
     /// Processes at least `count` jobs, and returns their number.
     pub fn process(&self, body: &[u8], count: u64) -> Outcome<u64> {
         let jobs = vec![Message::new(TOPIC, 0, body); self.batch];
-        let limits = ReadLimits { max_messages: self.batch, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(self.batch);
         let mut done = 0;
         while done < count {
             match &jobs[..] {

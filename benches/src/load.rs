@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::Path;
+use std::time::Duration;
 
 use memmap2::MmapMut;
 use spanlog::record::{Encoding, UniqueIds, encode};
@@ -19,7 +20,7 @@ pub const TOPIC: &str = "orders-of-europe";
 pub const QUEUES: u32 = 8;
 
 /// Limits a read to one message.
-pub const ONE: ReadLimits = ReadLimits { max_messages: 1, max_bytes: 1 << 20 };
+pub const ONE: ReadLimits = ReadLimits::new().max_messages(1);
 
 const PROPERTIES: [(&str, &str); 1] = [("region", "north-west")];
 
@@ -30,7 +31,7 @@ pub fn options() -> Options {
 
 /// Returns the options for a burst: no flush is due before it ends, so appends are not throttled.
 pub fn burst_options() -> Options {
-    options().durability(Durability::Async { interval_ms: 3_600_000, bytes: 1 << 30 })
+    options().durability(Durability::Async { interval: Duration::from_secs(3600), bytes: 1 << 30 })
 }
 
 /// Returns a message with tags, keys and a property.
@@ -118,7 +119,7 @@ pub fn read_all(
     for queue in 0..queues {
         let mut from = QueueOffset::ZERO;
         loop {
-            let batch = store.read(TOPIC, queue, from, ReadLimits::default())?;
+            let batch = store.read(TOPIC, queue, from, ReadLimits::new())?;
             if batch.status() != ReadStatus::Found {
                 break;
             }

@@ -130,7 +130,7 @@ fn lookups(dir: &Path) -> Outcome<()> {
     let span_ms = producer.append(&store, b"x")?.store_ms.abs_diff(first_ms) + 1;
     wait_indexed(&store)?;
     let scattered = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 16;
-    let query = KeyQuery { max_messages: 1, ..KeyQuery::default() };
+    let query = KeyQuery::new().max_messages(1);
     publish_rate("find one of a million messages by key", |number| {
         assert_eq!(store.query(TOPIC, &key(1 + scattered(number) % count), &query)?.len(), 1);
         Ok(())

@@ -106,12 +106,12 @@ fn batch_appends_do_not_allocate() {
 fn jobs_are_put_and_acknowledged_without_allocating() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir);
-    let cursor = store.cursor("orders", "workers", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("orders", "workers", CursorOptions::new()).unwrap();
     let process = |_| {
         let put_calls = count_calls(|| {
             store.append(&message(0, b"job")).expect("append failed");
         });
-        let delivery = cursor.poll(ReadLimits::default(), Duration::MAX).expect("poll failed");
+        let delivery = cursor.poll(ReadLimits::new(), Duration::MAX).expect("poll failed");
         let lease = delivery.iter().next().expect("a job").lease();
         put_calls + count_calls(|| cursor.ack(lease).expect("ack failed"))
     };

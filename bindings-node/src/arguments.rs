@@ -75,7 +75,7 @@ impl Arguments {
     }
 
     pub fn limits(&self) -> Result<ReadLimits> {
-        let mut limits = ReadLimits::default();
+        let mut limits = ReadLimits::new();
         if let Some(max) = self.get("maxMessages") {
             limits.max_messages = max.count()?;
         }
@@ -90,15 +90,16 @@ impl Arguments {
     }
 
     pub fn cursor(&self) -> Result<CursorOptions> {
-        let mut options = CursorOptions::default();
+        let mut options = CursorOptions::new();
         let integer = |field: Field<'_>| field.integer();
         if let Some(queues) = self.get("queues") {
             options.queues = Some(queues.numbers()?);
         }
-        options.hold_age_ms = self.get("holdAgeMs").map(integer).transpose()?;
+        let duration = |field: Field<'_>| field.integer().map(Duration::from_millis);
+        options.hold_age = self.get("holdAgeMs").map(duration).transpose()?;
         options.hold_bytes = self.get("holdBytes").map(integer).transpose()?;
         options.from_end = self.get("fromEnd").map_or(Ok(false), Field::boolean)?;
-        options.visibility_ms = self.get("visibilityMs").map(Field::integer).transpose()?;
+        options.visibility = self.get("visibilityMs").map(duration).transpose()?;
         if let Some(max) = self.get("maxPending") {
             options.max_pending = Some(max.count()?);
         }
@@ -133,7 +134,7 @@ impl Arguments {
     }
 
     pub fn query(&self) -> Result<KeyQuery> {
-        let mut query = KeyQuery::default();
+        let mut query = KeyQuery::new();
         let time = |name: &str| self.get(name).map(|field| field.integer()).transpose();
         query.from_ms = time("fromMs")?.map_or(query.from_ms, |ms| ms as i64);
         query.to_ms = time("toMs")?.map_or(query.to_ms, |ms| ms as i64);

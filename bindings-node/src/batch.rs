@@ -167,7 +167,7 @@ impl<'a> Item<'a> {
                 };
                 let view = MessageView::parse(record).map_err(corrupt)?;
                 let checked = if verify { view.verify() } else { Ok(()) };
-                checked.map_err(|damage| corrupt(damage).with_offset(view.position()))?;
+                checked.map_err(|damage| corrupt(damage).with_offset(view.position().get()))?;
                 Ok(view)
             }
         }
@@ -209,11 +209,11 @@ fn write_row(row: &mut [u64], item: &Item<'_>, view: &MessageView<'_>, start: us
         values.map(|value| value.map_or(0, |text| location(text.as_bytes())));
     let (offset, attempt) = match item {
         Item::Stored(stored) => (stored.queue_offset().get(), stored.attempt()),
-        Item::Record(_) => (view.queue_offset(), 0),
+        Item::Record(_) => (view.queue_offset().get(), 0),
     };
     row.copy_from_slice(&[
         offset,
-        view.position(),
+        view.position().get(),
         view.born_ms() as u64,
         view.store_ms() as u64,
         pair(view.queue(), view.flag() as u32),

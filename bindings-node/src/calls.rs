@@ -77,7 +77,7 @@ impl Calls<Store> {
             let receipt = calls.handle.with(|store| {
                 calls.scratch.with_messages(count as usize, |all| store.append_many(all))
             })?;
-            let Receipt { position, queue_offset, end, store_ms, is_duplicate } = receipt;
+            let Receipt { position, queue_offset, end, store_ms, is_duplicate, .. } = receipt;
             let time = store_ms as u64;
             let numbers =
                 [position.get(), queue_offset.get(), end.get(), time, is_duplicate.into()];
@@ -100,7 +100,8 @@ impl Calls<Store> {
             guarded(|| {
                 let [from, max_messages, max_bytes, verify] = calls.numbers.borrow().read()?;
                 let max_bytes = max_bytes.min(MAX_BATCH_BYTES);
-                let limits = ReadLimits { max_messages: max_messages as usize, max_bytes };
+                let limits =
+                    ReadLimits::new().max_messages(max_messages as usize).max_bytes(max_bytes);
                 let start = (&*topic, queue, QueueOffset::new(from));
                 let filters = (tags.as_deref(), condition.as_deref());
                 let read = |store: &Store| requests::read(store, start, filters, limits);

@@ -8,7 +8,7 @@ use crate::calls::call;
 use crate::cursors::Cursor;
 use crate::reading::Filter;
 use crate::store::Store;
-use crate::time::milliseconds;
+use crate::time::duration;
 
 #[pymethods]
 impl Store {
@@ -87,20 +87,17 @@ impl Store {
         #[pyo3(from_py_with = arguments::condition)] r#where: Option<&str>,
     ) -> PyResult<Cursor> {
         let Filter { tags, condition } = Filter::new(tags, r#where)?;
-        let options = CursorOptions {
-            queues,
-            from_end,
-            visibility_ms: visibility.map(|time| milliseconds("visibility", time)).transpose()?,
-            max_pending,
-            hold_age_ms: hold_age.map(|age| milliseconds("hold_age", age)).transpose()?,
-            hold_bytes,
-            max_attempts,
-            by_priority,
-            ordered,
-            keep_leases,
-            tags,
-            condition,
-        };
+        let mut options =
+            CursorOptions::new().from_end(from_end).keep_leases(keep_leases).tags(tags);
+        options.visibility = visibility.map(|time| duration("visibility", time)).transpose()?;
+        options.hold_age = hold_age.map(|age| duration("hold_age", age)).transpose()?;
+        options.queues = queues;
+        options.max_pending = max_pending;
+        options.hold_bytes = hold_bytes;
+        options.max_attempts = max_attempts;
+        options.by_priority = by_priority;
+        options.ordered = ordered;
+        options.condition = condition;
         let store = slf.get().inner()?;
         let cursor = call(py, || store.cursor(topic, name, options))?;
         Ok(Cursor::new(slf, cursor))

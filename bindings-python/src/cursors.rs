@@ -163,7 +163,7 @@ impl Cursor {
         if let Some(error) = self.errors().pop_front() {
             return Err(error);
         }
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         let mut polled = self.poll_now(py, one, timeout)?;
         // Without the lock, because creating an exception can run other Python threads.
         let gaps = polled.missed.iter().map(gone_error);
@@ -181,7 +181,7 @@ impl Cursor {
 impl Polled {
     fn of(delivery: &spanlog::Delivery) -> Self {
         let mut polled = Self { missed: delivery.missed().to_vec(), ..Self::default() };
-        for stored in delivery.iter() {
+        for stored in delivery {
             match stored.decode_verified() {
                 Ok(view) => polled.messages.push(
                     Message::new(
@@ -204,9 +204,7 @@ fn closed_error() -> Error {
 
 /// Returns the exception for messages that retention deleted.
 fn gone_error(missed: &spanlog::MissedRange) -> PyErr {
-    let offsets = missed.offsets.start.get()..missed.offsets.end.get();
-    let text = format!("unacknowledged messages of queue {} were deleted or lost", missed.queue);
-    into_exception(Error::new(ErrorKind::Gone, text).with_limit(offsets.end).with_range(offsets))
+    into_exception(missed.to_error())
 }
 
 #[pymethods]
@@ -240,7 +238,11 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::max_bytes)] max_bytes: u64,
         #[pyo3(from_py_with = arguments::timeout)] timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let polled = self.poll_now(py, ReadLimits { max_messages, max_bytes }, timeout)?;
+        let polled = self.poll_now(
+            py,
+            ReadLimits::new().max_messages(max_messages).max_bytes(max_bytes),
+            timeout,
+        )?;
         if polled.messages.is_empty()
             && polled.missed.is_empty()
             && let Some((_, error)) = polled.failures.first()

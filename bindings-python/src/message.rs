@@ -135,7 +135,7 @@ impl Message {
     /// Position of the record in the log, in bytes.
     #[getter]
     fn position(&self) -> u64 {
-        self.view().position()
+        self.view().position().get()
     }
 
     /// Length of the record, in bytes.
@@ -282,7 +282,7 @@ impl Message {
             view.topic(),
             view.queue(),
             self.queue_offset,
-            view.position(),
+            view.position().get(),
             view.stored_body().len()
         )
     }

@@ -227,7 +227,9 @@ impl<'py> MessageArgument<'py> {
             Self::Body(body) => body,
             Self::NewMessage(new_message) => return new_message.get().message(topic, queue),
         };
-        Message { tags, ..Message::new(topic, queue, body) }
+        let mut message = Message::new(topic, queue, body);
+        message.tags = tags;
+        message
     }
 }
 
@@ -261,20 +263,18 @@ impl<'a> PropertyLists<'a> {
 impl NewMessage {
     /// Returns the message for a topic and queue, without keys and properties.
     pub fn message<'a>(&'a self, topic: &'a str, queue: u32) -> Message<'a> {
-        let default = Message::new(topic, queue, &self.body);
-        Message {
-            tags: self.tags.as_deref(),
-            flag: self.flag,
-            sys_flag: self.sys_flag,
-            born_ms: self.born_ms,
-            born_host: self.born_host.unwrap_or(default.born_host),
-            reconsume_times: self.reconsume_times,
-            prepared_position: self.prepared_position,
-            delay_ms: self.delay_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            id: self.id.as_deref(),
-            ttl_ms: self.ttl_ms,
-            ..default
-        }
+        let mut message = Message::new(topic, queue, &self.body);
+        message.flag = self.flag;
+        message.sys_flag = self.sys_flag;
+        message.born_host = self.born_host.unwrap_or(message.born_host);
+        message.reconsume_times = self.reconsume_times;
+        message.deliver_at_ms = self.deliver_at_ms;
+        message.tags = self.tags.as_deref();
+        message.born_ms = self.born_ms;
+        message.prepared_position = self.prepared_position;
+        message.delay_ms = self.delay_ms;
+        message.id = self.id.as_deref();
+        message.ttl_ms = self.ttl_ms;
+        message
     }
 }

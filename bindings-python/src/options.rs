@@ -30,15 +30,14 @@ pub struct PyThresholds {
 
 impl From<PyThresholds> for Thresholds {
     fn from(thresholds: PyThresholds) -> Self {
-        Self {
-            clean: thresholds.clean,
-            force: thresholds.force,
-            refuse: thresholds.refuse,
-            clean_free_bytes: thresholds.clean_free_bytes,
-            force_free_bytes: thresholds.force_free_bytes,
-            refuse_free_bytes: thresholds.refuse_free_bytes,
-            hysteresis: thresholds.hysteresis,
-        }
+        Self::new()
+            .clean(thresholds.clean)
+            .force(thresholds.force)
+            .refuse(thresholds.refuse)
+            .clean_free_bytes(thresholds.clean_free_bytes)
+            .force_free_bytes(thresholds.force_free_bytes)
+            .refuse_free_bytes(thresholds.refuse_free_bytes)
+            .hysteresis(thresholds.hysteresis)
     }
 }
 
@@ -59,11 +58,10 @@ pub fn directory(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Dire
         .extract()
         .map_err(|error| argument_error(name, "a path or a spanlog.Directory", object, error))?;
     let role = directory.role.map(|role| parse_choice::<Role>(&role)).transpose()?;
-    Ok(DirectoryOptions {
-        role,
-        thresholds: directory.thresholds.map(Into::into),
-        ..DirectoryOptions::new(directory.path)
-    })
+    let mut options = DirectoryOptions::new(directory.path);
+    options.role = role;
+    options.thresholds = directory.thresholds.map(Into::into);
+    Ok(options)
 }
 
 /// Parses the name of a choice.

@@ -99,7 +99,12 @@ impl Store {
     ) -> PyResult<Batch> {
         let store = self.inner()?;
         let filter = Filter::new(tags, r#where)?;
-        let read_arguments = (topic, queue, offset, ReadLimits { max_messages, max_bytes });
+        let read_arguments = (
+            topic,
+            queue,
+            offset,
+            ReadLimits::new().max_messages(max_messages).max_bytes(max_bytes),
+        );
         let batch =
             call(py, || Ok(CheckedBatch::new(filter.read(store, read_arguments)?, verify, copy)))?;
         Ok(Batch(Arc::new(batch)))
@@ -138,7 +143,7 @@ impl Store {
         let filter = Filter::new(tags, r#where)?;
         let source = move |py: Python<'_>, from: u64| {
             let store = slf.get().inner()?;
-            let read_arguments = (&*topic, queue, from, ReadLimits::default());
+            let read_arguments = (&*topic, queue, from, ReadLimits::new());
             call(py, || Ok(CheckedBatch::new(filter.read(store, read_arguments)?, verify, false)))
         };
         Ok(Messages::from_source(Box::new(source), offset))
@@ -196,7 +201,8 @@ impl Store {
         };
         let from_ms = from_time.map_or(i64::MIN, |time| time.0);
         let to_ms = to_time.map_or(i64::MAX, |time| time.0);
-        let query = KeyQuery { kind, from_ms, to_ms, max_messages };
+        let query =
+            KeyQuery::new().kind(kind).from_ms(from_ms).to_ms(to_ms).max_messages(max_messages);
         let found =
             call(py, || Ok(CheckedBatch::new(store.query(topic, key, &query)?, verify, false)))?;
         Ok(Batch(Arc::new(found)))
@@ -294,7 +300,7 @@ impl Store {
         let store = self.inner()?;
         let record = call(py, || store.get(Position::new(position)))?;
         let view = spanlog::MessageView::parse(&record).expect("the core checked the record");
-        Ok(Message::new(Record::Mapped(record.clone()), &view, view.queue_offset()))
+        Ok(Message::new(Record::Mapped(record.clone()), &view, view.queue_offset().get()))
     }
 
     /// Returns the first offset kept and the end of a queue.

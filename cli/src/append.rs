@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::ops::Not;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use indicatif::{HumanBytes, HumanCount};
@@ -366,17 +366,15 @@ impl<'a> Appender<'a> {
     fn put(&self, queue: u32, drafts: &[Draft], keys: &[Vec<&str>]) -> spanlog::Result<Receipt> {
         let mut messages = Vec::with_capacity(drafts.len());
         for (draft, keys) in drafts.iter().zip(keys) {
-            let message = Message::new(&self.args.topic, queue, &draft.body)
+            let mut message = Message::new(&self.args.topic, queue, &draft.body)
                 .keys(keys)
-                .properties(&self.properties);
-            messages.push(Message {
-                tags: draft.tags.as_deref(),
-                delay_ms: self.args.delay.unwrap_or(0),
-                deliver_at_ms: self.args.deliver_at.unwrap_or(0),
-                id: draft.id.as_deref(),
-                ttl_ms: self.args.ttl.unwrap_or(0),
-                ..message
-            });
+                .properties(&self.properties)
+                .delay(Duration::from_millis(self.args.delay.unwrap_or(0)))
+                .deliver_at_ms(self.args.deliver_at.unwrap_or(0));
+            message.tags = draft.tags.as_deref();
+            message.id = draft.id.as_deref();
+            message.ttl_ms = self.args.ttl.unwrap_or(0);
+            messages.push(message);
         }
         if self.args.durable {
             self.store.append_many_durable(&messages)

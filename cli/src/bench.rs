@@ -228,11 +228,11 @@ fn read_queue(
     let mut messages = 0;
     let mut bytes = 0;
     loop {
-        let batch = store.read(TOPIC, queue, from, ReadLimits::default())?;
+        let batch = store.read(TOPIC, queue, from, ReadLimits::new())?;
         if batch.status() != ReadStatus::Found {
             return Ok((messages, bytes));
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             bytes += if verified {
                 u64::from(stored.decode_verified()?.size())
             } else {

@@ -289,8 +289,8 @@ impl Values {
     fn set_durability(&mut self) {
         if self.is_sync {
             self.options.durability = Durability::Group;
-        } else if let Durability::Async { interval_ms, .. } = &mut self.options.durability {
-            *interval_ms = self.interval_ms.unwrap_or(*interval_ms);
+        } else if let Durability::Async { interval, .. } = &mut self.options.durability {
+            *interval = self.interval_ms.map_or(*interval, Duration::from_millis);
         }
     }
 

@@ -40,8 +40,7 @@ fn typical_broker_conf() {
         .forced_clean(false)
         .max_body(65_536)
         .store_host("10.1.2.3:20911".parse().unwrap());
-    expected.thresholds =
-        Thresholds { clean: 0.7, force: 0.8, refuse: 0.88, ..expected.thresholds };
+    expected.thresholds = expected.thresholds.clean(0.7).force(0.8).refuse(0.88);
     assert_eq!(found, expected);
     assert!(found.validate().is_ok());
 }
@@ -186,7 +185,7 @@ fn last_duplicate_key_wins() {
 
 #[test]
 fn durability_does_not_depend_on_key_order() {
-    let expected = Durability::Async { interval_ms: 100, bytes: 16 << 20 };
+    let expected = Durability::Async { interval: Duration::from_millis(100), bytes: 16 << 20 };
     for text in [
         "flushIntervalCommitLog=100\nflushDiskType=ASYNC_FLUSH",
         "flushDiskType=ASYNC_FLUSH\nflushIntervalCommitLog=100",

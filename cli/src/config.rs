@@ -130,12 +130,10 @@ pub fn print_options(
 
 fn show(mut target: Target, changes: &[OptionChange], output: &mut Output) -> Outcome<()> {
     let directories = if target.saved.is_some() { Vec::new() } else { target.options.directories };
-    target.options = match &target.conf {
-        Some(_) if Options::saved(&target.root)?.is_none() => {
-            Options { directories, ..target.options }
-        }
-        _ => Options { directories, ..Options::new() },
-    };
+    if target.conf.is_none() || Options::saved(&target.root)?.is_some() {
+        target.options = Options::new();
+    }
+    target.options.directories = directories;
     target.options.allow_offline = true;
     let store = target.open_read_only(output)?;
     if output.is_json() {

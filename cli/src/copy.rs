@@ -92,9 +92,9 @@ impl CopyArgs {
     /// Returns the options of the copy. It gets the others from the source, except that it deletes
     /// nothing.
     fn options(&self, source: &Options) -> Outcome<Options> {
-        let defaults = Options::new().exclusive();
-        let directories = directory::options(&self.copy_directory, defaults.thresholds)?;
-        Ok(Options { directories, ..defaults }
+        let mut options = Options::new().exclusive();
+        options.directories = directory::options(&self.copy_directory, options.thresholds)?;
+        Ok(options
             .segment_size(self.copy_segment_size.unwrap_or(source.segment_size))
             .queue_file_size(source.queue_file_size)
             .index_slots(source.index_slots)

@@ -71,7 +71,9 @@ pub fn run(args: &DumpArgs, output: &mut Output) -> Outcome<()> {
     // The core does not follow symbolic links to files.
     let path = fs::canonicalize(&args.file);
     let path = path.map_err(|error| Failure::file("read the file", &args.file, &error))?;
-    let options = DescribeOptions { from: args.skip, slots: args.index_slots };
+    let mut options = DescribeOptions::default();
+    options.from = args.skip;
+    options.slots = args.index_slots;
     let elements = describe_file(&OsDisk::new(), &path, kind(args)?, options)?;
     let mut first_damage = None;
     for element in elements.take(args.count.map_or(usize::MAX, |count| count as usize)) {

@@ -116,18 +116,17 @@ fn append(store: &Store, line: &Line<'_>) -> Outcome<()> {
     let keys: Vec<_> = line.keys.iter().map(String::as_str).collect();
     let properties: Vec<_> =
         line.properties.iter().map(|(name, value)| (&**name, &**value)).collect();
-    store.append(&Message {
-        tags: line.tags.as_deref(),
-        keys: &keys,
-        properties: &properties,
-        flag: line.flag,
-        sys_flag: line.sys_flag,
-        born_ms: Some(line.born_ms).filter(|&ms| ms != 0),
-        born_host,
-        reconsume_times: line.reconsume_times,
-        prepared_position: line.prepared_position,
-        ..Message::new(&line.topic, line.queue, &body)
-    })?;
+    let mut message = Message::new(&line.topic, line.queue, &body)
+        .keys(&keys)
+        .properties(&properties)
+        .flag(line.flag)
+        .sys_flag(line.sys_flag)
+        .born_host(born_host)
+        .reconsume_times(line.reconsume_times);
+    message.tags = line.tags.as_deref();
+    message.born_ms = Some(line.born_ms).filter(|&ms| ms != 0);
+    message.prepared_position = line.prepared_position;
+    store.append(&message)?;
     Ok(())
 }
 

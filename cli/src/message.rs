@@ -85,8 +85,8 @@ impl<'a> Line<'a> {
         Self {
             topic: view.topic().to_owned(),
             queue: view.queue(),
-            offset: view.queue_offset(),
-            position: view.position(),
+            offset: view.queue_offset().get(),
+            position: view.position().get(),
             size_bytes: view.size(),
             stored_ms: view.store_ms(),
             store_host: view.store_host().to_string(),
@@ -121,7 +121,7 @@ pub fn print(view: &MessageView<'_>, body: &[u8], output: &mut Output) -> Outcom
 /// Formats a message and its decompressed body as one line of text. Control characters are escaped.
 fn text_line(view: &MessageView<'_>, body: &[u8], output: &Output) -> String {
     let time = output.paint(Style::new().dimmed(), time_text(view.store_ms()));
-    let location = format!("{}/{} #{}", view.topic(), view.queue(), view.queue_offset());
+    let location = format!("{}/{} #{}", view.topic(), view.queue(), view.queue_offset().get());
     let mut line = format!("{time}  {}", output.paint(Style::new().bold(), &location));
     let mut add = |name: &str, value: &str| {
         let name = output.paint(Style::new().fg_color(Some(AnsiColor::Cyan.into())), name);

@@ -172,7 +172,7 @@ fn print(messages: Vec<ParkedMessage>, time: &'static str, output: &mut Output) 
         return messages.iter().try_for_each(|message| output.object(message));
     }
     let mut table = Table::new(&[time, "topic", "queue", "position", "id", "keys"]);
-    for ParkedMessage { id, topic, queue, keys, time_ms, position } in messages {
+    for ParkedMessage { id, topic, queue, keys, time_ms, position, .. } in messages {
         let queue = queue.to_string();
         let position = position.to_string();
         table.row([time_text(time_ms), topic, queue, position, id, keys.join(" ")].map(Cell::from));

@@ -1,12 +1,11 @@
 //! `spanlog verify`: checks all files of a store and reports damage.
 
-use std::path::Path;
 use std::time::Instant;
 
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use indicatif::HumanBytes;
-use spanlog::{Error, ErrorKind, Finding, FindingKind, Verification, VerificationReport};
+use spanlog::{ErrorKind, Finding, Verification, VerificationReport};
 
 use crate::escape::visible;
 use crate::failure::{Failure, Outcome};
@@ -47,8 +46,7 @@ pub fn run(args: &VerifyArgs, output: &mut Output) -> Outcome<()> {
     let began = Instant::now();
     let mut verification = match Verification::new(&target.root, &target.options) {
         Err(error) if error.kind() == ErrorKind::Corrupt => {
-            let findings = vec![registry_finding(&error)];
-            print(&VerificationReport { findings, ..VerificationReport::default() }, output)?;
+            print(&VerificationReport::of_corrupt_registry(&error), output)?;
             return Err(Failure::damaged());
         }
         begun => begun?,
@@ -62,21 +60,6 @@ pub fn run(args: &VerifyArgs, output: &mut Output) -> Outcome<()> {
         return Err(Failure::damaged());
     }
     Ok(())
-}
-
-/// Returns the finding for a corrupt registry. Without the registry, the directories of the store
-/// are unknown and nothing else can be verified.
-fn registry_finding(error: &Error) -> Finding {
-    Finding {
-        kind: FindingKind::Registry,
-        is_damage: true,
-        is_repairable: true,
-        path: error.path().unwrap_or(Path::new("")).to_owned(),
-        offset: error.offset().unwrap_or(0),
-        len_bytes: 0,
-        range: None,
-        text: error.message().to_owned(),
-    }
 }
 
 /// Runs all steps of a verification and shows their progress. Fails if a signal is received.

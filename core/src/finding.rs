@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_text;
 use spanlog_engine::choices;
+use spanlog_engine::error::Error;
 
 /// The type of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -79,6 +80,7 @@ choices!(
 
 /// A finding of a verification: what is wrong, and where.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Finding {
     /// The type of the finding.
     pub kind: FindingKind,
@@ -97,6 +99,19 @@ pub struct Finding {
     pub range: Option<Range<u64>>,
     /// Description for people.
     pub text: String,
+}
+
+impl VerificationReport {
+    /// Returns the report for the `Corrupt` error of
+    /// [`Verification::new`](crate::Verification::new). Without the registry, the directories are
+    /// unknown and nothing else can be verified.
+    #[must_use]
+    pub fn of_corrupt_registry(error: &Error) -> Self {
+        let path = error.path().unwrap_or(Path::new(""));
+        let mut finding = Finding::new(FindingKind::Registry, path, error.message());
+        finding.offset = error.offset().unwrap_or(0);
+        Self { findings: vec![finding], ..Self::default() }
+    }
 }
 
 impl Finding {
@@ -154,6 +169,7 @@ impl fmt::Display for Finding {
 
 /// Result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct VerificationReport {
     /// True if no damage was found. A torn tail is not damage.
     pub is_sound: bool,

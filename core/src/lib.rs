@@ -38,8 +38,8 @@
 //! # let path = dir.path();
 //! let store = Store::open(path, Options::new())?;
 //! store.append(&Message::new("orders", 0, b"tea").tags("drink"))?;
-//! let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default())?;
-//! for stored in batch.iter() {
+//! let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new())?;
+//! for stored in &batch {
 //!     assert_eq!(&*stored.decode_verified()?.body()?, b"tea");
 //! }
 //! store.close()?;
@@ -106,12 +106,14 @@ pub use spanlog_engine::options::{
 };
 #[doc(inline)]
 pub use spanlog_engine::quantity;
-pub use spanlog_engine::read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored};
+pub use spanlog_engine::read::{
+    Batch, BatchIter, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored,
+};
 pub use spanlog_engine::recovery::Recovery;
 
 pub use cursor::{
-    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivered, Delivery, JobCounts,
-    JobReport, JobState, Lag, Lease, MissedRange, Seek,
+    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivered, Delivery, DeliveryIter,
+    JobCounts, JobReport, JobState, Lag, Lease, MissedRange, Seek,
 };
 pub use delay::ParkedMessage;
 pub use describe::{DescribeOptions, Element, Elements, describe_file};
@@ -119,12 +121,12 @@ pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
 pub use finding::{Finding, FindingKind, VerificationReport};
 #[doc(hidden)]
 pub use handle::PerProcess;
-pub use handle::{Cursor, Observer, Queue, QueueReader, Store, Watch};
+pub use handle::{Cursor, Job, Messages, Observer, OwnedMessage, Queue, QueueReader, Store, Watch};
 pub use host::*;
 pub use options::{AddressSet, Options};
 pub use queue::{
-    MAX_READER_NAME_BYTES, MAX_READERS, OnFull, QueueBatch, QueueDurability, QueueOptions,
-    QueueRecord, QueueRecovery, QueueStat, ReaderStat,
+    MAX_READER_NAME_BYTES, MAX_READERS, OnFull, QueueBatch, QueueBatchIter, QueueDurability,
+    QueueOptions, QueueRecord, QueueRecovery, QueueStat, ReaderStat,
 };
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
 pub use replication::{

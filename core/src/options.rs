@@ -42,6 +42,7 @@ store_options! {
     /// assert!(options.segment_size(100).validate().is_err());
     /// # Ok::<(), spanlog::Error>(())
     /// ```
+    #[non_exhaustive]
     Options;
 
     /// Time after which a call fails with the error `unresponsive` if the owner of a shared store

@@ -64,10 +64,12 @@ fn values_out_of_range_are_rejected() {
         ("index_entries", |o| o.index_entries = Some(1)),
         ("probe_interval", |o| o.probe_interval = Duration::from_secs(86_401)),
         ("max_forced_per_round", |o| o.max_forced_per_round = 0),
-        ("durability.interval_ms", |o| {
-            o.durability = Durability::Async { interval_ms: 0, bytes: 1 };
+        ("durability.interval in ms", |o| {
+            o.durability = Durability::Async { interval: Duration::from_millis(0), bytes: 1 };
         }),
-        ("durability.bytes", |o| o.durability = Durability::Async { interval_ms: 1, bytes: 0 }),
+        ("durability.bytes", |o| {
+            o.durability = Durability::Async { interval: Duration::from_millis(1), bytes: 0 }
+        }),
     ];
     for (text, change) in rows {
         let message = validation_error(&with(change));
@@ -90,14 +92,13 @@ fn options_are_set_from_text() {
     ] {
         options.set(name, value).unwrap();
     }
-    let thresholds =
-        Thresholds { clean: 0.5, force: 1.0, force_free_bytes: 1 << 30, ..Thresholds::default() };
+    let thresholds = Thresholds::new().clean(0.5).force(1.0).force_free_bytes(1 << 30);
     let expected = Options::new()
         .placement(Placement::Hash)
         .segment_size(64 << 20)
         .retention(Duration::from_secs(86_400))
         .index_slots(Some(16))
-        .durability(Durability::Async { interval_ms: 50, bytes: 1 << 20 })
+        .durability(Durability::Async { interval: Duration::from_millis(50), bytes: 1 << 20 })
         .thresholds(thresholds)
         .create(false);
     assert_eq!(options, expected);
@@ -126,7 +127,7 @@ fn invalid_text_changes_nothing() {
 fn directories_inherit_the_thresholds_of_parsed_options() {
     let texts = ["directory=/a=force:80%", "directory=/b", "thresholds=clean:60%"];
     let options = Options::parse(texts).unwrap();
-    let thresholds = Thresholds { clean: 0.6, force: 0.8, ..Thresholds::default() };
+    let thresholds = Thresholds::new().clean(0.6).force(0.8);
     let first = DirectoryOptions::new("/a").thresholds(thresholds);
     assert_eq!(options.directories, [first, DirectoryOptions::new("/b")]);
     assert_eq!(Options::parse(["create"]).unwrap_err().kind(), ErrorKind::Invalid);
@@ -142,8 +143,8 @@ fn error_contains_option_value_and_range() {
 
 #[test]
 fn error_in_directory_thresholds_contains_the_path() {
-    let strict = Thresholds { clean: 0.10, force: 0.30, refuse: 0.35, ..Thresholds::default() };
-    let wrong = Thresholds { force: 1.01, ..strict };
+    let strict = Thresholds::new().clean(0.10).force(0.30).refuse(0.35);
+    let wrong = strict.force(1.01);
     let options = Options::new()
         .directory("/a")
         .directory(DirectoryOptions::new("/b").thresholds(strict).role(Role::Draining));
@@ -212,7 +213,8 @@ fn role_of_a_directory_is_optional() {
         ("/a/=draining", "/a/", Some(Role::Draining)),
     ];
     for (text, path, role) in rows {
-        let expected = DirectoryOptions { role, ..DirectoryOptions::new(path) };
+        let mut expected = DirectoryOptions::new(path);
+        expected.role = role;
         assert_eq!(parsed(text).unwrap(), expected, "{text}");
     }
 }
@@ -220,15 +222,10 @@ fn role_of_a_directory_is_optional() {
 #[test]
 fn thresholds_of_a_directory_default_to_those_of_the_store() {
     let found = parsed("/a=draining,force:80%,refuse:10GiB").unwrap();
-    let expected = Thresholds {
-        force: 0.8,
-        refuse: 1.0,
-        refuse_free_bytes: 10 << 30,
-        ..Thresholds::default()
-    };
+    let expected = Thresholds::new().force(0.8).refuse(1.0).refuse_free_bytes(10 << 30);
     assert_eq!((found.role, found.thresholds), (Some(Role::Draining), Some(expected)));
     let found = parsed("/a=clean:0.5,refuse:88%").unwrap();
-    let expected = Thresholds { clean: 0.5, refuse: 0.88, ..Thresholds::default() };
+    let expected = Thresholds::new().clean(0.5).refuse(0.88);
     assert_eq!((found.role, found.thresholds), (None, Some(expected)));
 }
 

@@ -88,30 +88,32 @@ impl Machine {
 
     fn report(&self, now_ms: u64, min_followers: u32) -> Replication {
         let start = self.term.map_or(0, |(_, start)| start);
-        let follower = |(&incarnation, link): (&u64, &Link)| FollowerReport {
-            incarnation,
-            position: Position::new(link.end as u64),
-            is_connected: now_ms - link.heard_ms < PEER_TIMEOUT_MS,
-            is_in_sync: self.in_sync().is_some_and(|in_sync| in_sync.contains(&incarnation)),
-            is_complete: link.end >= start.max(self.acknowledged),
-            lag_ms: now_ms - link.caught_up_ms,
-            ..FollowerReport::default()
+        let follower = |(&incarnation, link): (&u64, &Link)| {
+            let mut report = FollowerReport::default();
+            report.incarnation = incarnation;
+            report.position = Position::new(link.end as u64);
+            report.is_connected = now_ms - link.heard_ms < PEER_TIMEOUT_MS;
+            report.is_in_sync =
+                self.in_sync().is_some_and(|in_sync| in_sync.contains(&incarnation));
+            report.is_complete = link.end >= start.max(self.acknowledged);
+            report.lag_ms = now_ms - link.caught_up_ms;
+            report
         };
-        Replication {
-            state: if self.in_sync().is_some() { Leading } else { Waiting },
-            group_id: self.disk.group_id,
-            incarnation: self.incarnation,
-            epoch: self.disk.epoch,
-            log_epoch: self.disk.log.last().map_or(0, |record| record.0),
-            min_followers,
-            can_lead: self.sick_ms <= now_ms,
-            is_full: self.full_ms > now_ms,
-            promotion: if self.promoted_ms > now_ms { Promotion::Planned } else { Promotion::None },
-            flushed: Position::new(self.disk.log.len() as u64),
-            acknowledged: Some(Position::new(self.acknowledged as u64)),
-            followers: self.links.iter().map(follower).collect(),
-            ..Replication::default()
-        }
+        let mut report = Replication::default();
+        report.state = if self.in_sync().is_some() { Leading } else { Waiting };
+        report.group_id = self.disk.group_id;
+        report.incarnation = self.incarnation;
+        report.epoch = self.disk.epoch;
+        report.log_epoch = self.disk.log.last().map_or(0, |record| record.0);
+        report.min_followers = min_followers;
+        report.can_lead = self.sick_ms <= now_ms;
+        report.is_full = self.full_ms > now_ms;
+        report.promotion =
+            if self.promoted_ms > now_ms { Promotion::Planned } else { Promotion::None };
+        report.flushed = Position::new(self.disk.log.len() as u64);
+        report.acknowledged = Some(Position::new(self.acknowledged as u64));
+        report.followers = self.links.iter().map(follower).collect();
+        report
     }
 
     fn assign(&mut self, assignment: Assignment) {

@@ -58,7 +58,7 @@ fn consume(queue: &Queue, is_growing: &AtomicBool) -> Result<()> {
             }
             return Ok(());
         };
-        for popped in batch.iter() {
+        for popped in &batch {
             assert!(popped.body == record(number), "unexpected content of record {number}");
             number += 1;
         }

@@ -14,8 +14,8 @@ fn main() -> Result<()> {
         println!("{item} is message {} at {}", receipt.queue_offset, receipt.position);
     }
 
-    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default())?;
-    for stored in batch.iter() {
+    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new())?;
+    for stored in &batch {
         let message = stored.decode_verified()?;
         let body = message.body()?;
         let body = String::from_utf8_lossy(&body);

@@ -1,38 +1,55 @@
 //! Moves records from a small queue to a topic and prints them, with three tasks in one thread of
 //! tokio. Each task waits for a descriptor. Usage: with-tokio DIRECTORY
+#![forbid(unsafe_code)]
 
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use spanlog::{ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store};
-use tokio::io::unix::AsyncFd;
+use spanlog::{ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions, Store};
+use tokio::net::unix::pipe::Receiver;
+use tokio::task::spawn_blocking;
 
-type Result = std::result::Result<(), Box<dyn std::error::Error>>;
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const COUNT: u64 = 100;
 
+/// A descriptor of spanlog that tokio polls. It is never read.
+struct Event(Receiver);
+
+impl Event {
+    fn new(descriptor: BorrowedFd<'_>) -> Result<Self> {
+        Ok(Self(Receiver::from_owned_fd_unchecked(descriptor.try_clone_to_owned()?)?))
+    }
+
+    async fn wait(&self) -> Result {
+        self.0.readable().await?;
+        // This makes tokio wait for the next event.
+        drop(self.0.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into())));
+        Ok(())
+    }
+}
+
 async fn produce(queue: &Queue) -> Result {
-    // SAFETY: the descriptor stays open and the same for as long as its owner exists.
-    let space = unsafe { AsyncFd::register(queue.space_fd()?) }.map_err(io::Error::from)?;
+    let space = Event::new(queue.space_fd()?)?;
     for number in 0..COUNT {
         while let Err(error) = queue.push(format!("{number:1000}").as_bytes()) {
             if error.kind() != ErrorKind::Full {
                 return Err(error.into());
             }
-            space.readable().await?.clear_ready();
+            space.wait().await?;
         }
     }
     Ok(())
 }
 
 async fn forward(queue: &Queue, store: &Store) -> Result {
-    // SAFETY: the descriptor stays open and the same for as long as its owner exists.
-    let ready = unsafe { AsyncFd::register(queue.reader("forward")?) }.map_err(io::Error::from)?;
-    let reader = ready.get_ref();
+    let reader = queue.reader("forward")?;
+    let ready = Event::new(reader.event_fd()?)?;
     let mut count = 0;
     while count < COUNT {
-        ready.readable().await?.clear_ready();
+        ready.wait().await?;
         while let Some(record) = reader.pop(Duration::ZERO)? {
             store.append(&Message::new("numbers", 0, record.body.trim_ascii()))?;
             reader.ack_up_to(record.end)?;
@@ -44,20 +61,17 @@ async fn forward(queue: &Queue, store: &Store) -> Result {
 }
 
 async fn print(store: &Store) -> Result {
-    // SAFETY: the descriptor stays open and the same for as long as its owner exists.
-    let watch =
-        unsafe { AsyncFd::register(store.watch("numbers", Some(0))?) }.map_err(io::Error::from)?;
+    let watch = store.watch("numbers", Some(0))?;
+    let ready = Event::new(watch.event_fd()?)?;
     let mut next = QueueOffset::ZERO;
     while next.get() < COUNT {
-        watch.get_ref().clear()?; // before reading, so that no message is missed
-        let batch = store.read("numbers", 0, next, ReadLimits::default())?;
-        for stored in batch.iter() {
-            println!("{}", String::from_utf8_lossy(&stored.decode_verified()?.body()?));
+        ready.wait().await?;
+        watch.clear()?; // before reading, so that no message is missed
+        for message in store.messages("numbers", 0, next) {
+            let message = message?;
+            println!("{}", String::from_utf8_lossy(message.body()));
+            next = message.queue_offset() + 1;
         }
-        if batch.next() == next {
-            watch.readable().await?.clear_ready();
-        }
-        next = batch.next();
     }
     Ok(())
 }
@@ -69,5 +83,6 @@ async fn main() -> Result {
     let queue = Queue::open(dir.join("queue"), small)?;
     let store = Store::open(dir.join("store"), Options::new())?;
     tokio::try_join!(produce(&queue), forward(&queue, &store), print(&store))?;
-    Ok(queue.close().and(store.close())?)
+    // Calls that wait for the disk belong in another thread.
+    Ok(spawn_blocking(move || queue.close().and(store.close())).await??)
 }

@@ -159,7 +159,7 @@ pub fn write(
     let mut info = spanlog_batch_info::new(&batch);
     let mut views = Vec::with_capacity(batch.len());
     let mut bodies = Bodies::default();
-    for stored in batch.iter() {
+    for stored in &*batch {
         let offset = stored.queue_offset().get();
         let decoded = if verify { stored.decode_verified() } else { stored.decode() };
         let message = match decoded {
@@ -201,7 +201,7 @@ pub fn write_record(
     };
     let view = MessageView::parse(&record).map_err(corrupt)?;
     view.verify().map_err(corrupt)?;
-    let offset = view.queue_offset();
+    let offset = view.queue_offset().get();
     let mut bodies = Bodies::default();
     let views = Rows::new(vec![bodies.view(&view, offset)]);
     let info = spanlog_batch_info {

@@ -1,6 +1,7 @@
 //! Named consumers: opening, polling and acknowledging.
 
 use std::ffi::c_char;
+use std::time::Duration;
 
 use spanlog_core::{Cursor, CursorOptions, QueueOffset, Result, Seek};
 
@@ -92,7 +93,7 @@ pub struct spanlog_cursor_options<'a> {
 }
 
 fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
-    let mut options = CursorOptions::default();
+    let mut options = CursorOptions::new();
     let Some(given) = given.read_or_none()? else { return Ok(options) };
     check_reserved(spanlog_cursor_options::NAME, given.reserved)?;
     // SAFETY: `queue_count` is the length of `queues`.
@@ -100,9 +101,9 @@ fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
     options.queues = (!queues.is_empty()).then(|| queues.to_vec());
     options.from_end = choice(given.from_end, "from_end", &SWITCHES)?.unwrap_or(false);
     let limit = |given| (given != 0).then(|| number(given, 0));
-    options.visibility_ms = limit(given.visibility_ms);
+    options.visibility = limit(given.visibility_ms).map(Duration::from_millis);
     options.max_pending = (given.max_pending != 0).then(|| count(given.max_pending, 0));
-    options.hold_age_ms = limit(given.hold_age_ms);
+    options.hold_age = limit(given.hold_age_ms).map(Duration::from_millis);
     options.hold_bytes = limit(given.hold_bytes);
     options.by_priority = choice(given.by_priority, "by_priority", &SWITCHES)?;
     options.ordered = choice(given.ordered, "ordered", &SWITCHES)?;

@@ -55,7 +55,7 @@ const KINDS: [(i32, KeyKind); 3] = [
 ];
 
 fn query(options: In<'_, spanlog_query_options>) -> Result<KeyQuery> {
-    let mut query = KeyQuery::default();
+    let mut query = KeyQuery::new();
     let Some(given) = options.read_or_none()? else { return Ok(query) };
     check_reserved(spanlog_query_options::NAME, given.reserved)?;
     if given.from_ms != 0 {

@@ -89,8 +89,7 @@ impl From<QueueBatch> for Popped {
 
 impl From<QueueRecord> for Popped {
     fn from(record: QueueRecord) -> Self {
-        let QueueRecord { position, end, number, ref body } = record;
-        let row = QueueRecord { position, end, number, body: &body[..] }.into();
+        let row = record.borrowed().into();
         Self { rows: Rows::new(vec![row]), _batch: QueueBatch::default(), _peeked: Some(record) }
     }
 }

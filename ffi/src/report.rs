@@ -44,7 +44,7 @@ pub extern "C" fn spanlog_store_watermarks(
 ) -> spanlog_status {
     call(error, || {
         let out = watermarks.required()?;
-        let Watermarks { start, flushed, indexed, appended } =
+        let Watermarks { start, flushed, indexed, appended, .. } =
             self::store(store)?.store().watermarks()?;
         let [start, flushed, indexed, appended] =
             [start, flushed, indexed, appended].map(|position| position.get());

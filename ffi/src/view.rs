@@ -91,7 +91,7 @@ impl spanlog_message_view {
             unique_id,
             record: spanlog_bytes::new(view.bytes()),
             queue_offset,
-            position: view.position(),
+            position: view.position().get(),
             prepared_position: view.prepared_position(),
             born_ms: view.born_ms(),
             store_ms: view.store_ms(),

@@ -43,7 +43,7 @@ pub fn record(data: &[u8]) {
         for content in [classify_structure(data, position), classify(data, position)] {
             if let Content::Record(view) = content {
                 call_accessors(&view);
-                assert_eq!(view.position(), position);
+                assert_eq!(view.position().get(), position);
             }
         }
     }
@@ -137,9 +137,9 @@ fn read_all(store: &Store) {
     for row in store.queues().unwrap() {
         let mut from = row.bounds.min;
         for _ in 0..64 {
-            let limits = ReadLimits::default();
+            let limits = ReadLimits::new();
             let Ok(batch) = store.read(&row.topic, row.queue, from, limits) else { break };
-            for stored in batch.iter() {
+            for stored in &batch {
                 if let Ok(view) = stored.decode_verified() {
                     assert_eq!((view.topic(), view.queue()), (&*row.topic, row.queue));
                 }
@@ -182,8 +182,8 @@ pub fn index(data: &[u8]) {
     }
     let Ok(store) = open() else { return };
     for key in ["a", "b", "c", "d"] {
-        let Ok(batch) = store.query("orders", key, &KeyQuery::default()) else { continue };
-        for stored in batch.iter() {
+        let Ok(batch) = store.query("orders", key, &KeyQuery::new()) else { continue };
+        for stored in &batch {
             let view = stored.decode_verified().expect("the log is not corrupt");
             assert!(
                 view.keys().any(|found| found == key),
@@ -191,7 +191,7 @@ pub fn index(data: &[u8]) {
             );
         }
     }
-    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default());
+    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new());
     assert_eq!(batch.map(|batch| batch.len()).ok(), Some(8), "reads must not depend on the index");
 }
 
@@ -253,9 +253,9 @@ pub fn cursors(data: &[u8]) {
 /// Consumes all messages of the cursors in a store.
 fn consume(store: &Store) {
     for name in ["a", "b"] {
-        let Ok(cursor) = store.cursor("orders", name, CursorOptions::default()) else { continue };
-        let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).expect("poll failed");
-        for message in delivery.iter() {
+        let Ok(cursor) = store.cursor("orders", name, CursorOptions::new()) else { continue };
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).expect("poll failed");
+        for message in &delivery {
             cursor.ack(message.lease()).expect("ack failed");
         }
         assert!(cursor.lag().expect("lag failed").messages <= 8);

@@ -38,7 +38,7 @@ impl Plan {
         let durability = if self.group {
             Durability::Group
         } else {
-            Durability::Async { interval_ms: 5, bytes: 50_000 }
+            Durability::Async { interval: Duration::from_millis(5), bytes: 50_000 }
         };
         let options = Options::new()
             .segment_size(32 * 1024)
@@ -184,17 +184,17 @@ fn stored_batches_of(
     let mut members = BTreeMap::new();
     let mut next = QueueOffset::ZERO;
     loop {
-        let batch = store.read(TOPIC, queue_number, next, ReadLimits::default()).unwrap();
+        let batch = store.read(TOPIC, queue_number, next, ReadLimits::new()).unwrap();
         if batch.status() != ReadStatus::Found {
             return members;
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             let view = stored.decode_verified().unwrap();
             let (number, member) = parse(view.stored_body()).expect("unexpected body");
             assert_eq!(view.stored_body(), body(number, member), "{number}");
             assert_eq!(queue(number), queue_number, "{number}");
             assert_eq!(members.insert(number, member).map_or(0, |last| last + 1), member);
-            let location = (view.position(), view.queue_offset());
+            let location = (view.position().get(), view.queue_offset().get());
             stored_batches.entry(number).or_insert(location);
         }
         next = batch.next();

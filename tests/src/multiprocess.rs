@@ -27,7 +27,7 @@ pub fn options(dir: &Path) -> Options {
         .checkpoint_interval(Duration::from_millis(20))
         .checkpoint_bytes(0)
         .retention(Duration::from_millis(100))
-        .durability(Durability::Async { interval_ms: 5, bytes: 100_000 });
+        .durability(Durability::Async { interval: Duration::from_millis(5), bytes: 100_000 });
     let dirs = ["a", "b", "c"].map(|name| dir.join(name));
     dirs.iter().fold(options, |options, dir| options.directory(dir.as_path()))
 }

@@ -2,6 +2,7 @@
 //! kill it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use spanlog::{QueueDurability, QueueOptions};
 
@@ -11,7 +12,7 @@ pub fn options(dir: &Path, durability: &str) -> QueueOptions {
     let durability = match durability {
         "group" => QueueDurability::Group,
         "each" => QueueDurability::Each,
-        _ => QueueDurability::Async { interval_ms: 5, records: 100 },
+        _ => QueueDurability::Async { interval: Duration::from_millis(5), records: 100 },
     };
     let options = QueueOptions::new()
         .segment_size(16 * 1024)

@@ -337,7 +337,7 @@ fn options(rng: &mut Rng, dirs: &[PathBuf]) -> QueueOptions {
         0 => QueueDurability::None,
         1 => QueueDurability::Group,
         2 => QueueDurability::Each,
-        _ => QueueDurability::Async { interval_ms: 1000, records: rng.u64(1..20) },
+        _ => QueueDurability::Async { interval: Duration::from_secs(1), records: rng.u64(1..20) },
     };
     let on_full = if rng.u8(..) < 80 { OnFull::DropOldest } else { OnFull::Refuse };
     let segment_size = 4096 * rng.u64(1..=3);

@@ -77,7 +77,7 @@ fn write(
 
 /// Returns the number of messages that can be read.
 fn count(store: &Store) -> u32 {
-    let limits = ReadLimits { max_messages: 10_000, max_bytes: 1 << 30 };
+    let limits = ReadLimits::new().max_messages(10_000).max_bytes(1 << 30);
     let mut count = 0;
     let mut from = QueueOffset::ZERO;
     loop {
@@ -95,8 +95,8 @@ fn count(store: &Store) -> u32 {
 fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage) -> u32 {
     let options = Options::new().segment_size(SEGMENT_BYTES).durability(durability);
     let options = options.directory(home.join("a")).directory(home.join("b")).max_maps(8);
-    let limits = ReadLimits { max_messages: 10_000, max_bytes: 1 << 30 };
-    let one = ReadLimits { max_messages: 1, ..limits };
+    let limits = ReadLimits::new().max_messages(10_000).max_bytes(1 << 30);
+    let one = limits.max_messages(1);
     let mut accepted = 0;
     let mut refused = 0;
     // The second round continues an existing log, and starts with the shortage.
@@ -114,7 +114,7 @@ fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage)
             store.append(&Message::new("orders", 0, &body).keys(&["key"])).map(drop)
         };
         let others = || {
-            let all = KeyQuery::default();
+            let all = KeyQuery::new();
             vec![
                 store.read("orders", 0, QueueOffset::ZERO, limits).map(drop),
                 store.query("orders", "key", &all).map(drop),
@@ -166,10 +166,10 @@ fn check_queue(home: &Path, durability: QueueDurability, shortage: &mut dyn Shor
 /// goes offline, and if the shortage had no effect.
 pub fn check_all(shortage: &mut dyn Shortage) {
     let home = || tempfile::tempdir().unwrap();
-    let interval = Durability::Async { interval_ms: 1, bytes: 4096 };
+    let interval = Durability::Async { interval: Duration::from_millis(1), bytes: 4096 };
     let stores =
         [Durability::Group, interval].map(|kind| check_store(home().path(), kind, shortage));
-    let interval = QueueDurability::Async { interval_ms: 1, records: 1 };
+    let interval = QueueDurability::Async { interval: Duration::from_millis(1), records: 1 };
     let queues = [QueueDurability::Group, QueueDurability::Each, interval]
         .map(|kind| check_queue(home().path(), kind, shortage));
     assert!(stores.iter().any(|refused| *refused > 0), "{stores:?}");

@@ -71,11 +71,11 @@ pub fn numbers(store: &Store, queue: u32) -> Result<Vec<u32>, Error> {
     let mut from =
         store.bounds(TOPIC, queue).unwrap().map_or(QueueOffset::ZERO, |bounds| bounds.min);
     loop {
-        let batch = store.read(TOPIC, queue, from, ReadLimits::default())?;
+        let batch = store.read(TOPIC, queue, from, ReadLimits::new())?;
         if !matches!(batch.status(), ReadStatus::Found | ReadStatus::Removed) {
             return Ok(numbers);
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             numbers.push(number_in(stored.decode_verified()?.stored_body()));
         }
         assert!(batch.next() > from, "read made no progress");
@@ -132,9 +132,9 @@ fn survivors_of(store: &Store, queue: u32, found: &mut Survivors) {
     let Some(bounds) = store.bounds(TOPIC, queue).unwrap() else { return };
     let mut from = bounds.min;
     while from < bounds.max {
-        match store.read(TOPIC, queue, from, ReadLimits::default()) {
+        match store.read(TOPIC, queue, from, ReadLimits::new()) {
             Ok(batch) => {
-                for stored in batch.iter() {
+                for stored in &batch {
                     match stored.decode_verified() {
                         Ok(view) => found.numbers.push(number_in(view.stored_body())),
                         Err(error) => found.errors.push(error),

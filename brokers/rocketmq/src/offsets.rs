@@ -106,7 +106,7 @@ impl Broker {
 
     /// Reads the message at an offset. May wait for the disk.
     pub fn read_one(&self, topic: &str, queue: u32, offset: QueueOffset) -> Reply<Batch> {
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         Ok(self.store.read(topic, queue, offset, one)?)
     }
 
@@ -162,5 +162,5 @@ impl Broker {
 
 /// Returns the limits of one response. Its first message may be larger.
 pub fn read_limits(batch_size: u32) -> ReadLimits {
-    ReadLimits { max_messages: batch_size.min(32) as usize, max_bytes: 1 << 20 }
+    ReadLimits::new().max_messages(batch_size.min(32) as usize).max_bytes(1 << 20)
 }

@@ -42,14 +42,11 @@ impl<'a> Properties<'a> {
 
     /// Returns `message` with these properties.
     pub fn apply_to(&'a self, message: Message<'a>) -> Message<'a> {
-        Message {
-            tags: self.tags,
-            keys: &self.keys,
-            properties: &self.others,
-            delay_ms: self.delay_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            ..message
-        }
+        let mut message =
+            message.keys(&self.keys).properties(&self.others).deliver_at_ms(self.deliver_at_ms);
+        message.tags = self.tags;
+        message.delay_ms = self.delay_ms;
+        message
     }
 }
 
@@ -108,9 +105,9 @@ impl Broker {
     }
 
     /// Stores the message of a transaction, and returns its id.
-    pub fn prepare(&self, message: Message<'_>) -> Result<String> {
+    pub fn prepare(&self, mut message: Message<'_>) -> Result<String> {
         // The age of a transaction must not depend on the clock of its producer.
-        let message = Message { born_ms: None, ..message };
+        message.born_ms = None;
         let id = self.store.prepare(&message)?;
         self.produced.add(message.topic, 1, message.body.len() as u64);
         Ok(id)

@@ -99,19 +99,17 @@ pub struct Renewal {
 impl Subscription {
     /// Opens the cursor of a group. May wait for the disk.
     pub fn open(store: &Store, topic: &str, name: &str, group: &Group) -> Reply<Self> {
-        let options = CursorOptions {
-            ordered: Some(group.fifo),
+        let options = CursorOptions::new()
+            .ordered(group.fifo)
             // Given, because the takeover of a broker saves another value.
-            max_pending: Some(1024),
-            from_end: group.from_end && !topic.starts_with(RETRY_PREFIX),
-            max_attempts: Some(group.max_attempts),
-            keep_leases: true,
+            .max_pending(1024)
+            .from_end(group.from_end && !topic.starts_with(RETRY_PREFIX))
+            .max_attempts(group.max_attempts)
+            .keep_leases(true)
             // As in RocketMQ, a group that stops consuming does not stop the producers.
-            hold_bytes: Some(0),
-            ..CursorOptions::default()
-        };
+            .hold_bytes(0);
         // Without options, this changes nothing, and only fails if the cursor does not exist.
-        let unchanged = store.configure_cursor(topic, name, &CursorOptions::default());
+        let unchanged = store.configure_cursor(topic, name, &CursorOptions::new());
         let is_missing = unchanged.is_err_and(|error| error.kind() == ErrorKind::Invalid);
         let cursor = store.cursor(topic, name, options.clone())?;
         // SAFETY: the descriptor stays open and the same for as long as the watch exists.
@@ -145,8 +143,9 @@ impl Subscription {
             return Ok(Arc::clone(handle));
         }
         let (tags, condition) = parse_filter(&terms.0.expression_type, &terms.0.expression)?;
-        let visibility_ms = Some(u64::try_from(terms.1.as_millis()).unwrap_or(u64::MAX).max(1));
-        let options = CursorOptions { tags, condition, visibility_ms, ..self.options.clone() };
+        let visibility = terms.1.max(Duration::from_millis(1));
+        let mut options = self.options.clone().tags(tags).visibility(visibility);
+        options.condition = condition;
         let handle = Arc::new(store.cursor(self.cursor.topic(), self.cursor.name(), options)?);
         if handles.len() == MAX_HANDLES {
             handles.pop_front();

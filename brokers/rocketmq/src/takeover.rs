@@ -131,17 +131,15 @@ fn redeliver(
     let end = offsets[&queue];
     let first = wanted.range((queue, bounds.min)..(queue, bounds.max)).next();
     let Some(&(_, offset)) = first.filter(|first| first.1.get() < end) else { return Ok(()) };
-    let options = CursorOptions {
-        queues: Some(vec![queue]),
-        visibility_ms: Some(u32::MAX.into()),
-        max_pending: Some(1 << 16),
-        max_attempts: Some(u32::MAX),
-        ordered: Some(false),
-        ..CursorOptions::default()
-    };
+    let options = CursorOptions::new()
+        .queues(vec![queue])
+        .visibility(Duration::from_millis(u32::MAX.into()))
+        .max_pending(1 << 16)
+        .max_attempts(u32::MAX)
+        .ordered(false);
     let cursor = store.cursor(topic, name, options)?;
     cursor.seek(Seek::Offset { queue, offset })?;
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     while let Some(stored) = cursor.poll(one, Duration::ZERO)?.iter().next() {
         let offset = stored.queue_offset();
         if offset.get() < end && !wanted.contains(&(queue, offset)) {

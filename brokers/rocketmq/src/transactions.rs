@@ -61,7 +61,7 @@ impl Broker {
 
     /// Returns the topics in which messages were prepared with this id.
     pub fn topics_of(&self, id: &str) -> Reply<Vec<String>> {
-        let query = KeyQuery { max_messages: usize::MAX, ..by_id() };
+        let query = by_id().max_messages(usize::MAX);
         let mut topics = Vec::new();
         for stored in self.store.query(HALF_TOPIC, id, &query)?.iter() {
             topics.extend(stored.decode()?.property(REAL_TOPIC).map(str::to_owned));
@@ -102,5 +102,5 @@ pub fn choose<T>(producers: &[T]) -> Option<&T> {
 
 /// Returns a query for messages by their id.
 pub fn by_id() -> KeyQuery {
-    KeyQuery { kind: KeyKind::UniqueId, ..KeyQuery::default() }
+    KeyQuery::new().kind(KeyKind::UniqueId)
 }

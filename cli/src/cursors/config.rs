@@ -1,5 +1,7 @@
 //! `spanlog cursors config`: the options that are saved with a cursor.
 
+use std::time::Duration;
+
 use clap::Args;
 use spanlog::quantity::{
     format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes,
@@ -58,18 +60,16 @@ fn limit(text: &str, parse: fn(&str) -> spanlog::Result<u64>) -> spanlog::Result
 /// Runs `spanlog cursors config`.
 pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
     let CursorName { topic, name, store } = &args.cursor;
-    let options = CursorOptions {
-        visibility_ms: args.visibility,
-        max_pending: args.max_pending,
-        max_attempts: args.max_attempts,
-        hold_age_ms: args.hold_age,
-        hold_bytes: args.hold_bytes,
-        by_priority: args.by_priority,
-        ordered: args.ordered,
-        ..CursorOptions::default()
-    };
+    let mut options = CursorOptions::new();
+    options.visibility = args.visibility.map(Duration::from_millis);
+    options.max_pending = args.max_pending;
+    options.max_attempts = args.max_attempts;
+    options.hold_age = args.hold_age.map(Duration::from_millis);
+    options.hold_bytes = args.hold_bytes;
+    options.by_priority = args.by_priority;
+    options.ordered = args.ordered;
     let target = store.target()?;
-    let store = if options == CursorOptions::default() {
+    let store = if options == CursorOptions::new() {
         target.open_read_only(output)?
     } else {
         let store = target.open_for_change(output)?;

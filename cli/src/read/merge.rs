@@ -90,7 +90,7 @@ fn matching_offsets(
 ) -> Result<VecDeque<QueueOffset>> {
     let mut found = VecDeque::new();
     while from < row.bounds.max {
-        let limits = ReadLimits::default();
+        let limits = ReadLimits::new();
         let batch = store.read_filtered(&row.topic, row.queue, from, filter, limits)?;
         for stored in batch.iter().filter(|stored| stored.queue_offset() < row.bounds.max) {
             found.push_back(stored.queue_offset());
@@ -230,7 +230,7 @@ impl Cursor {
             self.batch = None;
             let topic = &self.topic;
             let queue = self.queue;
-            let limits = ReadLimits::default();
+            let limits = ReadLimits::new();
             let batch = store.read_filtered(topic, queue, self.next, filter, limits)?;
             let requested = std::mem::replace(&mut self.next, batch.next());
             let bounds = batch.bounds();

@@ -114,7 +114,7 @@ fn progress(store: &Store, report: &QueueReport, offset: Option<u64>) -> GroupQu
 
 /// Returns the age of a message, if it can be read.
 fn age_ms(store: &Store, queue: &QueueReport, offset: QueueOffset) -> Option<u64> {
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     let batch = store.read(&queue.topic, queue.queue, offset, one).ok()?;
     let stored_ms = u64::try_from(batch.get(0)?.decode().ok()?.store_ms()).ok()?;
     Some((UNIX_EPOCH.elapsed().ok()?.as_millis() as u64).saturating_sub(stored_ms))

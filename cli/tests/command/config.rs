@@ -98,7 +98,7 @@ fn cursor_is_configured_while_a_program_uses_it() {
     let cli = Cli::new();
     cli.run("init --segment-size 4KiB").text();
     let program = Store::open(cli.path("store"), Options::new()).unwrap();
-    let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    let options = CursorOptions::new().hold_bytes(0);
     let cursor = program.cursor("jobs", "workers", options).unwrap();
     let config = "cursors config --topic jobs --name workers";
     cli.run(&format!("{config} --max-attempts 3 --hold-bytes unlimited")).text();

@@ -92,11 +92,11 @@ impl Load {
 /// Reads and checks all messages from `next` on. Returns the offset after the last one.
 fn read_from(store: &Store, mut next: u64) -> u64 {
     loop {
-        let batch = store.read(TOPIC, 0, QueueOffset::new(next), ReadLimits::default()).unwrap();
+        let batch = store.read(TOPIC, 0, QueueOffset::new(next), ReadLimits::new()).unwrap();
         if batch.is_empty() {
             return next;
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             assert_eq!(stored.decode_verified().unwrap().stored_body(), body(next));
             next += 1;
         }

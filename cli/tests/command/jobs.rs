@@ -14,12 +14,12 @@ fn jobs_are_managed_while_a_shared_store_is_in_use() {
     let cli = Cli::new();
     let options = Options::new().shared(true).segment_size(1 << 16);
     let store = Store::open(cli.path("store"), options).unwrap();
-    let patient = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
+    let patient = CursorOptions::new().visibility(Duration::from_secs(3600));
     let cursor = store.cursor("mail", "workers", patient).unwrap();
     for body in ["dies", "runs", "waits"] {
         store.append(&Message::new("mail", 0, body.as_bytes())).unwrap();
     }
-    let two = ReadLimits { max_messages: 2, ..ReadLimits::default() };
+    let two = ReadLimits::new().max_messages(2);
     let delivery = cursor.poll(two, Duration::ZERO).unwrap();
     let job = delivery.iter().next().unwrap();
     cursor.dead_letter(job.lease(), Some("no such user")).unwrap();

@@ -126,7 +126,7 @@ fn looking_changes_nothing() {
         store.append(&Message::new("web", 0, &[7; 40_000]).keys(&["key"])).unwrap();
     }
     store.append(&Message::new("web", 0, b"due").delay(Duration::from_millis(1))).unwrap();
-    drop(store.cursor("web", "billing", CursorOptions::default()).unwrap());
+    drop(store.cursor("web", "billing", CursorOptions::new()).unwrap());
     store.set_state("key", Some(b"value")).unwrap();
     let options = QueueOptions::new().segment_size(4096).background(false);
     let queue = Queue::open(cli.path("queue"), options).unwrap();

@@ -1,6 +1,7 @@
 //! Tests for delayed messages and transactions.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::{Clock, Message, Options, OsDisk, Store};
 
@@ -13,7 +14,7 @@ fn filled() -> Cli {
     let disk = Arc::new(OsDisk::new());
     let clock = Arc::new(Clock::manual(1_700_000_000_000));
     let store = Store::open_on(disk, clock, root, Options::new().segment_size(1 << 16)).unwrap();
-    store.append(&Message { delay_ms: 1, ..Message::new("t", 0, b"overdue") }).unwrap();
+    store.append(&Message::new("t", 0, b"overdue").delay(Duration::from_millis(1))).unwrap();
     for id in ["a", "b"] {
         store
             .prepare(&Message::new("t", 0, id.as_bytes()).properties(&[("UNIQ_KEY", id)]))

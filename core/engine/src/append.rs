@@ -29,6 +29,7 @@ use crate::record::{
 
 /// Where a message was stored. For a batch, position and offset are those of the first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Receipt {
     /// Position of the record in the log.
     pub position: Position,
@@ -49,10 +50,10 @@ impl Receipt {
     #[doc(hidden)]
     #[must_use]
     pub fn of(view: &MessageView<'_>) -> Self {
-        let position = Position::new(view.position());
+        let position = view.position();
         Self {
             position,
-            queue_offset: QueueOffset::new(view.queue_offset()),
+            queue_offset: view.queue_offset(),
             end: position + u64::from(view.size()),
             store_ms: view.store_ms(),
             is_duplicate: false,

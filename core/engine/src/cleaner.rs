@@ -45,6 +45,7 @@ const MAX_REMEMBERED: usize = 1000;
 
 /// A segment that cleaning deleted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct DeletedSegment {
     /// Position of its first byte.
     pub base: Position,

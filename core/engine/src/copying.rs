@@ -70,7 +70,7 @@ impl Engine {
             && let Ok(bytes) = self.log.read_raw(entry.position..entry.end())
             && let Content::Record(view) = classify_structure(&bytes, entry.position.get())
             && is_at(&view)
-            && view.queue_offset() == previous
+            && view.queue_offset().get() == previous
         {
             position = entry.position;
         }
@@ -82,7 +82,7 @@ impl Engine {
             let chunk = self.log.walk_chunk(position, &mut |view| {
                 if is_at(view) && view.has_index_entry() && view.verify().is_ok() {
                     let entry = IndexEntry::of(view, &self.options.delay_levels);
-                    found.push((view.queue_offset(), entry));
+                    found.push((view.queue_offset().get(), entry));
                 }
             })?;
             for (at, entry) in found {

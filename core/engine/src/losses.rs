@@ -24,6 +24,7 @@ const NAMED_QUEUES: usize = 5;
 /// Each range of the log is one loss. If there are more than a hundred, or if they affect very many
 /// queues, neighbors are combined. The counts are exact even then.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Loss {
     /// True if the messages are only offline. They return with their directory, and are lost if it
     /// is removed.
@@ -49,6 +50,7 @@ pub struct Loss {
 
 /// The messages of one queue that are missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct LostMessages {
     /// Topic of the queue.
     pub topic: String,
@@ -63,6 +65,7 @@ pub struct LostMessages {
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Restoration {
     /// Number of messages that can be read again.
     pub messages: u64,

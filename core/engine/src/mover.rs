@@ -41,6 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The progress of the moves of segments between directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct MoveReport {
     /// The segment that is being copied, if any.
     pub current: Option<Move>,

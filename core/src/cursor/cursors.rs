@@ -265,7 +265,7 @@ impl Cursors {
         let mut state = entry.state();
         let is_limit = |limit: &u64| *limit < u64::MAX;
         let new = CursorState {
-            hold_age_ms: options.hold_age_ms.or(state.hold_age_ms).filter(is_limit),
+            hold_age_ms: options.hold_age_ms().or(state.hold_age_ms).filter(is_limit),
             hold_bytes: options.hold_bytes.or(state.hold_bytes).filter(is_limit),
             settings: options.settings().or(state.settings),
             queues: ProgressMap::default(),

@@ -8,7 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, read_queue};
-use spanlog_engine::record::{Message, offset_id, property};
+use spanlog_engine::record::{offset_id, property};
 
 use crate::cursor::lease::Lease;
 use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, source_mark};
@@ -137,7 +137,7 @@ impl Member {
 
     fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
         let Lease { queue, offset, .. } = lease;
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         let batch = read_queue(&self.engine, (self.topic(), queue), offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {
             // Retention deleted it in the meantime.
@@ -145,7 +145,7 @@ impl Member {
         };
         let view = stored.decode()?;
         let topic = dead_letter_topic(self.name());
-        let id = offset_id(view.store_host(), view.position());
+        let id = offset_id(view.store_host(), view.position().get());
         let source = format!("{}/{queue}", self.topic());
         let attempts = attempts.to_string();
         let origin = ORIGIN.into_iter().zip([self.topic(), &id, self.topic(), &id]);
@@ -157,12 +157,11 @@ impl Member {
         let added = essential.into_iter().chain(reason.map(|text| (REASON, text))).chain(origin);
         let properties: Vec<_> = kept.iter().copied().chain(added).collect();
         let keys: Vec<_> = view.keys().collect();
-        let message = Message {
-            keys: &keys,
-            properties: &properties,
-            reconsume_times: view.reconsume_times().saturating_add(1),
-            ..view.to_message(&topic, 0)
-        };
+        let message = view
+            .to_message(&topic, 0)
+            .keys(&keys)
+            .properties(&properties)
+            .reconsume_times(view.reconsume_times().saturating_add(1));
         // The journal keeps the acknowledgement from becoming durable before the copy.
         let append = |message| (self.cursors.append_dead_letter)(&message, stored.position());
         let mut outcome = append(message.clone());
@@ -171,7 +170,9 @@ impl Member {
         for (len, prepared_position) in [(kept.len() + essential.len(), 0), marked] {
             if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::TooLarge) {
                 let properties = &properties[..len];
-                outcome = append(Message { properties, prepared_position, ..message.clone() });
+                let mut message = message.clone().properties(properties);
+                message.prepared_position = prepared_position;
+                outcome = append(message);
             }
         }
         outcome?;

@@ -1,10 +1,12 @@
 //! [`Delivery`], the messages of a poll.
 
+use std::iter::Flatten;
 use std::ops::{Deref, Range};
+use std::slice;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::{Error, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, Stored};
 
 use crate::cursor::lease::Lease;
@@ -72,14 +74,51 @@ impl<'a> Deref for Delivered<'a> {
     }
 }
 
+/// An iterator over the messages of a [`Delivery`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct DeliveryIter<'a> {
+    delivery: &'a Delivery,
+    messages: Flatten<slice::Iter<'a, Batch>>,
+}
+
+impl<'a> Iterator for DeliveryIter<'a> {
+    type Item = Delivered<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Delivered<'a>> {
+        self.messages.next().map(|stored| Delivered { stored, delivery: self.delivery })
+    }
+}
+
+impl<'a> IntoIterator for &'a Delivery {
+    type Item = Delivered<'a>;
+    type IntoIter = DeliveryIter<'a>;
+
+    fn into_iter(self) -> DeliveryIter<'a> {
+        self.iter()
+    }
+}
+
 /// Messages that retention deleted, or that were lost with their disk, before the cursor
 /// acknowledged them. The cursor continues after them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct MissedRange {
     /// Number of the queue.
     pub queue: u32,
     /// Their offsets. Some of them may have been acknowledged out of order.
     pub offsets: Range<QueueOffset>,
+}
+
+impl MissedRange {
+    /// Returns the `Gone` error with which [`Cursor::get`](crate::Cursor::get) reports the range.
+    #[must_use]
+    pub fn to_error(&self) -> Error {
+        let offsets = self.offsets.start.get()..self.offsets.end.get();
+        let text = format!("unacknowledged messages of queue {} were deleted or lost", self.queue);
+        Error::new(ErrorKind::Gone, text).with_limit(offsets.end).with_range(offsets)
+    }
 }
 
 impl Delivery {
@@ -103,8 +142,8 @@ impl Delivery {
     }
 
     /// Returns the messages.
-    pub fn iter(&self) -> impl Iterator<Item = Delivered<'_>> {
-        self.batches.iter().flat_map(Batch::iter).map(|stored| Delivered { stored, delivery: self })
+    pub fn iter(&self) -> DeliveryIter<'_> {
+        DeliveryIter { delivery: self, messages: self.batches.iter().flatten() }
     }
 
     pub(super) fn lease(&self, queue: u32, offset: QueueOffset) -> Lease {
@@ -194,9 +233,10 @@ impl Delivery {
         let max_messages = self.limits.max_messages.saturating_sub(len + self.missed.len());
         let max_bytes = self.limits.max_bytes.saturating_sub(bytes);
         let is_full = max_messages == 0 || (max_bytes == 0 && !self.is_empty());
-        (!is_full && !self.is_closed).then(|| ReadLimits {
-            max_messages: len + max_messages.div_ceil(queues),
-            max_bytes: bytes + max_bytes.max(1).div_ceil(queues as u64),
+        (!is_full && !self.is_closed).then(|| {
+            ReadLimits::new()
+                .max_messages(len + max_messages.div_ceil(queues))
+                .max_bytes(bytes + max_bytes.max(1).div_ceil(queues as u64))
         })
     }
 }

@@ -28,6 +28,7 @@ choices!(JobState, "state": Ready = "ready", Running = "running", Delayed = "del
 ///
 /// A job that changes its state meanwhile may be counted twice, but is not omitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct JobCounts {
     /// Jobs that wait for a worker, including those that came back. Messages that the next poll
     /// skips, for example because of a filter, count until then.
@@ -55,6 +56,7 @@ impl JobCounts {
 
 /// A job in a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct JobReport {
     /// Its state.
     pub state: JobState,
@@ -90,7 +92,7 @@ impl JobReport {
             state,
             queue,
             queue_offset: None,
-            position: Position::new(view.position()),
+            position: view.position(),
             id: view.unique_id().map(str::to_owned),
             keys: view.keys().map(str::to_owned).collect(),
             attempts: 0,

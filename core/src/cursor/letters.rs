@@ -83,7 +83,7 @@ pub fn read_letters(
     let first = QueueOffset::new(*from);
     let is_wanted = |letter: &MessageView<'_>| source_queue(letter, topic).is_some();
     let all = TagFilter::all();
-    let batch = read_where(engine, queue, first, &all, is_wanted, ReadLimits::default())?;
+    let batch = read_where(engine, queue, first, &all, is_wanted, ReadLimits::new())?;
     *from = batch.next().max(first).get();
     Ok((batch.next() > first).then_some(batch))
 }
@@ -100,18 +100,17 @@ pub fn send_back(
     let kept = letter.properties().filter(|(name, _)| is_sent_back(name));
     let properties: Vec<_> = kept.chain([(RECIPIENT, &*recipient)]).collect();
     let keys: Vec<_> = letter.keys().collect();
-    let job = Message {
-        keys: &keys,
-        properties: &properties,
-        reconsume_times: letter.reconsume_times().max(1),
-        ..letter.to_message(topic, queue)
-    };
+    let job = letter
+        .to_message(topic, queue)
+        .keys(&keys)
+        .properties(&properties)
+        .reconsume_times(letter.reconsume_times().max(1));
     match append(&job) {
-        Err(error) if error.kind() == ErrorKind::TooLarge => append(&Message {
-            properties: &properties[..properties.len() - 1],
-            prepared_position: mark(RECIPIENT_MARK, topic, checksum(name.as_bytes())),
-            ..job
-        })?,
+        Err(error) if error.kind() == ErrorKind::TooLarge => {
+            let mut marked = job.properties(&properties[..properties.len() - 1]);
+            marked.prepared_position = mark(RECIPIENT_MARK, topic, checksum(name.as_bytes()));
+            append(&marked)?;
+        }
         outcome => outcome?,
     }
     Ok(true)

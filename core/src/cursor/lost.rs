@@ -89,7 +89,7 @@ impl Member {
         while !offsets.is_empty() && progress.pending().len() < MAX_REQUEUED {
             let from = QueueOffset::new(offsets.start);
             let name = (queue.topic(), queue.id());
-            let batch = self.read_matching(name, from, ReadLimits::default())?;
+            let batch = self.read_matching(name, from, ReadLimits::new())?;
             let end = if batch.next() > from { batch.next().get() } else { offsets.end };
             let read = offsets.start..end.min(offsets.end);
             if batch.status() == ReadStatus::Removed {

@@ -361,7 +361,7 @@ fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> Curso
         (queue.id(), if options.from_end { max } else { min }.get())
     });
     CursorState {
-        hold_age_ms: options.hold_age_ms,
+        hold_age_ms: options.hold_age_ms(),
         hold_bytes: options.hold_bytes,
         settings: options.settings(),
         fixed_queues: options.queues.is_some(),

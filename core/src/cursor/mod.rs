@@ -49,7 +49,7 @@ mod unflushed;
 mod view;
 
 pub(crate) use cursors::{AppendDeadLetter, Cursors};
-pub use delivery::{Delivered, Delivery, MissedRange};
+pub use delivery::{Delivered, Delivery, DeliveryIter, MissedRange};
 pub use entry::Entry;
 pub use jobs::{JobCounts, JobReport, JobState};
 pub use lease::Lease;

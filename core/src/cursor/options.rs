@@ -1,5 +1,7 @@
 //! The options of a cursor.
 
+use std::time::Duration;
+
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::check_topic;
@@ -10,22 +12,24 @@ use crate::filter::PropertyFilter;
 
 /// Options for [`Store::cursor`](crate::Store::cursor).
 ///
-/// The holds, `visibility_ms`, `max_pending`, `max_attempts`, `by_priority` and `ordered` are saved
+/// The holds, `visibility`, `max_pending`, `max_attempts`, `by_priority` and `ordered` are saved
 /// with the cursor. A value changes the saved one. With `None`, the handle follows the saved one,
-/// also while it is open. The largest number removes a limit. The other options belong to one
+/// also while it is open. The largest value removes a limit. The other options belong to one
 /// handle.
 ///
 /// ```
+/// use std::time::Duration;
 /// use spanlog::{CursorOptions, Options, Store};
 /// # let dir = tempfile::tempdir().unwrap();
 /// let store = Store::open(dir.path(), Options::new())?;
-/// let options = CursorOptions { visibility_ms: Some(5000), ..CursorOptions::default() };
+/// let options = CursorOptions::new().visibility(Duration::from_secs(5));
 /// drop(store.cursor("jobs", "workers", options)?);
-/// let later = store.cursor("jobs", "workers", CursorOptions::default())?;
+/// let later = store.cursor("jobs", "workers", CursorOptions::new())?;
 /// assert_eq!(later.report()?.visibility_ms, 5000);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct CursorOptions {
     /// Queues to consume, by number. Default `None`: all queues of the topic, including those
     /// created later.
@@ -33,17 +37,17 @@ pub struct CursorOptions {
     /// Whether a new cursor starts at the end of its queues instead of at their start. Queues
     /// created later are read from their start in either case. Default false.
     pub from_end: bool,
-    /// Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-    /// least 1. With `u64::MAX`, a lease lasts until its handle is closed or its process ends.
-    /// Default `None`: the saved value, or 30,000.
-    pub visibility_ms: Option<u64>,
+    /// Time after which a message that was not acknowledged is delivered again, at least a
+    /// millisecond. With [`Duration::MAX`], a lease lasts until its handle is closed or its process
+    /// ends. Default `None`: the saved value, or 30 seconds.
+    pub visibility: Option<Duration>,
     /// Maximum number of messages per queue that may be in process: delivered, and neither
     /// acknowledged nor rejected. At least 1. Default `None`: the saved value, or 1024.
     pub max_pending: Option<usize>,
     /// A cursor *holds* the messages that it has not acknowledged: neither their age nor a full
     /// disk deletes them, and a full store refuses appends instead. This ends the hold for segments
-    /// whose last record is older, in milliseconds. Default `None`: the saved value, or no limit.
-    pub hold_age_ms: Option<u64>,
+    /// whose last record is older. Default `None`: the saved value, or no limit.
+    pub hold_age: Option<Duration>,
     /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
     /// With 0, the cursor holds nothing. Default `None`: the saved value, or no limit.
     pub hold_bytes: Option<u64>,
@@ -78,9 +82,9 @@ impl Default for CursorOptions {
         Self {
             queues: None,
             from_end: false,
-            visibility_ms: None,
+            visibility: None,
             max_pending: None,
-            hold_age_ms: None,
+            hold_age: None,
             hold_bytes: None,
             max_attempts: None,
             by_priority: None,
@@ -93,9 +97,105 @@ impl Default for CursorOptions {
 }
 
 impl CursorOptions {
+    /// Returns the default options, which change nothing that is saved.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the field `queues`.
+    #[must_use]
+    pub fn queues(mut self, queues: Vec<u32>) -> Self {
+        self.queues = Some(queues);
+        self
+    }
+
+    /// Sets the field `from_end`.
+    #[must_use]
+    pub fn from_end(mut self, from_end: bool) -> Self {
+        self.from_end = from_end;
+        self
+    }
+
+    /// Sets the field `visibility`.
+    #[must_use]
+    pub fn visibility(mut self, visibility: Duration) -> Self {
+        self.visibility = Some(visibility);
+        self
+    }
+
+    /// Sets the field `max_pending`.
+    #[must_use]
+    pub fn max_pending(mut self, max_pending: usize) -> Self {
+        self.max_pending = Some(max_pending);
+        self
+    }
+
+    /// Sets the field `hold_age`.
+    #[must_use]
+    pub fn hold_age(mut self, hold_age: Duration) -> Self {
+        self.hold_age = Some(hold_age);
+        self
+    }
+
+    /// Sets the field `hold_bytes`.
+    #[must_use]
+    pub fn hold_bytes(mut self, hold_bytes: u64) -> Self {
+        self.hold_bytes = Some(hold_bytes);
+        self
+    }
+
+    /// Sets the field `max_attempts`.
+    #[must_use]
+    pub fn max_attempts(mut self, max_attempts: u32) -> Self {
+        self.max_attempts = Some(max_attempts);
+        self
+    }
+
+    /// Sets the field `by_priority`.
+    #[must_use]
+    pub fn by_priority(mut self, by_priority: bool) -> Self {
+        self.by_priority = Some(by_priority);
+        self
+    }
+
+    /// Sets the field `ordered`.
+    #[must_use]
+    pub fn ordered(mut self, ordered: bool) -> Self {
+        self.ordered = Some(ordered);
+        self
+    }
+
+    /// Sets the field `keep_leases`.
+    #[must_use]
+    pub fn keep_leases(mut self, keep_leases: bool) -> Self {
+        self.keep_leases = keep_leases;
+        self
+    }
+
+    /// Sets the field `tags`.
+    #[must_use]
+    pub fn tags(mut self, tags: TagFilter) -> Self {
+        self.tags = tags;
+        self
+    }
+
+    /// Sets the field `condition`.
+    #[must_use]
+    pub fn condition(mut self, condition: PropertyFilter) -> Self {
+        self.condition = Some(condition);
+        self
+    }
+
+    /// Returns `hold_age` as it is saved.
+    pub(super) fn hold_age_ms(&self) -> Option<u64> {
+        self.hold_age.map(saved_ms)
+    }
+
     /// Returns the saved options that are given, apart from the holds.
     pub(super) fn settings(&self) -> Settings {
-        let Self { visibility_ms, max_pending, max_attempts, by_priority, ordered, .. } = *self;
+        let Self { max_pending, max_attempts, by_priority, ordered, .. } = *self;
+        let visibility_ms = self.visibility.map(saved_ms);
         // The journal has 32 bits for it.
         let max_pending = max_pending.map(|most| most.min(u32::MAX as usize));
         Settings { visibility_ms, max_pending, max_attempts, by_priority, ordered }
@@ -110,12 +210,12 @@ impl CursorOptions {
             })?;
         }
         let zeros = [
-            ("visibility_ms", self.visibility_ms == Some(0)),
+            ("visibility", self.visibility == Some(Duration::ZERO)),
             ("max_pending", self.max_pending == Some(0)),
             ("max_attempts", self.max_attempts == Some(0)),
         ];
         if let Some((name, _)) = zeros.into_iter().find(|&(_, is_zero)| is_zero) {
-            let text = format!("{name} is 0: it must be at least 1");
+            let text = format!("{name} is 0: it must be positive");
             return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
         }
         Ok(())
@@ -125,4 +225,9 @@ impl CursorOptions {
     pub(super) fn includes(&self, queue: u32) -> bool {
         self.queues.as_ref().is_none_or(|queues| queues.contains(&queue))
     }
+}
+
+/// Rounds up, so that a short time does not become 0. `u64::MAX` stands for no limit.
+fn saved_ms(duration: Duration) -> u64 {
+    duration.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }

@@ -300,10 +300,9 @@ impl Member {
         } else {
             usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX)
         };
-        let limits = ReadLimits {
-            max_messages: count.min(goal.max_messages.saturating_sub(delivery.len())),
-            max_bytes: goal.max_bytes.saturating_sub(delivery.len_bytes()),
-        };
+        let limits = ReadLimits::new()
+            .max_messages(count.min(goal.max_messages.saturating_sub(delivery.len())))
+            .max_bytes(goal.max_bytes.saturating_sub(delivery.len_bytes()));
         let id = queue.id();
         let from = offsets.start;
         if limits.max_messages == 0 || limits.max_bytes == 0 {

@@ -50,8 +50,8 @@ impl Cursors {
         }
         let queues = state.fixed_queues.then(|| state.queues.keys().copied().collect());
         drop(state);
-        let options = CursorOptions { queues, ..CursorOptions::default() };
-        let member = Member::open(self, &entry.name, &entry.topic, options)?;
+        let options = CursorOptions { queues, ..CursorOptions::new() };
+        let member = Member::open(self, &entry.topic, &entry.name, options)?;
         let cursor = member.cursor_id;
         let lease = |(queue, offset, delivery)| Lease { cursor, delivery, queue, offset };
         member.move_dead_letters(&failed.into_iter().map(lease).collect::<Vec<_>>(), true);
@@ -205,7 +205,7 @@ impl Redrive<'_> {
     fn send(&mut self, batch: &Batch, next: &mut u64) -> Result<()> {
         let cursor = (&*self.entry.topic, &*self.entry.name);
         let end_of_batch = *next;
-        for stored in batch.iter() {
+        for stored in batch {
             *next = stored.queue_offset().get();
             if *next >= self.end || self.sent == self.max {
                 return Ok(());

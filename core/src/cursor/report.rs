@@ -10,6 +10,7 @@ use crate::cursor::jobs::JobCounts;
 
 /// Lag of a cursor: the messages that it has not acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Lag {
     /// Number of messages.
     pub messages: u64,
@@ -22,6 +23,7 @@ pub struct Lag {
 
 /// Progress of a cursor in one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct CursorQueue {
     /// Number of the queue.
     pub queue: u32,
@@ -48,6 +50,7 @@ pub struct CursorOffsets {
 
 /// State of a cursor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct CursorReport {
     /// Topic of the cursor.
     pub topic: String,

@@ -18,7 +18,7 @@ const HAS_DEAD_FROM: u8 = 8;
 /// The state of a cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CursorState {
-    /// See [`CursorOptions::hold_age_ms`](crate::CursorOptions::hold_age_ms).
+    /// See [`CursorOptions::hold_age`](field@crate::CursorOptions::hold_age).
     pub hold_age_ms: Option<u64>,
     /// See [`CursorOptions::hold_bytes`](crate::CursorOptions::hold_bytes).
     pub hold_bytes: Option<u64>,

@@ -170,7 +170,7 @@ impl CursorView<'_> {
 
     /// Returns the age of a message in milliseconds, if it can be read.
     fn age_ms(&self, queue: u32, offset: u64) -> Option<u64> {
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         let found = read_queue(self.engine, (self.topic, queue), QueueOffset::new(offset), one);
         let stored_ms = found.ok()?.get(0)?.decode().ok()?.store_ms();
         Some(u64::try_from(self.engine.clock.now_ms().saturating_sub(stored_ms)).unwrap_or(0))
@@ -226,7 +226,7 @@ impl CursorView<'_> {
         let mut jobs = Vec::new();
         let mut from = QueueOffset::new(offsets.start);
         while jobs.len() < max && from.get() < offsets.end {
-            let limits = ReadLimits { max_messages: max - jobs.len(), ..ReadLimits::default() };
+            let limits = ReadLimits::new().max_messages(max - jobs.len());
             let batch = read_queue(self.engine, (self.topic, id), from, limits)?;
             for stored in batch.iter().filter(|stored| stored.queue_offset().get() < offsets.end) {
                 let view = stored.decode()?;

@@ -93,5 +93,8 @@ fn parked<'a>(
     topic: &'a str,
     properties: &'a [(&'a str, &'a str)],
 ) -> Message<'a> {
-    Message { topic, queue: 0, properties, ..message.clone() }
+    let mut message = message.clone().properties(properties);
+    message.topic = topic;
+    message.queue = 0;
+    message
 }

@@ -37,7 +37,7 @@ pub fn read_parked(
     debug_assert!(offsets.is_sorted(), "the offsets are read in order");
     while let Some(&first) = offsets.first() {
         let max_messages = offsets.iter().zip(first..).take_while(|(a, b)| *a == b).count();
-        let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(max_messages);
         let batch = read_queue(engine, queue_of(lane), QueueOffset::new(first), limits)?;
         let skips = engine.options.on_damage == OnDamage::Skip;
         batch.iter().filter(|stored| !skips || stored.decode().is_ok()).try_for_each(&mut visit)?;
@@ -152,7 +152,7 @@ impl ParkedSet {
         if let Some(lane) = lane_of(view.topic(), view.queue()).filter(|_| view.has_index_entry()) {
             self.apply_parked(engine, lane, view);
             if let Some(index) = by_id.as_mut().filter(|_| is_parked(view)) {
-                index.insert([hashes(view)[0], lane, view.queue_offset()]);
+                index.insert([hashes(view)[0], lane, view.queue_offset().get()]);
             }
         }
         Ok(())
@@ -161,7 +161,7 @@ impl ParkedSet {
     fn apply_parked(&mut self, engine: &Engine, lane: u64, view: &MessageView<'_>) {
         let Some(queue) = engine.queues.find(view.topic(), view.queue()) else { return };
         let bounds = queue.bounds();
-        let offset = view.queue_offset();
+        let offset = view.queue_offset().get();
         // This also adds corrupt records that the walk has skipped.
         self.extend(lane, bounds.min.get()..bounds.max.get().min(offset + 1));
         if !is_parked(view) && view.verify().is_ok() {

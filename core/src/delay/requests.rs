@@ -24,6 +24,7 @@ const SCANNED_MESSAGES: usize = 8;
 
 /// A delayed or prepared message that is not in its topic yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ParkedMessage {
     /// Its unique id. For a prepared message, this is the id of the transaction.
     pub id: String,
@@ -49,7 +50,7 @@ impl ParkedMessage {
             topic: topic.to_owned(),
             queue,
             keys: view.keys().map(str::to_owned).collect(),
-            position: Position::new(view.position()),
+            position: view.position(),
         })
     }
 }
@@ -198,7 +199,7 @@ impl ParkingState {
         let first = QueueOffset::new(self.set.first(lane));
         let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
         let from = queue.position_from(first)?.unwrap_or_default();
-        let mut newest = KeyQuery { kind, ..KeyQuery::default() };
+        let mut newest = KeyQuery::new().kind(kind);
         loop {
             let batch = query_in(&self.engine, topic, key, &newest, from..Position::MAX_STORED)?;
             if batch.len() < newest.max_messages {
@@ -230,6 +231,6 @@ pub(super) fn append_cancellation(engine: &Engine, parked: &MessageView<'_>) -> 
 fn append_committed(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
     let mut message = unparked(parked);
     message.sys_flag |= sys_flag::COMMIT;
-    message.prepared_position = parked.position();
+    message.prepared_position = parked.position().get();
     append_copy(engine, parked, message, |name| !matches!(name, REAL_TOPIC | REAL_QUEUE))
 }

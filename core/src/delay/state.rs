@@ -238,7 +238,8 @@ impl ParkingState {
             len = view.size().into();
             if is_parked(&view) {
                 append(&self.engine, &view)?;
-                let base = view.position() - view.position() % self.engine.options.segment_size;
+                let base = view.position().get()
+                    - view.position().get() % self.engine.options.segment_size;
                 self.ended.insert(Position::new(base), self.engine.log.appended());
             }
             Ok(())
@@ -281,7 +282,7 @@ pub fn append_copy(
     let keys: Vec<_> = parked.keys().collect();
     let copy = message.keys(&keys).properties(&properties);
     // Not flushed, so that an error means that it is not in the log.
-    engine.write_ending(&copy, Position::new(parked.position()), false).map(drop)
+    engine.write_ending(&copy, parked.position(), false).map(drop)
 }
 
 /// Appends a delayed message to its own topic.

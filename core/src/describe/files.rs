@@ -26,6 +26,7 @@ use crate::replication::read_membership;
 
 /// Which part of a file [`describe_file`] decodes, and how.
 #[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct DescribeOptions {
     /// Byte offset to start at, in a segment or a consume queue.
     pub from: u64,

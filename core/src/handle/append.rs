@@ -68,6 +68,15 @@ impl Store {
     /// # Errors
     /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or
     /// transaction types differ.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// let messages = [Message::new("orders", 0, b"tea"), Message::new("orders", 0, b"milk")];
+    /// assert_eq!(store.append_many(&messages)?.queue_offset, QueueOffset::ZERO);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn append_many(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         match self.backend()? {
             Local(store) => store.append(messages, false),
@@ -79,6 +88,15 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::append`] with group durability.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// let receipt = store.append_durable(&Message::new("orders", 0, b"tea"))?;
+    /// assert!(store.watermarks()?.flushed >= receipt.end);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn append_durable(&self, message: &Message<'_>) -> Result<Receipt> {
         self.append_many_durable(std::slice::from_ref(message))
     }
@@ -159,6 +177,17 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::append`]. Also `Invalid` if the message has a delay.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// let id = store.prepare(&Message::new("orders", 0, b"tea"))?;
+    /// assert_eq!(store.messages("orders", 0, QueueOffset::ZERO).count(), 0);
+    /// store.commit(&id)?;
+    /// assert_eq!(store.messages("orders", 0, QueueOffset::ZERO).count(), 1);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn prepare(&self, message: &Message<'_>) -> Result<String> {
         match self.backend()? {
             Local(store) => store.prepare(message),

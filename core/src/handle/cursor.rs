@@ -4,9 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::QueueOffset;
-#[cfg(doc)]
-use spanlog_engine::error::Error;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::ReadLimits;
 
 use crate::cursor::{CursorReport, Delivery, Lag, Lease, Member, Seek, clean_reason};
@@ -26,22 +24,23 @@ use crate::sharing::{CursorRequest, RemoteCursor};
 /// Acknowledgements survive a crash of the process as soon as the call returns, and a power failure
 /// after [`Cursor::flush`]. Closing the cursor or the store flushes too.
 ///
+/// A clone is the same handle, with the same leases. A cursor does not keep its store open.
+///
 /// ```
 /// use std::time::Duration;
-/// use spanlog::{CursorOptions, Message, Options, ReadLimits, Store};
+/// use spanlog::{CursorOptions, Options, Store};
 /// let dir = tempfile::tempdir().unwrap();
 /// let store = Store::open(dir.path(), Options::new())?;
-/// let cursor = store.cursor("orders", "billing", CursorOptions::default())?;
-/// store.append(&Message::new("orders", 0, b"tea"))?;
-/// let delivery = cursor.poll(ReadLimits::default(), Duration::from_secs(10))?;
-/// for message in delivery.iter() {
-///     assert_eq!(&*message.decode()?.body()?, b"tea");
-///     cursor.ack(message.lease())?;
+/// let cursor = store.cursor("orders", "billing", CursorOptions::new())?;
+/// cursor.put(b"tea")?;
+/// while let Some(job) = cursor.get(Duration::ZERO)? {
+///     assert_eq!(job.body(), b"tea");
+///     cursor.ack(job.lease())?;
 /// }
 /// assert_eq!(cursor.lag()?.messages, 0);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Cursor(
     pub(crate) Arc<PerProcess<Backend<Member, RemoteCursor>>>,
     pub(super) Weak<PerProcess<StoreBackend>>,
@@ -81,6 +80,21 @@ impl Cursor {
     /// `Invalid` if `max_messages` is 0; `Closed` if the store was closed, or is closed during the
     /// wait. If a queue cannot be read and there is nothing else to return, also the errors of
     /// [`Store::read`](crate::Store::read).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// # let cursor = store.cursor("orders", "billing", CursorOptions::new())?;
+    /// # cursor.put(b"tea")?;
+    /// let delivery = cursor.poll(ReadLimits::new().max_messages(100), Duration::from_secs(10))?;
+    /// for message in &delivery {
+    ///     assert_eq!(&*message.decode_verified()?.body()?, b"tea");
+    ///     cursor.ack(message.lease())?;
+    /// }
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
         match self.0.get()? {
             Local(member) => member.poll(limits, timeout),
@@ -98,6 +112,19 @@ impl Cursor {
     /// - `Invalid`: the lease is from another cursor, topic or store. Nothing was changed.
     /// - `Io`, `Full`: the acknowledgement cannot be saved. Repeat the call.
     /// - `Closed`: the store was closed.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// # let cursor = store.cursor("orders", "billing", CursorOptions::new())?;
+    /// # cursor.put(b"tea")?;
+    /// let job = cursor.get(Duration::ZERO)?.expect("there is a job");
+    /// cursor.ack(job.lease())?;
+    /// cursor.flush()?; // now it also survives a power failure
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn ack(&self, lease: Lease) -> Result<()> {
         match self.0.get()? {
             Local(member) => member.ack(lease),
@@ -125,6 +152,19 @@ impl Cursor {
     ///
     /// # Errors
     /// As [`Cursor::ack`].
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// # let cursor = store.cursor("orders", "billing", CursorOptions::new())?;
+    /// # cursor.put(b"tea")?;
+    /// let job = cursor.get(Duration::ZERO)?.expect("there is a job");
+    /// cursor.nack(job.lease(), Duration::from_secs(60), Some("the bank is offline"))?;
+    /// assert_eq!(cursor.counts()?.delayed, 1);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn nack(&self, lease: Lease, delay: Duration, reason: Option<&str>) -> Result<()> {
         match self.0.get()? {
             Local(member) => member.nack(lease, delay, reason),
@@ -257,11 +297,18 @@ impl Cursor {
     }
 
     /// Flushes and closes the cursor, which can then be opened again. If the store is already
-    /// closed, this does nothing: closing the store has flushed the cursor.
+    /// closed, this does nothing: closing the store has flushed the cursor. While the handle has
+    /// clones, it is only flushed, and the last one closes it.
     ///
     /// # Errors
     /// `Io` or `Full` if the flush fails. The cursor is closed nevertheless.
     pub fn close(self) -> Result<()> {
+        if Arc::strong_count(&self.0) > 1 {
+            let is_closed = |error: &Error| error.kind() == ErrorKind::Closed;
+            return self
+                .flush()
+                .or_else(|error| if is_closed(&error) { Ok(()) } else { Err(error) });
+        }
         match self.0.close() {
             Some(Local(member)) => member.close(),
             Some(Remote(remote)) => remote.handle.close(),

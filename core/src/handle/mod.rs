@@ -7,6 +7,7 @@ mod append;
 mod backend;
 mod cursor;
 mod jobs;
+mod messages;
 mod observer;
 mod per_process;
 mod queue;
@@ -18,6 +19,8 @@ mod watch;
 
 pub(crate) use backend::Backend;
 pub use cursor::Cursor;
+pub use jobs::Job;
+pub use messages::{Messages, OwnedMessage};
 pub use observer::Observer;
 pub use per_process::PerProcess;
 pub use queue::Queue;

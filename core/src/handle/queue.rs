@@ -43,7 +43,7 @@ const DEFAULT_READER: &str = "default";
 /// [`Queue::reader`] returns others.
 ///
 /// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open, unless
-/// it is [shared](QueueOptions::shared). Dropping the handle closes the queue, but only
+/// it is [shared](QueueOptions::shared). Dropping the last clone closes the queue, but only
 /// [`Queue::close`] returns errors. Sharing and `fork` work as for a [`Store`](crate::Store).
 ///
 /// ```
@@ -62,7 +62,7 @@ const DEFAULT_READER: &str = "default";
 /// queue.close()?;
 /// # Ok::<(), spanlog::Error>(())
 /// ```
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Queue {
     inner: Arc<PerProcess<QueueBackend>>,
     disk: Arc<dyn Disk>,
@@ -91,6 +91,15 @@ impl Queue {
     /// * [`ErrorKind::Version`]: a later release of spanlog wrote the queue.
     /// * [`ErrorKind::Corrupt`]: a file of the queue is corrupt.
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: a disk operation failed.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// let options = QueueOptions::new().capacity(64 << 20).on_full(OnFull::DropOldest);
+    /// let queue = Queue::open(dir.path(), options)?;
+    /// assert_eq!(queue.stat()?.records, 0);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn open(root: impl AsRef<Path>, options: QueueOptions) -> Result<Self> {
         Self::open_on(Arc::new(OsDisk::new()), Arc::new(Clock::system()), root, options)
     }
@@ -216,6 +225,17 @@ impl Queue {
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed. Close and reopen the queue.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let queue = Queue::open(dir.path(), QueueOptions::new())?;
+    /// match queue.push(b"tea") {
+    ///     Err(error) if error.kind() == ErrorKind::Full => println!("the readers are behind"),
+    ///     outcome => println!("it ends at {}", outcome?),
+    /// }
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     #[inline]
     pub fn push(&self, body: &[u8]) -> Result<Position> {
         self.push_slices(&[body])
@@ -226,6 +246,15 @@ impl Queue {
     ///
     /// # Errors
     /// Same as [`Queue::push`].
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let queue = Queue::open(dir.path(), QueueOptions::new())?;
+    /// queue.push_many(&["tea", "milk"])?;
+    /// assert_eq!(queue.stat()?.records, 2);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn push_many<P: AsRef<[u8]>>(&self, bodies: &[P]) -> Result<Position> {
         let bodies: Vec<&[u8]> = bodies.iter().map(AsRef::as_ref).collect();
         self.push_slices(&bodies)

@@ -34,6 +34,19 @@ impl Store {
     ///   the position.
     /// - `Full`: batches and slices hold all `max_maps` mappings, or `refuse_reads` is in effect.
     /// - `Closed`: the store was closed.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// store.append(&Message::new("orders", 0, b"tea"))?;
+    /// let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new().max_messages(10))?;
+    /// for stored in &batch {
+    ///     assert_eq!(&*stored.decode_verified()?.body()?, b"tea");
+    /// }
+    /// assert_eq!(batch.next(), QueueOffset::new(1));
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn read(
         &self,
         topic: &str,
@@ -134,6 +147,15 @@ impl Store {
     /// - `Full`: batches and slices hold all `max_maps` mappings, or `refuse_reads` is in effect.
     /// - `Io`: a file cannot be read.
     /// - `Closed`: the store was closed.
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// store.append(&Message::new("orders", 0, b"tea").keys(&["customer-4"]))?;
+    /// assert_eq!(store.query("orders", "customer-4", &KeyQuery::new())?.len(), 1);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn query(&self, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
         match self.backend()? {
             Local(store) => store.query(topic, key, query),
@@ -192,6 +214,17 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only
     /// also the errors of [`Store::refresh`].
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// let receipt = store.append(&Message::new("orders", 0, b"tea"))?;
+    /// assert!(store.wait("orders", 0, receipt.queue_offset, Duration::from_secs(10))?);
+    /// assert!(!store.wait("orders", 0, receipt.queue_offset + 1, Duration::ZERO)?);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn wait(
         &self,
         topic: &str,
@@ -256,6 +289,17 @@ impl Store {
     /// - `Corrupt`: the journal is corrupt. Repair the store.
     /// - `Io`, `Full`: the cursor cannot be saved.
     /// - `Closed`: the store was closed.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// let options = CursorOptions::new().visibility(Duration::from_secs(60)).max_attempts(5);
+    /// let cursor = store.cursor("orders", "billing", options)?;
+    /// assert_eq!((cursor.topic(), cursor.name()), ("orders", "billing"));
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn cursor(&self, topic: &str, name: &str, options: CursorOptions) -> Result<Cursor> {
         let topic = topic.to_owned();
         let name = name.to_owned();

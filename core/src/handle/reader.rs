@@ -13,6 +13,7 @@ use spanlog_engine::error::Result;
 use spanlog_engine::error::{Error, ErrorKind};
 
 use crate::handle::backend::Backend::{self, Local, Remote};
+use crate::handle::messages::until_closed;
 use crate::handle::per_process::PerProcess;
 use crate::queue::{LocalReader, QueueBatch, QueueRecord, ReaderStat};
 use crate::sharing::{ReaderRequest, RemoteReader};
@@ -65,17 +66,68 @@ impl QueueReader {
     ///   [mappings](crate::QueueOptions::max_maps). Drop some of them.
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let queue = Queue::open(dir.path(), QueueOptions::new())?;
+    /// # queue.push(b"tea")?;
+    /// let reader = queue.reader("kitchen")?;
+    /// while let Some(record) = reader.pop(Duration::ZERO)? {
+    ///     assert_eq!(&*record.body, b"tea");
+    ///     reader.ack_up_to(record.end)?;
+    /// }
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn pop(&self, timeout: Duration) -> Result<Option<QueueRecord>> {
         let mut batch = QueueBatch::new();
         self.pop_into(&mut batch, 1, u64::MAX, timeout)?;
         Ok(batch.get(0))
     }
 
-    /// Pops up to `max_records` records with up to `max_bytes` bytes of body, but at least one.
-    /// If there is none, waits for one until `timeout` elapses and then returns an empty batch.
+    /// Iterates over the results of [`QueueReader::pop`]. Waits for each record, and ends when the
+    /// queue is closed or the reader is removed.
+    ///
+    /// ```
+    /// # use spanlog::{Queue, QueueOptions};
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let queue = Queue::open(dir.path(), QueueOptions::new())?;
+    /// queue.push(b"tea")?;
+    /// let reader = queue.reader("kitchen")?;
+    /// for record in reader.records() {
+    ///     reader.ack_up_to(record?.end)?;
+    ///     queue.close()?; // usually in another thread
+    /// }
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    pub fn records(&self) -> impl Iterator<Item = Result<QueueRecord>> + use<'_> {
+        until_closed(|| self.pop(Duration::MAX))
+    }
+
+    /// Pops up to `max_records` records whose bodies have up to `max_bytes` bytes, but at least
+    /// one. If there is none, waits for one until `timeout` elapses and then returns an empty
+    /// batch.
     ///
     /// # Errors
     /// Same as [`QueueReader::pop`].
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let queue = Queue::open(dir.path(), QueueOptions::new())?;
+    /// # queue.push(b"tea")?;
+    /// let reader = queue.reader("kitchen")?;
+    /// let batch = reader.pop_many(100, 1 << 20, Duration::ZERO)?;
+    /// for record in &batch {
+    ///     assert_eq!(record.body, b"tea");
+    /// }
+    /// if let Some(end) = batch.end() {
+    ///     reader.ack_up_to(end)?;
+    /// }
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn pop_many(
         &self,
         max_records: usize,

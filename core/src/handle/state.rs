@@ -46,6 +46,15 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::update_state`].
+    ///
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new())?;
+    /// store.set_state("leader", Some(b"north"))?;
+    /// assert_eq!(store.state("leader")?.as_deref(), Some(&b"north"[..]));
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn set_state(&self, key: &str, value: Option<&[u8]>) -> Result<()> {
         self.update_state(&StateUpdate::new().set(key, value)).map(drop)
     }

@@ -31,20 +31,21 @@ use crate::store::{LocalStore, Task, destroy, discard_log};
 /// watches: it becomes another client. Without `shared`, its calls fail with `Closed`. Closing or
 /// dropping a handle in the child does not affect the parent.
 ///
-/// Dropping the handle closes the store and only logs errors. Call [`Store::close`] to receive
-/// them.
+/// Cloning the handle is cheap. Dropping the last clone closes the store and only logs errors.
+/// [`Store::close`] returns them, and closes the store for all clones.
 ///
 /// ```
-/// use spanlog::{Message, Options, ReadLimits, Store};
+/// use spanlog::{Message, Options, Store};
 /// let dir = tempfile::tempdir().unwrap();
 /// let store = Store::open(dir.path(), Options::new())?;
 /// let receipt = store.append(&Message::new("orders", 0, b"first"))?;
-/// let batch = store.read("orders", 0, receipt.queue_offset, ReadLimits::default())?;
-/// assert_eq!(&*batch.iter().next().unwrap().decode()?.body()?, b"first");
+/// for message in store.messages("orders", 0, receipt.queue_offset) {
+///     assert_eq!(message?.body(), b"first");
+/// }
 /// store.close()?;
 /// # Ok::<(), spanlog::Error>(())
 /// ```
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Store(pub(super) Arc<PerProcess<StoreBackend>>);
 
 pub(super) type StoreBackend = Backend<LocalStore, RemoteStore>;
@@ -105,6 +106,18 @@ impl Store {
     /// A failed open changes no record and keeps no lock.
     ///
     /// [`OnDamage::Refuse`]: crate::OnDamage::Refuse
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let [root, first, second] = ["root", "a", "b"].map(|name| dir.path().join(name));
+    /// let week = Duration::from_secs(7 * 24 * 3600);
+    /// let store = Store::open(root,
+    /// Options::new().directory(first).directory(second).retention(week))?;
+    /// assert_eq!(store.disks()?.len(), 2);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn open(root: impl AsRef<Path>, options: Options) -> Result<Self> {
         Self::open_on(Arc::new(OsDisk::new()), Arc::new(Clock::system()), root, options)
     }

@@ -21,6 +21,7 @@ use crate::sharing::{Client, Handle, WatchRequest};
 /// missed.
 ///
 /// A watch uses no thread of its own. It may be used from any thread and may outlive the store.
+/// A clone is the same watch.
 ///
 /// ```
 /// use std::time::Duration;
@@ -35,8 +36,8 @@ use crate::sharing::{Client, Handle, WatchRequest};
 /// assert!(!watch.wait(Duration::ZERO)?);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
-#[derive(Debug)]
-pub struct Watch(PerProcess<WatchBackend>);
+#[derive(Clone, Debug)]
+pub struct Watch(Arc<PerProcess<WatchBackend>>);
 
 pub type WatchBackend = Backend<(Watcher, Arc<EventFd>), Arc<Handle>>;
 
@@ -57,7 +58,7 @@ impl Watch {
         parent: &Arc<PerProcess<T>>,
         open: impl Fn(&T) -> Result<WatchBackend> + Send + Sync + 'static,
     ) -> Result<Self> {
-        parent.open_dependent(open).map(Self)
+        parent.open_dependent(open).map(Arc::new).map(Self)
     }
 
     /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout

@@ -17,6 +17,7 @@ use crate::replication::Replication;
 
 /// The positions that describe the progress of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Watermarks {
     /// Start of the log: the first position that retention has not deleted.
     pub start: Position,
@@ -30,6 +31,7 @@ pub struct Watermarks {
 
 /// State of a directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct DirectoryReport {
     /// Path of the directory.
     #[serde(serialize_with = "path_text")]
@@ -64,6 +66,7 @@ pub struct DirectoryReport {
 
 /// State of a segment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SegmentReport {
     /// Position of its first byte.
     pub base: Position,
@@ -82,6 +85,7 @@ pub struct SegmentReport {
 
 /// State of a consume queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct QueueReport {
     /// Topic of the queue.
     pub topic: String,
@@ -96,6 +100,7 @@ pub struct QueueReport {
 
 /// Complete state of a store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Inspection {
     /// Root directory of the store.
     #[serde(serialize_with = "path_text")]
@@ -131,6 +136,7 @@ pub struct Inspection {
 /// The metrics of a store. Counters start at 0 when the store is opened, except for those of
 /// appended messages and bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Metrics {
     /// True if the metrics come from the writing process. A store opened read-only counts only its
     /// own reads.

@@ -92,7 +92,7 @@ impl Incoming {
         let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Ok(()) };
         engine.index_queue(queue, u64::MAX);
         let end = queue.bounds().max.get();
-        let mut limits = ReadLimits::default();
+        let mut limits = ReadLimits::new();
         let gap = || {
             let is_node = engine.log.requires_acks();
             Vec::from_iter(is_node.then(|| (INCOMPLETE.to_owned(), Some(Vec::new()))))
@@ -111,7 +111,7 @@ impl Incoming {
                 }
                 other => other?,
             };
-            for stored in batch.iter() {
+            for stored in &batch {
                 let offset = stored.queue_offset().get();
                 if offset > self.next {
                     apply(gap(), offset);

@@ -139,7 +139,9 @@ impl<'a> Argument<'a> for &'a DirectoryOptions {
     type Sent = DirectoryOptions;
 
     fn to_sent(self) -> Result<DirectoryOptions> {
-        Ok(DirectoryOptions { path: self.path.as_path().to_sent()?, ..self.clone() })
+        let mut directory = self.clone();
+        directory.path = self.path.as_path().to_sent()?;
+        Ok(directory)
     }
 
     fn from_sent(sent: &'a DirectoryOptions) -> Self {

@@ -32,6 +32,7 @@ pub struct QueueBatch {
 
 /// A popped record. Its body stays valid as long as the record exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct QueueRecord<P = Slice> {
     /// Position of the start of the record, in bytes.
     pub position: Position,
@@ -91,15 +92,8 @@ impl QueueBatch {
     }
 
     /// Iterates over the records without copying them.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = QueueRecord<&[u8]>> {
-        self.records.iter().enumerate().map(|(index, record)| {
-            if let Some(copy) = self.copies.get(index) {
-                return record.with_body(&**copy);
-            }
-            let (map, range) = &record.body;
-            let body = self.maps[*map].bytes(range.clone(), Published::all());
-            record.with_body(body.expect("popped records can be read"))
-        })
+    pub fn iter(&self) -> QueueBatchIter<'_> {
+        QueueBatchIter { batch: self, indexes: 0..self.records.len() }
     }
 
     /// Removes all records and releases their segments.
@@ -143,6 +137,53 @@ impl QueueBatch {
         self.records.push(QueueRecord { position, end, number: head.number, body });
         self.body_bytes += u64::from(head.len);
         Ok(())
+    }
+}
+
+/// An iterator over the records of a [`QueueBatch`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct QueueBatchIter<'a> {
+    batch: &'a QueueBatch,
+    indexes: Range<usize>,
+}
+
+impl<'a> Iterator for QueueBatchIter<'a> {
+    type Item = QueueRecord<&'a [u8]>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let index = self.indexes.next()?;
+        let record = &self.batch.records[index];
+        if let Some(copy) = self.batch.copies.get(index) {
+            return Some(record.with_body(&**copy));
+        }
+        let (map, range) = &record.body;
+        let body = self.batch.maps[*map].bytes(range.clone(), Published::all());
+        Some(record.with_body(body.expect("popped records can be read")))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.indexes.size_hint()
+    }
+}
+
+impl ExactSizeIterator for QueueBatchIter<'_> {}
+
+impl<'a> IntoIterator for &'a QueueBatch {
+    type Item = QueueRecord<&'a [u8]>;
+    type IntoIter = QueueBatchIter<'a>;
+
+    fn into_iter(self) -> QueueBatchIter<'a> {
+        self.iter()
+    }
+}
+
+impl QueueRecord {
+    /// Returns the record in the form in which [`QueueBatch::iter`] returns it.
+    #[must_use]
+    pub fn borrowed(&self) -> QueueRecord<&[u8]> {
+        self.with_body(&*self.body)
     }
 }
 

@@ -9,6 +9,7 @@ use spanlog_engine::background::{Next, keep_pace};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{GAUGE_PERIOD_MS, is_out_of_resources};
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::options::millis;
 
 use crate::queue::frame::RecordBoundary;
 use crate::queue::meta::Meta;
@@ -238,7 +239,7 @@ impl RecordQueue {
     /// earlier.
     fn flush_interval(&self) -> (u64, u64) {
         match self.live.durability() {
-            QueueDurability::Async { interval_ms, records } => (interval_ms, records),
+            QueueDurability::Async { interval, records } => (millis(interval), records),
             _ => (META_INTERVAL_MS, u64::MAX),
         }
     }

@@ -42,7 +42,7 @@ mod tail;
 #[cfg(test)]
 mod tests;
 
-pub use batch::{QueueBatch, QueueRecord};
+pub use batch::{QueueBatch, QueueBatchIter, QueueRecord};
 pub(crate) use lease::LeasingReader;
 pub(crate) use local::{LocalQueue, has_threads};
 pub(crate) use local_reader::{LocalReader, not_popped};

@@ -20,6 +20,7 @@ use spanlog_engine::disk::{
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
 use spanlog_engine::log::{Poison, rewrite};
+use spanlog_engine::options::millis;
 use spanlog_engine::options::{OptionScope, Table};
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::segment::Budget;
@@ -35,6 +36,7 @@ use crate::queue::tail::QueueTail;
 
 /// The result of recovery by [`Queue::open`](crate::Queue::open).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct QueueRecovery {
     /// True if the queue had been closed cleanly.
     pub was_clean: bool,
@@ -217,7 +219,7 @@ impl RecordQueue {
         options.shared = is_shared;
 
         let interval_ms = match options.durability {
-            QueueDurability::Async { interval_ms, .. } => interval_ms,
+            QueueDurability::Async { interval, .. } => millis(interval),
             _ => 0,
         };
         Ok(Self {

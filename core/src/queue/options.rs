@@ -10,9 +10,8 @@ use spanlog_engine::layout::with_remedy;
 use spanlog_engine::options::value::{duration, duration_text};
 use spanlog_engine::options::{
     DirectoryOptions, OptionKind, Options as EngineOptions, Placement, Thresholds, check_range,
-    multiple,
+    millis, multiple,
 };
-use spanlog_engine::quantity::{format_duration_ms, parse_duration_ms};
 use spanlog_engine::{option_table, values};
 
 use crate::options::saved_options;
@@ -55,8 +54,8 @@ pub enum QueueDurability {
     None,
     /// Flushes in the background once either limit is reached since the last flush.
     Async {
-        /// Time in milliseconds, from 1 to 86,400,000 (one day).
-        interval_ms: u64,
+        /// Time, from 1 ms to one day.
+        interval: Duration,
         /// Number of records, at least 1.
         records: u64,
     },
@@ -70,7 +69,7 @@ pub enum QueueDurability {
 impl Default for QueueDurability {
     /// Returns an interval of one second or 10,000 records.
     fn default() -> Self {
-        Self::Async { interval_ms: 1000, records: 10_000 }
+        Self::Async { interval: Duration::from_secs(1), records: 10_000 }
     }
 }
 
@@ -81,8 +80,8 @@ impl QueueDurability {
             Self::Group => "group".into(),
             Self::Each => "each".into(),
             _ if *value == Self::default() => "async".into(),
-            Self::Async { interval_ms, records } => {
-                format!("async={},{records}", format_duration_ms(interval_ms))
+            Self::Async { interval, records } => {
+                format!("async={},{records}", duration_text(&interval))
             }
         }
     }
@@ -99,8 +98,7 @@ impl QueueDurability {
             }),
             Some(("async", limits)) => {
                 let (interval, records) = limits.split_once(',')?;
-                let interval_ms = parse_duration_ms(interval).ok()?;
-                Some(Self::Async { interval_ms, records: records.parse().ok()? })
+                Some(Self::Async { interval: duration(interval)?, records: records.parse().ok()? })
             }
             _ => None,
         }
@@ -147,6 +145,7 @@ option_table! {
     /// options.validate()?;
     /// # Ok::<(), spanlog::Error>(())
     /// ```
+    #[non_exhaustive]
     QueueOptions, directories: "Directories for segment files. Default: the directories that the \
         queue already uses, or `segments` in the root of a new queue.";
 
@@ -227,8 +226,8 @@ impl QueueOptions {
             let max = MAX_SEGMENTS * self.segment_size;
             check_range("capacity", self.capacity, min..=max)?;
         }
-        if let QueueDurability::Async { interval_ms, records } = self.durability {
-            check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
+        if let QueueDurability::Async { interval, records } = self.durability {
+            check_range("durability.interval in ms", millis(interval), 1..=DAY_MS)?;
             check_range("durability.records", records, 1..=u64::MAX)?;
         }
         Ok(())

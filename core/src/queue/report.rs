@@ -8,6 +8,7 @@ use crate::queue::reader::ReaderPositions;
 
 /// Statistics of a [`Queue`](crate::Queue).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct QueueStat {
     /// Position of the start of the oldest record kept.
     pub start: Position,
@@ -37,6 +38,7 @@ pub struct QueueStat {
 
 /// Statistics of a [`QueueReader`](crate::QueueReader).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ReaderStat {
     /// Name of the reader.
     pub name: String,

@@ -38,6 +38,7 @@ choices!(Promotion, "promotion": None = "none", Planned = "planned", Forced = "f
 
 /// The role of a store in its replication group, and its progress.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Replication {
     /// What the store does.
     pub state: ReplicationState,
@@ -86,6 +87,7 @@ pub struct Replication {
 
 /// A follower, as its leader sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct FollowerReport {
     /// The address from which it has connected, or an empty text.
     pub address: String,

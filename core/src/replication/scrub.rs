@@ -170,7 +170,7 @@ impl Scrubber<'_> {
                 continue;
             }
             // A read that fails reports the entry again, and a record that it has found corrupt.
-            let limits = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+            let limits = ReadLimits::new().max_messages(1);
             let Err(error) = read_queue(engine, (topic, *id), *offset, limits) else { continue };
             if known.contains(&suspect) {
                 self.node.give_up(&error);

@@ -18,12 +18,13 @@ impl<T: Table> SentOptions<T> {
         let mut sent = T::from_settings(&options.given_settings(selected))?;
         let exists = |path: &Path| OsDisk.stat(path).is_ok_and(|stat| stat.is_some());
         for list in options.directory_list() {
-            for directory in list.split(&exists)? {
+            for mut directory in list.split(&exists)? {
                 let path = path::absolute(&directory.path).map_err(|error| {
                     let text = format!("invalid directory path: {error}");
                     Error::new(ErrorKind::Invalid, text).at(&directory.path)
                 })?;
-                sent.add_directory(DirectoryOptions { path, ..directory });
+                directory.path = path;
+                sent.add_directory(directory);
             }
         }
         Ok(Self(sent))

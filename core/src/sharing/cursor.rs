@@ -40,9 +40,9 @@ pub struct SentCursorOptions(#[serde(with = "SentOptions")] pub CursorOptions);
 struct SentOptions {
     queues: Option<Vec<u32>>,
     from_end: bool,
-    visibility_ms: Option<u64>,
+    visibility: Option<Duration>,
     max_pending: Option<usize>,
-    hold_age_ms: Option<u64>,
+    hold_age: Option<Duration>,
     hold_bytes: Option<u64>,
     max_attempts: Option<u32>,
     by_priority: Option<bool>,
@@ -163,7 +163,7 @@ impl RemoteCursor {
         let (delivery, seen, visibility_ms): (Delivery, u64, u64) =
             self.call(CursorRequest::Poll(limits))?;
         let deadline = Deadline::after(Duration::from_millis(visibility_ms));
-        for message in delivery.iter() {
+        for message in &delivery {
             held.insert(message.lease(), deadline);
         }
         Ok((delivery, seen))

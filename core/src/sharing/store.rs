@@ -141,24 +141,21 @@ impl<'a> SentMessage<'a> {
     }
 
     pub fn message(&self) -> Message<'_> {
-        Message {
-            topic: self.topic,
-            queue: self.queue,
-            body: self.body.0,
-            tags: self.tags,
-            keys: &self.keys,
-            properties: &self.properties,
-            flag: self.flag,
-            sys_flag: self.sys_flag,
-            born_ms: self.born_ms,
-            born_host: self.born_host,
-            reconsume_times: self.reconsume_times,
-            prepared_position: self.prepared_position,
-            delay_ms: self.delay_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            id: self.id,
-            ttl_ms: self.ttl_ms,
-        }
+        let mut message = Message::new(self.topic, self.queue, self.body.0);
+        message.keys = &self.keys;
+        message.properties = &self.properties;
+        message.tags = self.tags;
+        message.flag = self.flag;
+        message.sys_flag = self.sys_flag;
+        message.born_ms = self.born_ms;
+        message.born_host = self.born_host;
+        message.reconsume_times = self.reconsume_times;
+        message.prepared_position = self.prepared_position;
+        message.delay_ms = self.delay_ms;
+        message.deliver_at_ms = self.deliver_at_ms;
+        message.id = self.id;
+        message.ttl_ms = self.ttl_ms;
+        message
     }
 
     /// Returns true if the record has this message's queue and body, and its id if it has one.

@@ -164,5 +164,5 @@ impl WaitTime {
 
 /// Returns the limits for a read whose records are copied to another process.
 pub fn client_limits(limits: ReadLimits) -> ReadLimits {
-    ReadLimits { max_bytes: limits.max_bytes.min(MAX_RESULT_BYTES), ..limits }
+    limits.max_bytes(limits.max_bytes.min(MAX_RESULT_BYTES))
 }

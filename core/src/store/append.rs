@@ -54,7 +54,9 @@ impl LocalStore {
 
     pub(crate) fn prepare(&self, message: &Message<'_>) -> Result<String> {
         // Any id that the caller has chosen names one transaction.
-        let messages = [Message { id: message.unique_id(), ..message.clone() }];
+        let mut message = message.clone();
+        message.id = message.unique_id();
+        let messages = [message];
         let new_id = self.engine.ids.next(self.engine.clock.now_ms());
         let id = messages[0].id.unwrap_or(new_id.as_str());
         let term = self.engine.log.term();
@@ -126,7 +128,7 @@ impl LocalStore {
         let engine = &self.engine;
         self.cleaner.with_room(|| engine.check_appendable())?;
         let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
-        let queue_offset = view.queue_offset();
+        let queue_offset = view.queue_offset().get();
         let store_ms = view.store_ms();
         let taken = if view.has_index_entry() { queue_offset + 1 } else { 0 };
         if view.has_index_entry() && queue_offset < queue.next() {

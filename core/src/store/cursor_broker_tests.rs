@@ -8,11 +8,11 @@ const LEASE: Duration = Duration::from_millis(VISIBILITY_MS);
 const FIRST: QueueOffset = QueueOffset::ZERO;
 
 fn ordered() -> CursorOptions {
-    CursorOptions { ordered: Some(true), ..quick() }
+    quick().ordered(true)
 }
 
 fn leasing() -> CursorOptions {
-    CursorOptions { keep_leases: true, ..quick() }
+    quick().keep_leases(true)
 }
 
 /// Returns a world with `count` messages in queue 0, and a cursor.
@@ -25,7 +25,7 @@ fn filled(count: u64, options: CursorOptions) -> (World, Cursor) {
 
 fn dead_count(world: &World) -> usize {
     world.store.wait_indexed().unwrap();
-    world.store.read("%DLQ%billing", 0, FIRST, ReadLimits::default()).unwrap().len()
+    world.store.read("%DLQ%billing", 0, FIRST, ReadLimits::new()).unwrap().len()
 }
 
 #[test]
@@ -34,10 +34,7 @@ fn ordered_queue_is_blocked_until_all_its_messages_are_acknowledged() {
     assert_eq!(poll(&cursor, 2), [(0, 0, 1), (0, 1, 1)]);
     world.append(1, 1);
     ack(&cursor, 0, 0).unwrap();
-    assert_eq!(
-        poll(&world.cursor(CursorOptions { ordered: Some(true), ..leasing() }), 9),
-        [(1, 0, 1)]
-    );
+    assert_eq!(poll(&world.cursor(leasing().ordered(true)), 9), [(1, 0, 1)]);
     cursor.nack(lease(&cursor, 0, 1), LEASE, None).unwrap();
     assert_eq!(poll(&cursor, 9), []);
     ack(&cursor, 1, 0).unwrap();
@@ -49,7 +46,7 @@ fn ordered_queue_is_blocked_until_all_its_messages_are_acknowledged() {
 
 #[test]
 fn poisoned_message_does_not_use_up_the_attempts_of_later_ones() {
-    let (world, cursor) = filled(3, CursorOptions { max_attempts: Some(3), ..ordered() });
+    let (world, cursor) = filled(3, ordered().max_attempts(3));
     poll(&cursor, 2);
     cursor.nack(lease(&cursor, 0, 1), Duration::ZERO, None).unwrap();
     for expected in [(0, 0, 2), (0, 0, 3), (0, 1, 2)] {
@@ -63,7 +60,7 @@ fn poisoned_message_does_not_use_up_the_attempts_of_later_ones() {
 
 #[test]
 fn ordered_cursor_with_a_filter_continues_after_a_crash() {
-    let options = || CursorOptions { tags: TagFilter::parse("a").unwrap(), ..ordered() };
+    let options = || ordered().tags(TagFilter::parse("a").unwrap());
     let (world, old) = filled(0, options());
     for tag in ["a", "b", "a", "b", "a"] {
         world.store.append(&Message::new("orders", 0, b"job").tags(tag)).unwrap();
@@ -101,7 +98,7 @@ fn any_handle_that_unblocks_an_ordered_queue_wakes_the_watch() {
 
 #[test]
 fn kept_leases_survive_their_handle_and_a_crash() {
-    let (world, cursor) = filled(2, CursorOptions { max_pending: Some(1), ..leasing() });
+    let (world, cursor) = filled(2, leasing().max_pending(1));
     assert_eq!([poll(&cursor, 9), poll(&cursor, 9)], [[(0, 0, 1)], [(0, 1, 1)]]);
     drop(cursor);
     let old = world.cursor(leasing());
@@ -115,7 +112,7 @@ fn kept_leases_survive_their_handle_and_a_crash() {
 
 #[test]
 fn last_attempt_can_be_extended() {
-    let (world, cursor) = filled(1, CursorOptions { max_attempts: Some(1), ..leasing() });
+    let (world, cursor) = filled(1, leasing().max_attempts(1));
     poll(&cursor, 9);
     cursor.extend(lease(&cursor, 0, 0), LEASE * 3).unwrap();
     for count in [0, 1] {

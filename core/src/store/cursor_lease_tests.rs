@@ -7,11 +7,11 @@ const HOUR_MS: i64 = 3_600_000;
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn limited(max_attempts: u32) -> CursorOptions {
-    CursorOptions { max_attempts: Some(max_attempts), ..quick() }
+    quick().max_attempts(max_attempts)
 }
 
 fn take(cursor: &Cursor) -> Lease {
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     cursor.poll(one, Duration::ZERO).unwrap().iter().next().unwrap().lease()
 }
 
@@ -28,7 +28,7 @@ fn assert_all_calls_fail(cursor: &Cursor, lease: Lease, kind: ErrorKind) {
 
 /// Returns the attempts and the reason of each dead letter.
 fn dead_letters(world: &World) -> Vec<String> {
-    let batch = world.store.read("%DLQ%billing", 0, QueueOffset::ZERO, ReadLimits::default());
+    let batch = world.store.read("%DLQ%billing", 0, QueueOffset::ZERO, ReadLimits::new());
     let describe = |stored: crate::Stored<'_>| {
         let view = stored.decode_verified().unwrap();
         ["DLQ_ATTEMPTS", "DLQ_REASON"].map(|name| view.property(name).unwrap_or("-")).join(" ")
@@ -111,7 +111,7 @@ fn lease_survives_a_restart() {
     for keep_leases in [false, true] {
         let world = World::new();
         world.append(0, 1);
-        let old = world.cursor(CursorOptions { keep_leases, ..quick() });
+        let old = world.cursor(quick().keep_leases(keep_leases));
         let text = take(&old).to_string();
         let world = world.after_crash(false);
         let cursor = world.cursor(quick());
@@ -125,7 +125,7 @@ fn endless_lease_lasts_as_long_as_its_handle() {
     for keep_leases in [false, true] {
         let world = World::new();
         world.append(0, 1);
-        let endless = CursorOptions { visibility_ms: Some(u64::MAX), keep_leases, ..quick() };
+        let endless = quick().visibility(Duration::MAX).keep_leases(keep_leases);
         let one = world.cursor(endless);
         let two = world.cursor(quick());
         take(&one);
@@ -165,7 +165,7 @@ fn job_that_ends_its_worker_uses_up_only_its_own_attempts() {
 fn dead_letters_have_their_reason_even_after_a_crash() {
     let world = World::new();
     world.append(0, 4);
-    let old = world.cursor(CursorOptions { keep_leases: true, ..limited(1) });
+    let old = world.cursor(limited(1).keep_leases(true));
     let leases = [0; 4].map(|_| take(&old));
     old.dead_letter(leases[3], Some(&format!("\x01{}", "\u{e9}".repeat(600)))).unwrap();
     old.nack(leases[0], MINUTE, Some("no paper")).unwrap();
@@ -209,7 +209,7 @@ fn steps_of_the_clock_change_neither_leases_nor_delays() {
     for (event, step_ms) in events.into_iter().flat_map(|one| [(one, HOUR_MS), (one, -HOUR_MS)]) {
         let world = World::new();
         world.append(0, 2);
-        let old = world.cursor(CursorOptions { keep_leases: true, ..quick() });
+        let old = world.cursor(quick().keep_leases(true));
         old.nack(take(&old), MINUTE, None).unwrap();
         old.extend(take(&old), MINUTE).unwrap();
         world.clock.set(NOW_MS + step_ms);

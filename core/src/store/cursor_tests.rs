@@ -83,16 +83,16 @@ impl World {
 }
 
 fn without_hold() -> CursorOptions {
-    CursorOptions { hold_bytes: Some(0), ..quick() }
+    quick().hold_bytes(0)
 }
 
 fn quick() -> CursorOptions {
-    CursorOptions { visibility_ms: Some(VISIBILITY_MS), ..CursorOptions::default() }
+    CursorOptions::new().visibility(Duration::from_millis(VISIBILITY_MS))
 }
 
 /// Returns queue, offset and attempt of each message that one poll delivers.
 fn poll(cursor: &Cursor, max_messages: usize) -> Vec<(u32, u64, u32)> {
-    let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+    let limits = ReadLimits::new().max_messages(max_messages);
     summary(&cursor.poll(limits, Duration::ZERO).unwrap())
 }
 
@@ -131,7 +131,7 @@ fn delivery_counts_the_messages_of_all_batches() {
     assert_eq!(poll(&cursor, 100).len(), 8);
     [1, 3].into_iter().for_each(|offset| ack(&cursor, 0, offset).unwrap());
     world.clock.advance(VISIBILITY_MS as i64);
-    let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let bytes: usize = delivery.iter().map(|one| one.bytes().len()).sum();
     assert_eq!((delivery.len(), delivery.len_bytes()), (6, bytes as u64));
     assert_eq!(delivery.iter().count(), 6);
@@ -175,15 +175,15 @@ fn poll_exceeds_byte_limit_only_for_first_message() {
     world.append(0, 10);
     world.append(1, 10);
     let cursor = world.cursor(quick());
-    let size = world.store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let size = world.store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     let size = size.get(0).unwrap().bytes().len() as u64;
     for (max_bytes, count) in [(0, 1), (1, 1), (2 * size - 1, 1), (2 * size, 2), (5 * size, 5)] {
-        let limits = ReadLimits { max_messages: 100, max_bytes };
+        let limits = ReadLimits::new().max_messages(100).max_bytes(max_bytes);
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
         assert_eq!(delivery.len(), count, "{max_bytes}");
         cursor.seek(Seek::Start).unwrap();
     }
-    let none = ReadLimits { max_messages: 0, ..ReadLimits::default() };
+    let none = ReadLimits::new().max_messages(0);
     assert_eq!(cursor.poll(none, Duration::ZERO).unwrap_err().kind(), ErrorKind::Invalid);
 }
 
@@ -221,18 +221,16 @@ fn poll_delivers_nothing_while_window_is_full() {
     // No message is due again during this test.
     let max_pending = 4;
     let visibility_ms = 24 * 60 * 60 * 1000;
-    let narrow = CursorOptions {
-        max_pending: Some(max_pending),
-        visibility_ms: Some(visibility_ms),
-        ..CursorOptions::default()
-    };
+    let narrow = CursorOptions::new()
+        .max_pending(max_pending)
+        .visibility(Duration::from_millis(visibility_ms));
     let cursor = store.cursor("orders", "billing", narrow).unwrap();
     assert_eq!(poll(&cursor, 9).len(), 4);
     assert_eq!(poll(&cursor, 9), []);
     // A waiting thread continues when another one acknowledges a message.
     let long = Duration::from_secs(600);
     thread::scope(|scope| {
-        let waits = scope.spawn(|| summary(&cursor.poll(ReadLimits::default(), long).unwrap()));
+        let waits = scope.spawn(|| summary(&cursor.poll(ReadLimits::new(), long).unwrap()));
         ack(&cursor, 0, 2).unwrap();
         assert_eq!(waits.join().unwrap(), [(0, 4, 1)]);
     });
@@ -243,9 +241,9 @@ fn poll_waits_for_any_queue_until_timeout() {
     let disk = Arc::new(MemDisk::new());
     let clock = Arc::new(Clock::system());
     let store = Store::open_on(disk, clock, "/store", options().background(true)).unwrap();
-    let brief = CursorOptions { visibility_ms: Some(1), ..CursorOptions::default() };
+    let brief = CursorOptions::new().visibility(Duration::from_millis(1));
     let cursor = store.cursor("orders", "billing", brief).unwrap();
-    let poll = |millis| cursor.poll(ReadLimits::default(), Duration::from_millis(millis)).unwrap();
+    let poll = |millis| cursor.poll(ReadLimits::new(), Duration::from_millis(millis)).unwrap();
     assert!(poll(5).is_empty());
     thread::scope(|scope| {
         let waits = scope.spawn(|| summary(&poll(600_000)));
@@ -254,7 +252,7 @@ fn poll_waits_for_any_queue_until_timeout() {
         // Nothing is appended: the poll returns when the message is due again.
         assert_eq!(summary(&poll(600_000)), [(5, 0, 2)]);
         ack(&cursor, 5, 0).unwrap();
-        let waits = scope.spawn(|| cursor.poll(ReadLimits::default(), Duration::MAX));
+        let waits = scope.spawn(|| cursor.poll(ReadLimits::new(), Duration::MAX));
         while !store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
@@ -322,7 +320,7 @@ fn messages_delivered_too_often_are_moved_to_the_dead_letter_topic() {
     let message = Message::new("orders", 0, b"poison").tags("a").keys(&["k1", "k2"]);
     let id = world.store.append(&message.properties(&[("color", "blue")])).unwrap();
     world.append(0, 1);
-    let cursor = world.cursor(CursorOptions { max_attempts: Some(2), ..quick() });
+    let cursor = world.cursor(quick().max_attempts(2));
     for attempt in 1..=2 {
         assert_eq!(poll(&cursor, 1), [(0, 0, attempt)]);
         cursor.nack(lease(&cursor, 0, 0), Duration::ZERO, None).unwrap();
@@ -330,7 +328,7 @@ fn messages_delivered_too_often_are_moved_to_the_dead_letter_topic() {
     assert_eq!(poll(&cursor, 9), [(0, 1, 1)]);
     ack(&cursor, 0, 1).unwrap();
     assert_eq!(cursor.lag().unwrap().messages, 0);
-    let limits = ReadLimits::default();
+    let limits = ReadLimits::new();
     let batch = world.store.read("%DLQ%billing", 0, QueueOffset::ZERO, limits).unwrap();
     let view = batch.get(0).unwrap().decode_verified().unwrap();
     assert_eq!((&*view.body().unwrap(), view.tags()), (&b"poison"[..], Some("a")));
@@ -347,7 +345,7 @@ fn messages_delivered_too_often_are_moved_to_the_dead_letter_topic() {
 fn last_rejection_needs_no_delay() {
     let world = World::new();
     world.append(0, 1);
-    let cursor = world.cursor(CursorOptions { max_attempts: Some(1), ..quick() });
+    let cursor = world.cursor(quick().max_attempts(1));
     poll(&cursor, 1);
     cursor.nack(lease(&cursor, 0, 0), Duration::from_secs(3600), None).unwrap();
     assert_eq!(poll(&cursor, 1), []);
@@ -359,7 +357,7 @@ fn last_rejection_needs_no_delay() {
 fn rejected_messages_do_not_stop_new_ones() {
     let world = World::new();
     world.append(0, 6);
-    let cursor = world.cursor(CursorOptions { max_pending: Some(2), ..quick() });
+    let cursor = world.cursor(quick().max_pending(2));
     for offset in 0..4 {
         assert_eq!(poll(&cursor, 1), [(0, offset, 1)]);
         cursor.nack(lease(&cursor, 0, offset), Duration::from_secs(3600), None).unwrap();
@@ -370,7 +368,8 @@ fn rejected_messages_do_not_stop_new_ones() {
 #[test]
 fn hold_lasts_until_another_one_is_given() {
     let world = World::new();
-    let hold = |hold_age_ms| CursorOptions { hold_age_ms, ..quick() };
+    let hold =
+        |ms: Option<u64>| quick().hold_age(ms.map(Duration::from_millis));
     for (given, saved) in [(Some(5), Some(5)), (None, Some(5)), (Some(0), Some(0))] {
         drop(world.cursor(hold(given)));
         assert_eq!(world.store.cursors().unwrap()[0].hold_age_ms, saved, "{given:?}");
@@ -396,7 +395,7 @@ fn handles_of_a_cursor_share_its_messages() {
 fn queues_with_higher_numbers_are_served_first_by_priority() {
     let world = World::new();
     (0..3).for_each(|queue| world.append(queue, 2));
-    let cursor = world.cursor(CursorOptions { by_priority: Some(true), ..quick() });
+    let cursor = world.cursor(quick().by_priority(true));
     assert_eq!(poll(&cursor, 3), [(2, 0, 1), (2, 1, 1), (1, 0, 1)]);
     cursor.nack(lease(&cursor, 1, 0), Duration::ZERO, None).unwrap();
     world.append(2, 1);
@@ -407,11 +406,11 @@ fn queues_with_higher_numbers_are_served_first_by_priority() {
 fn returned_message_wakes_the_other_handles() {
     let world = World::new();
     world.append(0, 1);
-    let options = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
+    let options = CursorOptions::new().visibility(Duration::from_millis(1 << 40));
     let one = world.cursor(options.clone());
     let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
-    let wait = || summary(&two.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
+    let wait = || summary(&two.poll(ReadLimits::new(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
         while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
@@ -430,7 +429,7 @@ fn cursor_delivers_only_matching_messages() {
         world.store.append(&Message::new("orders", 0, b"x").tags(tags)).unwrap();
     }
     let tags = crate::TagFilter::parse("new").unwrap();
-    let options = CursorOptions { tags, max_pending: Some(2), ..quick() };
+    let options = quick().tags(tags).max_pending(2);
     let cursor = world.cursor(options);
     // Skipped messages between them do not count as pending.
     assert_eq!(poll(&cursor, 1), [(0, 7, 1)]);
@@ -543,12 +542,12 @@ fn missed_range_is_reported_once() {
     world.clean(2);
     let min = world.store.bounds("orders", 0).unwrap().unwrap().min;
     assert!(min > QueueOffset::new(3));
-    let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let offsets = QueueOffset::new(1)..min;
     assert_eq!(delivery.missed(), [MissedRange { queue: 0, offsets }]);
     assert_eq!(summary(&delivery)[0], (0, min.get(), 1));
     ack(&cursor, 0, 2).unwrap();
-    let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     assert!(delivery.missed().is_empty() && delivery.is_empty());
 }
 
@@ -558,7 +557,7 @@ fn missed_range_counts_towards_poll_limit() {
     world.append(0, 100);
     let cursor = world.cursor(without_hold());
     world.clean(2);
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     let delivery = cursor.poll(one, Duration::ZERO).unwrap();
     assert_eq!((delivery.missed().len(), delivery.len()), (1, 0));
     let min = world.store.bounds("orders", 0).unwrap().unwrap().min.get();
@@ -570,7 +569,7 @@ fn hold_keeps_segments_until_acknowledged_or_past_bound() {
     let world = World::new();
     world.append(0, 100);
     let bytes = 5 * 4096;
-    let cursor = world.cursor(CursorOptions { hold_bytes: Some(bytes), ..quick() });
+    let cursor = world.cursor(quick().hold_bytes(bytes));
     let end = world.store.segments().unwrap().last().unwrap().base + 4096;
     world.clean(10);
     assert_eq!(end - world.store.watermarks().unwrap().start, bytes);
@@ -580,7 +579,7 @@ fn hold_keeps_segments_until_acknowledged_or_past_bound() {
         "kept: held by cursor billing of topic orders"
     );
     // The messages below the bound were missed, and this is reported.
-    let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let first = delivery.missed()[0].offsets.end;
     assert_eq!(delivery.missed()[0].offsets.start, QueueOffset::ZERO);
     let middle = first + 20;
@@ -603,7 +602,7 @@ fn segments_are_deleted_only_after_the_progress_is_durable() {
     let world = World::new();
     world.append(0, 100);
     world.store.flush().unwrap();
-    let cursor = world.cursor(CursorOptions { hold_bytes: Some(1 << 40), ..quick() });
+    let cursor = world.cursor(quick().hold_bytes(1 << 40));
     world.clean(10);
     assert_eq!(world.store.bounds("orders", 0).unwrap().unwrap().min, QueueOffset::ZERO);
     cursor.seek(Seek::End).unwrap();
@@ -633,9 +632,9 @@ fn open_cursor_cannot_be_replaced() {
         assert_eq!(error.kind(), ErrorKind::Invalid, "{name} {topic}");
     }
     for options in [
-        CursorOptions { visibility_ms: Some(0), ..quick() },
-        CursorOptions { max_pending: Some(0), ..quick() },
-        CursorOptions { max_attempts: Some(0), ..quick() },
+        quick().visibility(Duration::from_millis(0)),
+        quick().max_pending(0),
+        quick().max_attempts(0),
     ] {
         let error = world.store.cursor("orders", "other", options).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid, "{error}");
@@ -690,7 +689,7 @@ fn end_of_a_queue_includes_messages_just_appended() {
     let world = World::new();
     let append = || world.store.append(&Message::new("orders", 0, b"tea")).unwrap();
     append();
-    let cursor = world.cursor(CursorOptions { from_end: true, ..quick() });
+    let cursor = world.cursor(quick().from_end(true));
     assert_eq!(poll(&cursor, 9), []);
     append();
     cursor.seek(Seek::End).unwrap();
@@ -721,8 +720,8 @@ fn new_queues_are_read_from_their_start() {
     let world = World::new();
     world.append(0, 5);
     world.append(1, 5);
-    let late = world.cursor(CursorOptions { from_end: true, ..quick() });
-    let one = CursorOptions { queues: Some(vec![1, 8]), ..quick() };
+    let late = world.cursor(quick().from_end(true));
+    let one = quick().queues(vec![1, 8]);
     let one = world.store.cursor("orders", "one", one).unwrap();
     world.append(0, 1);
     world.append(8, 2);
@@ -745,7 +744,7 @@ fn lag_reports_messages_bytes_and_age() {
     world.append(1, 2);
     let cursor = world.cursor(quick());
     world.clock.advance(100);
-    let size = world.store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let size = world.store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     let size = size.get(0).unwrap().bytes().len() as u64;
     let lag = |messages, age_ms| Lag { messages, bytes: messages * size, age_ms };
     assert_eq!(cursor.lag().unwrap(), lag(5, Some(600)));
@@ -825,7 +824,7 @@ fn poll_reports_corrupt_record_until_skipped() {
     let world = World::new();
     world.append(0, 5);
     world.append(1, 2);
-    let limits = ReadLimits { max_messages: 1, max_bytes: 1 << 20 };
+    let limits = ReadLimits::new().max_messages(1);
     let batch = world.store.read("orders", 0, QueueOffset::new(2), limits).unwrap();
     let position = batch.get(0).unwrap().position().get();
     drop(batch);
@@ -842,7 +841,7 @@ fn poll_reports_corrupt_record_until_skipped() {
     let cursor = world.cursor(quick());
     assert_eq!(poll(&cursor, 9), [(0, 0, 1), (0, 1, 1), (1, 0, 1), (1, 1, 1)]);
     for _ in 0..3 {
-        let error = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap_err();
+        let error = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap_err();
         assert_eq!(
             (error.kind(), error.path(), error.offset()),
             (ErrorKind::Corrupt, Some(path), Some(position))
@@ -898,14 +897,14 @@ fn progress_of_cursors_can_be_set() {
 fn hold_includes_messages_just_appended() {
     let world = World::new();
     world.append(0, 1);
-    let cursor = world.cursor(CursorOptions { hold_bytes: Some(1 << 40), ..quick() });
+    let cursor = world.cursor(quick().hold_bytes(1 << 40));
     poll(&cursor, 1);
     ack(&cursor, 0, 0).unwrap();
     for _ in 0..100 {
         world.store.append(&Message::new("orders", 0, &[b'x'; 100])).unwrap();
     }
     world.clean(10);
-    let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     assert_eq!((delivery.missed(), delivery.len()), (&[][..], 100));
 }
 
@@ -942,10 +941,10 @@ fn copied_cursor_delivers_what_the_original_is_processing() {
 fn listed_queues_of_an_existing_cursor_are_not_skipped() {
     let world = World::new();
     world.append(0, 1);
-    let all = CursorOptions { from_end: true, ..quick() };
+    let all = quick().from_end(true);
     drop(world.cursor(all.clone()));
     world.append(7, 2);
-    let cursor = world.cursor(CursorOptions { queues: Some(vec![7]), ..all });
+    let cursor = world.cursor(all.queues(vec![7]));
     assert_eq!(poll(&cursor, 9), [(7, 0, 1), (7, 1, 1)]);
 }
 
@@ -961,7 +960,7 @@ fn next_due_time_is_that_of_the_own_queues() {
         poll(&all, 9);
         all
     });
-    let cursor = world.cursor(CursorOptions { queues: Some(vec![0]), ..quick() });
+    let cursor = world.cursor(quick().queues(vec![0]));
     assert_eq!(poll(&cursor, 9), [(0, 0, 2)]);
     assert_eq!(cursor.next_due_ms().unwrap(), Some(NOW_MS + 1000));
     assert_eq!(member(&cursor).time_until_due(), Duration::from_secs(1));
@@ -969,7 +968,7 @@ fn next_due_time_is_that_of_the_own_queues() {
 
 /// Polls `waiting` in another thread until `change` makes a message available to it.
 fn poll_during(world: &World, waiting: &Cursor, change: impl FnOnce()) -> Vec<(u32, u64, u32)> {
-    let wait = || summary(&waiting.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
+    let wait = || summary(&waiting.poll(ReadLimits::new(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
         while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
@@ -985,7 +984,7 @@ fn poll_during(world: &World, waiting: &Cursor, change: impl FnOnce()) -> Vec<(u
 fn shortened_time_wakes_the_other_handles() {
     let world = World::new();
     world.append(0, 1);
-    let options = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
+    let options = CursorOptions::new().visibility(Duration::from_millis(1 << 40));
     let one = world.cursor(options.clone());
     let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
@@ -999,9 +998,9 @@ fn shortened_time_wakes_the_other_handles() {
 fn acknowledgement_wakes_handles_with_a_smaller_window() {
     let world = World::new();
     world.append(0, 3);
-    let patient = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
-    let wide = world.cursor(CursorOptions { max_pending: Some(1024), ..patient.clone() });
-    let narrow = world.cursor(CursorOptions { max_pending: Some(1), ..patient });
+    let patient = CursorOptions::new().visibility(Duration::from_millis(1 << 40));
+    let wide = world.cursor(patient.clone().max_pending(1024));
+    let narrow = world.cursor(patient.max_pending(1));
     assert_eq!(poll(&wide, 2).len(), 2);
     let acknowledge = || [0, 1].into_iter().for_each(|offset| ack(&wide, 0, offset).unwrap());
     assert_eq!(poll_during(&world, &narrow, acknowledge), [(0, 2, 1)]);
@@ -1029,7 +1028,7 @@ fn missed_range_is_reported_during_cleaning() {
     let cursor = world.cursor(quick());
     // What cleaning does before it removes the index entries.
     world.store.local().unwrap().engine.log.remove_before(crate::Position::new(2 * 4096));
-    let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let [MissedRange { queue: 0, offsets }] = delivery.missed() else { panic!("{delivery:?}") };
     assert_eq!(offsets.start, QueueOffset::ZERO);
     assert_eq!(poll(&cursor, 1), [(0, offsets.end.get(), 1)]);
@@ -1041,12 +1040,12 @@ fn missed_range_is_reported_during_cleaning() {
 fn dead_letters_are_moved_once() {
     let world = World::new();
     world.append(0, 2);
-    let once = CursorOptions { max_attempts: Some(1), ..quick() };
+    let once = quick().max_attempts(1);
     let one = world.cursor(once.clone());
     let two = world.cursor(once);
     poll(&one, 2);
     world.clock.advance(1000);
-    let exhausted = member(&one).collect(ReadLimits::default()).exhausted;
+    let exhausted = member(&one).collect(ReadLimits::new()).exhausted;
     world.clock.advance(60_000);
     assert_eq!(poll(&two, 9), []);
     assert!(exhausted.len() == 2 && member(&one).move_dead_letters(&exhausted, true));
@@ -1067,7 +1066,7 @@ fn largest_messages_are_moved_to_the_dead_letter_topic() {
     )
     .unwrap();
     store.append(&Message::new("orders", 0, b"poison").properties(&[("long", &long)])).unwrap();
-    let once = CursorOptions { max_attempts: Some(1), ..quick() };
+    let once = quick().max_attempts(1);
     let cursor = store.cursor("orders", "billing", once).unwrap();
     assert_eq!(poll(&cursor, 1), [(0, 0, 1)]);
     cursor.nack(lease(&cursor, 0, 0), Duration::ZERO, None).unwrap();
@@ -1081,10 +1080,10 @@ fn largest_messages_are_moved_to_the_dead_letter_topic() {
 fn poll_without_messages_ends_after_its_timeout() {
     let world = World::new();
     world.append(0, 3);
-    let cursor = world.cursor(CursorOptions { max_attempts: Some(1), ..quick() });
+    let cursor = world.cursor(quick().max_attempts(1));
     assert_eq!(poll(&cursor, 3).len(), 3);
     world.clock.advance(1000);
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     assert!(cursor.poll(one, Duration::from_nanos(1)).unwrap().is_empty());
     assert_eq!(cursor.lag().unwrap().messages, 2);
     assert_eq!(poll(&cursor, 1), []);

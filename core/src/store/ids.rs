@@ -75,7 +75,10 @@ impl Ids {
                 continue;
             };
             match window.find(engine, message.topic, id)? {
-                Some(first) => duplicates.push(Receipt { is_duplicate: true, ..first }),
+                Some(mut first) => {
+                    first.is_duplicate = true;
+                    duplicates.push(first);
+                }
                 None if ids_of_batch.insert(id) => new.push(message.clone()),
                 None => {}
             }
@@ -108,7 +111,10 @@ fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
 
 /// Returns the first receipt, with the end of all records.
 fn joined(receipts: impl Iterator<Item = Receipt>) -> Receipt {
-    let join = |first: Receipt, next: Receipt| Receipt { end: first.end.max(next.end), ..first };
+    let join = |mut first: Receipt, next: Receipt| {
+        first.end = first.end.max(next.end);
+        first
+    };
     receipts.reduce(join).expect("no batch is empty")
 }
 
@@ -253,12 +259,8 @@ impl Window {
         engine.flush_and_index_to(self.earlier.end)?;
         // Records that were appended after the clock was set back have earlier times.
         let start_ms = start_ms.min(engine.clock.now_ms().saturating_sub_unsigned(self.len_ms));
-        let query = KeyQuery {
-            from_ms: start_ms,
-            max_messages: usize::MAX,
-            kind: KeyKind::UniqueId,
-            ..KeyQuery::default()
-        };
+        let query =
+            KeyQuery::new().from_ms(start_ms).max_messages(usize::MAX).kind(KeyKind::UniqueId);
         let is_used = |parking: &&str| engine.queues.find(parking, 0).is_some();
         let parking = [TIMER_TOPIC, HALF_TOPIC].into_iter().filter(is_used);
         let mut found = Vec::new();

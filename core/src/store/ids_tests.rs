@@ -52,7 +52,7 @@ impl Machine {
 
     fn bodies(&self) -> Vec<String> {
         let from = self.store.bounds("jobs", 0).unwrap().unwrap_or_default().min;
-        let batch = self.store.read("jobs", 0, from, ReadLimits::default()).unwrap();
+        let batch = self.store.read("jobs", 0, from, ReadLimits::new()).unwrap();
         batch.iter().map(|stored| text(stored.decode().unwrap().stored_body())).collect()
     }
 }
@@ -73,8 +73,9 @@ fn text(body: &[u8]) -> String {
     String::from_utf8_lossy(body).into()
 }
 
-fn duplicate(first: Receipt) -> Receipt {
-    Receipt { is_duplicate: true, ..first }
+fn duplicate(mut first: Receipt) -> Receipt {
+    first.is_duplicate = true;
+    first
 }
 
 #[test]
@@ -232,9 +233,9 @@ fn an_id_outlives_its_segment_but_not_its_topic() {
 fn the_time_to_live_begins_when_a_job_is_due_and_ends_its_retries() {
     let [machine, _] = machines();
     let store = &machine.store;
-    let cursor = store.cursor("jobs", "workers", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
     let poll = || -> Vec<_> {
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         let delivery = cursor.poll(one, Duration::ZERO).unwrap();
         delivery.iter().map(|stored| text(stored.decode().unwrap().stored_body())).collect()
     };
@@ -250,22 +251,22 @@ fn the_time_to_live_begins_when_a_job_is_due_and_ends_its_retries() {
     assert!(poll().is_empty());
     assert_eq!(cursor.lag().unwrap().messages, 0);
     assert_eq!(store.metrics().unwrap().expired_messages, 3);
-    assert_eq!(store.read("jobs", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap().len(), 3);
+    assert_eq!(store.read("jobs", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len(), 3);
 }
 
 #[test]
 fn an_expired_job_becomes_a_dead_letter_without_a_time_to_live() {
     let [machine, _] = machines();
     let store = &machine.store;
-    let options = CursorOptions { max_attempts: Some(5), ..CursorOptions::default() };
+    let options = CursorOptions::new().max_attempts(5);
     let cursor = store.cursor("jobs", "workers", options).unwrap();
-    let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
+    let poll = || cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len();
     store.append(&job("retried").ttl(MINUTE)).unwrap();
     assert_eq!(poll(), 1);
     store.append(&job("new").ttl(MINUTE)).unwrap();
     machine.wait(1);
     assert_eq!(poll(), 0);
-    let dead = store.read("%DLQ%workers", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let dead = store.read("%DLQ%workers", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     let names = ["DLQ_REASON", "DLQ_ATTEMPTS", "__EXPIRES_MS"];
     let failures: Vec<_> =
         dead.iter().map(|letter| letter.decode().unwrap().property_values(names)).collect();

@@ -35,7 +35,7 @@ impl World {
         let options = options.segment_size(1 << 16).queue_file_size(4000).background(false);
         let shared = Arc::clone(&disk) as Arc<dyn Disk>;
         let store = Store::open_on(shared, Arc::clone(&clock), "/store", options).unwrap();
-        let options = CursorOptions { max_attempts: Some(2), ..CursorOptions::default() };
+        let options = CursorOptions::new().max_attempts(2);
         let cursor = store.cursor("jobs", "workers", options).unwrap();
         Self { disk, clock, store, cursor }
     }
@@ -51,7 +51,7 @@ impl World {
     }
 
     fn poll(&self, max_messages: usize) -> Delivery {
-        let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(max_messages);
         self.cursor.poll(limits, Duration::ZERO).unwrap()
     }
 
@@ -160,7 +160,7 @@ fn a_new_cursor_does_not_inherit_dead_letters() {
     world.fail(2);
     world.cursor.redrive(Some(1)).unwrap();
     // Changing an option must not bring the first letter back.
-    let options = CursorOptions { max_attempts: Some(7), ..CursorOptions::default() };
+    let options = CursorOptions::new().max_attempts(7);
     world.store.configure_cursor("jobs", "workers", &options).unwrap();
     assert_eq!(world.counts(), [1, 0, 0, 1]);
     world.cursor.close().unwrap();
@@ -270,13 +270,13 @@ fn job_without_room_for_more_properties_is_sent_back() {
         world.store.append(&Message::new("jobs", 3, b"job").properties(&properties)).is_ok()
     };
     (0..1 << 15).rev().find(append).unwrap();
-    let namesake = world.store.cursor("other", "workers", CursorOptions::default()).unwrap();
-    let neighbor = world.store.cursor("jobs", "audit", CursorOptions::default()).unwrap();
+    let namesake = world.store.cursor("other", "workers", CursorOptions::new()).unwrap();
+    let neighbor = world.store.cursor("jobs", "audit", CursorOptions::new()).unwrap();
     world.fail(1);
     assert_eq!((world.counts(), namesake.counts().unwrap().dead), ([0, 0, 0, 1], 0));
     assert_eq!(world.cursor.redrive(None).unwrap(), 1);
     assert_eq!(world.poll(9).iter().map(|job| job.lease().queue).collect::<Vec<_>>(), [3]);
-    assert_eq!(neighbor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
+    assert_eq!(neighbor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
 }
 
 #[test]

@@ -80,10 +80,10 @@ impl Both {
             let Some(bounds) = bounds else { continue };
             let mut from = bounds.min;
             while from < bounds.max {
-                let few = ReadLimits { max_messages: 20, ..ReadLimits::default() };
+                let few = ReadLimits::new().max_messages(20);
                 let batch = self.reader.read("orders", queue, from, few).unwrap();
                 assert_eq!(batch.status(), ReadStatus::Found, "{queue}: {from} of {bounds:?}");
-                for stored in batch.iter() {
+                for stored in &batch {
                     let number = stored.queue_offset().get() * 3 + u64::from(queue);
                     let body = format!("message {number}");
                     assert_eq!(stored.decode_verified().unwrap().body().unwrap(), body.as_bytes());
@@ -119,7 +119,7 @@ fn deleted_segments_are_reported_as_gone_not_offline() {
     let both = both(&options().max_maps(4));
     both.append(0, 300);
     both.reader.refresh().unwrap();
-    let few = ReadLimits { max_messages: 3, ..ReadLimits::default() };
+    let few = ReadLimits::new().max_messages(3);
     let held = both.reader.read("orders", 0, QueueOffset::ZERO, few).unwrap();
     both.clean(10);
     // The reader has not refreshed: its queues still start at 0.
@@ -208,13 +208,10 @@ fn index_entries_in_files_are_evicted() {
 /// refresh.
 #[test]
 fn lookups_refresh_if_segments_were_deleted() {
-    let limits = ReadLimits::default();
+    let limits = ReadLimits::new();
     type LookUp = fn(&Store, ReadLimits) -> Result<u64>;
     let rows: [(&str, LookUp); 4] = [
-        (
-            "query",
-            |store, _| Ok(store.query("orders", "every", &KeyQuery::default())?.len() as u64),
-        ),
+        ("query", |store, _| Ok(store.query("orders", "every", &KeyQuery::new())?.len() as u64)),
         ("find_by_id", |store, _| Ok(store.find_by_id("orders", "no such id")?.len() as u64)),
         ("offset_at", |store, _| {
             let at = store.offset_at("orders", 1, 1_700_000_000_001, Boundary::Lower)?;

@@ -34,7 +34,7 @@ fn append(disk: &Arc<dyn Disk>, root: &Path, options: Options) -> usize {
 
 fn count(disk: &Arc<dyn Disk>, root: &Path) -> usize {
     let store = open(disk, root, options().read_only(true)).unwrap();
-    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     batch.iter().count()
 }
 

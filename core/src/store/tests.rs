@@ -41,13 +41,13 @@ fn bodies(store: &Store, queue: u32) -> Vec<String> {
     let mut all = Vec::new();
     let mut from = QueueOffset::ZERO;
     loop {
-        let batch = store.read("orders", queue, from, ReadLimits::default()).unwrap();
+        let batch = store.read("orders", queue, from, ReadLimits::new()).unwrap();
         if batch.status() != ReadStatus::Found {
             return all;
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             let view = stored.decode_verified().unwrap();
-            assert_eq!(view.queue_offset(), all.len() as u64);
+            assert_eq!(view.queue_offset().get(), all.len() as u64);
             all.push(String::from_utf8(view.body().unwrap().to_vec()).unwrap());
         }
         from = batch.next();
@@ -94,7 +94,7 @@ fn filtered_read_finds_messages_just_appended() {
     }
     let filter = crate::TagFilter::parse("late").unwrap();
     let start = QueueOffset::ZERO;
-    let found = store.read_filtered("orders", 0, start, &filter, ReadLimits::default()).unwrap();
+    let found = store.read_filtered("orders", 0, start, &filter, ReadLimits::new()).unwrap();
     assert_eq!(found.get(0).unwrap().queue_offset(), QueueOffset::new(299));
 }
 

@@ -186,7 +186,7 @@ impl KeyAudit {
         if self.scan.is_none() && self.files.is_empty() && self.covered.is_empty() {
             return Ok(());
         }
-        let position = view.position();
+        let position = view.position().get();
         self.hashes.clear();
         hash_record(view, &mut self.hashes);
         self.expected.clear();

@@ -106,7 +106,7 @@ impl QueueAudit {
         queues: &Queues,
         report: &mut Report,
     ) -> Result<()> {
-        let position = Position::new(view.position());
+        let position = view.position();
         self.gap_limit.advance(position, position + u64::from(view.size()));
         if !view.has_index_entry() {
             return Ok(());
@@ -191,9 +191,9 @@ impl QueueScan {
         gap_limit: &mut GapLimit,
         report: &mut Report,
     ) -> Result<()> {
-        let offset = view.queue_offset();
+        let offset = view.queue_offset().get();
         let next = self.next;
-        let is_definite = report.is_closed || view.position() < report.indexed.get();
+        let is_definite = report.is_closed || view.position() < report.indexed;
         if !self.is_checked {
             return Ok(());
         }

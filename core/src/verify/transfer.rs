@@ -150,7 +150,8 @@ impl<'a> StoreCopy<'a> {
         // since, or if those that it had to skip were restored.
         let has_passed = |view: &MessageView<'_>| {
             let queue = target.engine.queues.find(view.topic(), view.queue());
-            view.has_index_entry() && queue.is_some_and(|queue| view.queue_offset() < queue.next())
+            view.has_index_entry()
+                && queue.is_some_and(|queue| view.queue_offset().get() < queue.next())
         };
         let stopped = self.scan.step(STEP_BYTES, &mut |view| {
             if has_passed(&view) {
@@ -314,7 +315,7 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
     let mut end = source.watermarks()?.start;
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         let read = |store: &Store| store.read(&queue.topic, queue.queue, last, one);
         let copied = read(target)?;
         let original = read(source)?;

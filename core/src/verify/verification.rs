@@ -32,7 +32,8 @@ const TORN_BEFORE_RECORDS: &str =
     "a torn write followed by whole records: the next open saves them and truncates the log";
 
 /// The progress of a verification or a copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct Progress {
     /// The amount of work done: bytes of the log and, in a verification, queues and other files.
     pub done: u64,

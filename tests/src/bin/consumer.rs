@@ -23,9 +23,9 @@ fn main() -> ExitCode {
 fn consume(dir: &Path) -> Result<(), Box<dyn Error>> {
     let options = Options::new().segment_size(64 * 1024).queue_file_size(2000).forced_clean(false);
     let store = Store::open(dir, options)?;
-    let cursor = store.cursor("orders", "billing", CursorOptions::default())?;
+    let cursor = store.cursor("orders", "billing", CursorOptions::new())?;
     let mut out = std::io::stdout();
-    let limits = ReadLimits { max_messages: 16, ..ReadLimits::default() };
+    let limits = ReadLimits::new().max_messages(16);
     for round in 0_u64.. {
         for queue in 0..3 {
             store.append_many(&vec![Message::new("orders", queue, b"a"); 5])?;

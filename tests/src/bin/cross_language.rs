@@ -31,13 +31,13 @@ fn write(store: &Store) -> Result<()> {
         let tags = format!("t{number}");
         let key = format!("k{number}");
         let region = format!("north-{number}");
-        let message = Message {
-            tags: (number % 2 == 0).then_some(&*tags),
-            keys: &[&key, "all"],
-            properties: &[("region", &region)],
-            flag: number as i32 - 3,
-            ..Message::new("orders", (number % 2) as u32, &body)
-        };
+        let keys = [&*key, "all"];
+        let properties = [("region", &*region)];
+        let mut message = Message::new("orders", (number % 2) as u32, &body)
+            .keys(&keys)
+            .properties(&properties)
+            .flag(number as i32 - 3);
+        message.tags = (number % 2 == 0).then_some(&*tags);
         store.append(&message)?;
     }
     store.close()
@@ -45,8 +45,8 @@ fn write(store: &Store) -> Result<()> {
 
 fn read(store: &Store) -> Result<()> {
     for queue in 0..2 {
-        let batch = store.read("orders", queue, QueueOffset::ZERO, ReadLimits::default())?;
-        for stored in batch.iter() {
+        let batch = store.read("orders", queue, QueueOffset::ZERO, ReadLimits::new())?;
+        for stored in &batch {
             print(&stored.decode_verified()?, stored.queue_offset().get())?;
         }
     }

@@ -166,10 +166,10 @@ impl Reader {
         let at = queue as usize;
         loop {
             let from = self.next[at];
-            let batch = self.store.read(TOPIC, queue, from, ReadLimits::default())?;
+            let batch = self.store.read(TOPIC, queue, from, ReadLimits::new())?;
             match batch.status() {
                 ReadStatus::Found => {
-                    for stored in batch.iter() {
+                    for stored in &batch {
                         self.expired += stored.queue_offset().since(self.next[at]);
                         self.next[at] = stored.queue_offset() + 1;
                         self.check(queue, stored)?;

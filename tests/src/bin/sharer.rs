@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, ReadLimits, Result, Store};
 
-const ONE: ReadLimits = ReadLimits { max_messages: 1, max_bytes: 1 };
+const ONE: ReadLimits = ReadLimits::new().max_messages(1).max_bytes(1);
 const SHORT: Duration = Duration::from_millis(10);
 
 fn main() -> Result<()> {
@@ -25,7 +25,7 @@ fn main() -> Result<()> {
         )?);
     }
     let store = Store::open(&args[2], Options::new().segment_size(1 << 20).shared(true))?;
-    let options = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
+    let options = CursorOptions::new().visibility(Duration::from_secs(3600));
     let cursor = store.cursor("jobs", "workers", options)?;
     if args[1] == "hold" {
         cursor.poll(ONE, Duration::MAX)?;

@@ -291,7 +291,7 @@ impl Model {
             let expected = all.iter().filter(|(message, _)| matches(message));
             let mut expected: Vec<_> = expected.map(|&(_, position)| position).collect();
             expected.sort_unstable_by(|a, b| b.cmp(a));
-            let query = KeyQuery { max_messages: 1_000_000, ..KeyQuery::default() };
+            let query = KeyQuery::new().max_messages(1_000_000);
             let found = store.query(topic, key, &query)?;
             let found: Vec<_> = found.iter().map(|stored| stored.position().get()).collect();
             ensure!(Answers, found == expected, "{topic}#{key}: {found:?}, expected {expected:?}");

@@ -27,7 +27,8 @@ pub fn message<'a>(
     let due_ms = if let Kind::Delayed(due_ms) = sent.kind { due_ms } else { 0 };
     let message = Message::new(topic, queue, &sent.body).keys(sent.key.as_slice());
     let ttl_ms = sent.expires_ms.map_or(0, |_| TTL_MS.unsigned_abs());
-    let message = Message { ttl_ms, ..message.deliver_at_ms(due_ms) };
+    let mut message = message.deliver_at_ms(due_ms);
+    message.ttl_ms = ttl_ms;
     if sent.id_ms.is_some() { message.id(properties[0].1) } else { message.properties(properties) }
 }
 

@@ -114,7 +114,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         }
     }
     let delivery = outcome?;
-    for stored in delivery.iter() {
+    for stored in &delivery {
         let record = stored.decode_verified()?;
         let number = world.model.identify(&record)?;
         let has_time = record.expires_ms().is_none_or(|expires_ms| now_ms < expires_ms);

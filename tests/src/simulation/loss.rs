@@ -141,14 +141,14 @@ fn check_report(world: &World, lost: &Messages) -> Checked {
 
 /// Acknowledges all jobs with a cursor of its own. Returns the delivered and the missed ones.
 fn audit(world: &World) -> Checked<(Messages, Messages)> {
-    let cursor = world.owner().cursor(JOBS, AUDITOR, CursorOptions::default())?;
+    let cursor = world.owner().cursor(JOBS, AUDITOR, CursorOptions::new())?;
     let index = |queue| world.model.queues.iter().position(|&name| name == (JOBS, queue));
     let index = |queue| index(queue).expect("the model has all queues");
     let mut delivered = Messages::new();
     let mut missed = Messages::new();
     loop {
         let delivery = cursor.poll(LIMITS, Duration::ZERO)?;
-        for job in delivery.iter() {
+        for job in &delivery {
             delivered.insert((index(job.queue()), job.queue_offset().get()));
             cursor.ack(job.lease())?;
         }

@@ -230,7 +230,7 @@ impl Model {
             Guarantee::Survival,
             was_sent,
             "the record at {} was never sent",
-            record.position()
+            record.position().get()
         );
         Ok(number)
     }

@@ -18,7 +18,12 @@ fn values(options: &Options) -> [Option<String>; 4] {
 /// Returns `options` with the values of `other` that the simulation changes.
 fn with_values(options: &Options, other: &Options) -> Options {
     let Options { retention, forced_clean, durability, placement, .. } = *other;
-    Options { retention, forced_clean, durability, placement, ..options.clone() }
+    options
+        .clone()
+        .retention(retention)
+        .forced_clean(forced_clean)
+        .durability(durability)
+        .placement(placement)
 }
 
 /// Returns options that give all saved values, or none of them.
@@ -36,7 +41,8 @@ pub fn configure(world: &mut World) -> Checked {
     let mut changed = world.options.clone();
     let at = rng.usize(..CHANGED.len());
     let seconds = [1, 60, 3600, 72 * 3600].map(Duration::from_secs);
-    let later = Durability::Async { interval_ms: 500, bytes: rng.u64(1..20_000) };
+    let later =
+        Durability::Async { interval: Duration::from_millis(500), bytes: rng.u64(1..20_000) };
     match at {
         0 => changed.retention = seconds.get(rng.usize(..5)).copied().unwrap_or(Duration::MAX),
         1 => changed.forced_clean = rng.bool(),

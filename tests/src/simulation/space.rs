@@ -49,13 +49,11 @@ pub fn overflow(world: &mut World) -> Checked {
     world.snapshot = None;
     let free = CAPACITY - world.owner().metrics()?.store_bytes;
     let len = world.options.segment_size;
-    let thresholds = Thresholds {
-        clean_free_bytes: free,
-        force_free_bytes: free - len,
-        refuse_free_bytes: free - 2 * len,
-        hysteresis: 0.0,
-        ..Thresholds::default()
-    };
+    let thresholds = Thresholds::new()
+        .clean_free_bytes(free)
+        .force_free_bytes(free - len)
+        .refuse_free_bytes(free - 2 * len)
+        .hysteresis(0.0);
     world.any_store().configure(&Options::new().capacity(CAPACITY).thresholds(thresholds))?;
     world.has_capacity = true;
     let outcome = (0..APPENDS).try_for_each(|_| append_or_be_refused(world));

@@ -10,7 +10,7 @@ use super::guarantees::{Checked, ensure};
 use super::model::{DEAD_LETTERS, HostState, Model, Place, REDRIVEN, STATE_KEYS, State};
 
 /// Small, because some seeds allow only a few mappings.
-pub const LIMITS: ReadLimits = ReadLimits { max_messages: 7, max_bytes: 1 << 20 };
+pub const LIMITS: ReadLimits = ReadLimits::new().max_messages(7);
 
 /// The contents of a store.
 #[derive(Clone, Debug, Default)]
@@ -63,7 +63,11 @@ impl View {
         let is_own = model.messages[number].queue == queue;
         ensure!(Survival, is_own, "message {number} is in {:?}", model.queues[queue]);
         let offset = stored.queue_offset().get();
-        ensure!(Offsets, record.queue_offset() == offset, "message {number} is read at {offset}");
+        ensure!(
+            Offsets,
+            record.queue_offset().get() == offset,
+            "message {number} is read at {offset}"
+        );
         let position = stored.position().get();
         if record.property(REDRIVEN).is_some() {
             self.redriven.push((number, position));

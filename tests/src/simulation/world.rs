@@ -99,6 +99,9 @@ impl World {
         let root = real_root.as_ref().map_or(Path::new("/store"), TempDir::path).to_owned();
         let max_attempts = (rng.u32(..4) > 0).then(|| rng.u32(1..4));
         let hold_bytes = (rng.clone().u32(..3) == 0).then_some(0);
+        let mut cursor_options = CursorOptions::new();
+        cursor_options.max_attempts = max_attempts;
+        cursor_options.hold_bytes = hold_bytes;
         let world = Self {
             mem: Arc::new(MemDisk::new()),
             clock: Arc::new(Clock::manual(START_MS)),
@@ -110,7 +113,7 @@ impl World {
             is_sparse: rng.u32(..10) == 0,
             options: giving(&random_options(&mut rng).shared(is_shared), false),
             other_options: Vec::new(),
-            cursor_options: CursorOptions { max_attempts, hold_bytes, ..CursorOptions::default() },
+            cursor_options,
             has_capacity: false,
             processes: Vec::new(),
             faults: BTreeSet::new(),
@@ -411,7 +414,7 @@ pub fn describe<T>(outcome: &Result<T, Error>) -> String {
 fn random_options(rng: &mut Rng) -> Options {
     let durability = match rng.u32(..3) {
         0 => Durability::Group,
-        _ => Durability::Async { interval_ms: 500, bytes: rng.u64(1..20_000) },
+        _ => Durability::Async { interval: Duration::from_millis(500), bytes: rng.u64(1..20_000) },
     };
     Options::new()
         .placement(Placement::ALL[rng.usize(..3)])

@@ -38,7 +38,7 @@ fn eviction_by_many_threads_never_panics() {
                 for _ in 0..3000 {
                     number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(seed + 1);
                     let from = QueueOffset::new((number >> 33) % 1000);
-                    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+                    let one = ReadLimits::new().max_messages(1);
                     let batch = store.read(TOPIC, (number % 3) as u32, from, one).unwrap();
                     assert_eq!(batch.iter().next().unwrap().queue_offset(), from);
                 }
@@ -123,7 +123,7 @@ fn read_detects_an_index_file_of_another_queue() {
     let bytes = disk.read(&file(1)).unwrap().unwrap();
     disk.write(&file(0), &bytes);
     let store = open(&disk, options()).unwrap();
-    let read = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::default());
+    let read = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new());
     assert_eq!(read.unwrap_err().kind(), ErrorKind::Corrupt);
 }
 
@@ -136,7 +136,7 @@ fn readers_that_hold_every_mapping_do_not_block_appends() {
     store.wait_indexed().unwrap();
     let mut held = Vec::new();
     for from in 0..60 {
-        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let one = ReadLimits::new().max_messages(1);
         match store.read(TOPIC, 0, QueueOffset::new(from), one) {
             Ok(batch) => held.push(batch),
             Err(error) => assert_eq!(error.kind(), ErrorKind::Full),

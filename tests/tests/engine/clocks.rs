@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
 use spanlog::retention::Usage;
@@ -75,11 +76,11 @@ fn messages_keep_their_age_when_the_clock_is_corrected() {
 
 #[test]
 fn a_jump_ends_no_hold_and_full_disks_are_still_cleaned() {
-    for hold_age_ms in [Some(0), Some(30 * DAY_MS as u64)] {
+    for hold_age_ms in [0, 30 * DAY_MS as u64] {
         let clock = Arc::new(Clock::manual(NOW_MS));
         let disk = Arc::new(MemDisk::new());
         let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
-        let held = CursorOptions { hold_age_ms, ..CursorOptions::default() };
+        let held = CursorOptions::new().hold_age(Duration::from_millis(hold_age_ms));
         let _cursor = store.cursor(TOPIC, "workers", held).unwrap();
         append(&store, 0..60);
         clock.set(LATER_MS);
@@ -87,7 +88,7 @@ fn a_jump_ends_no_hold_and_full_disks_are_still_cleaned() {
         for dir in ["/d0", "/d1", "/d2"] {
             store.set_usage(dir, Usage::new(88 << 20, 12 << 20)).unwrap();
         }
-        assert_eq!(deletes(&store), hold_age_ms == Some(0));
+        assert_eq!(deletes(&store), hold_age_ms == 0);
         clock.advance(31 * DAY_MS);
         assert!(deletes(&store));
     }

@@ -45,7 +45,7 @@ fn open_queue(disk: Arc<dyn Disk>, durability: QueueDurability) -> Queue {
 
 #[test]
 fn a_queue_survives_any_descriptor_failure() {
-    let interval = QueueDurability::Async { interval_ms: 1000, records: 1 << 40 };
+    let interval = QueueDurability::Async { interval: Duration::from_secs(1), records: 1 << 40 };
     for durability in [QueueDurability::Each, QueueDurability::Group, interval] {
         with_every_failure(|start_failures| {
             let mem = Arc::new(MemDisk::new());
@@ -75,7 +75,7 @@ fn a_queue_survives_any_descriptor_failure() {
 
 #[test]
 fn a_store_survives_any_descriptor_failure() {
-    let interval = Durability::Async { interval_ms: 500, bytes: 1 << 30 };
+    let interval = Durability::Async { interval: Duration::from_millis(500), bytes: 1 << 30 };
     for (durability, is_durable) in
         [(Durability::Group, false), (interval, false), (interval, true)]
     {

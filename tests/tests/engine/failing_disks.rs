@@ -28,7 +28,7 @@ fn disks() -> (Arc<MemDisk>, Arc<FaultDisk>) {
 }
 
 fn options_of_each_durability() -> [Options; 2] {
-    let interval = Durability::Async { interval_ms: 500, bytes: 1 << 30 };
+    let interval = Durability::Async { interval: Duration::from_millis(500), bytes: 1 << 30 };
     [interval, Durability::Group].map(|durability| small_store::options().durability(durability))
 }
 
@@ -411,13 +411,13 @@ fn an_undeletable_segment_does_not_prevent_opening() {
 #[test]
 fn a_failed_mapping_takes_no_directory_offline() {
     let (mem, faults) = disks();
-    let interval = Durability::Async { interval_ms: 500, bytes: 1 << 30 };
+    let interval = Durability::Async { interval: Duration::from_millis(500), bytes: 1 << 30 };
     let options = small_store::options().durability(interval).max_maps(4);
     append(&open(&mem, options.clone()).unwrap(), 0..200);
     let store = open(&faults, options).unwrap();
     check(&store, 0..200);
     for offset in (0..20).map(QueueOffset::new) {
-        store.read(TOPIC, 0, offset, ReadLimits { max_messages: 1, max_bytes: 1 }).unwrap();
+        store.read(TOPIC, 0, offset, ReadLimits::new().max_messages(1).max_bytes(1)).unwrap();
     }
     let persistent = Fault {
         operation: Some(Operation::Map),

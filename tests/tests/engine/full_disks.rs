@@ -71,7 +71,7 @@ fn index_entries_that_wait_for_space_are_not_damage() {
 
 /// Returns the bodies of the messages in queue 0 of a topic.
 fn bodies(store: &Store, topic: &str) -> Vec<Vec<u8>> {
-    let batch = store.read(topic, 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = store.read(topic, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     batch.iter().map(|stored| stored.decode_verified().unwrap().stored_body().to_vec()).collect()
 }
 

@@ -9,9 +9,9 @@ use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{TOPIC, append, open, options};
 
 fn look(store: &Store, topic: &str, queue: u32) -> Result<()> {
-    store.read(topic, queue, QueueOffset::ZERO, ReadLimits::default())?;
+    store.read(topic, queue, QueueOffset::ZERO, ReadLimits::new())?;
     store.bounds(topic, queue)?;
-    store.query(topic, "key", &KeyQuery::default())?;
+    store.query(topic, "key", &KeyQuery::new())?;
     store.offset_at(topic, queue, 0, Boundary::Lower)?;
     store.wait(topic, queue, QueueOffset::ZERO, Duration::ZERO)?;
     store.watch(topic, Some(queue))?;

@@ -85,7 +85,7 @@ fn numbers(batch: &Batch) -> Vec<u64> {
 }
 
 fn unlimited() -> KeyQuery {
-    KeyQuery { max_messages: 10_000, ..KeyQuery::default() }
+    KeyQuery::new().max_messages(10_000)
 }
 
 fn find(store: &Store, key: &str) -> Vec<u64> {
@@ -101,14 +101,14 @@ fn check(store: &Store, range: std::ops::Range<u64>) {
         let own_key: Vec<_> = range.clone().rev().filter(|n| n % 10 == digit).collect();
         assert_eq!(find(store, &format!("d{digit}")), own_key, "digit {digit}");
     }
-    let tagged = KeyQuery { kind: KeyKind::Tag, ..unlimited() };
+    let tagged = unlimited().kind(KeyKind::Tag);
     let even = store.query("t", "even", &tagged).expect("lookup failed");
     assert_eq!(numbers(&even), range.clone().rev().filter(|n| n % 2 == 0).collect::<Vec<_>>());
     for view in views(&even) {
         let id = view.unique_id().expect("the message has no unique ID");
         let batch = store.find_by_id("t", id).expect("lookup failed");
         assert_eq!(numbers(&batch), number_of(&view));
-        let id = offset_id(view.store_host(), view.position());
+        let id = offset_id(view.store_host(), view.position().get());
         let batch = store.find_by_id("t", &id).expect("lookup failed");
         assert_eq!(numbers(&batch), number_of(&view));
     }
@@ -304,7 +304,7 @@ fn keys_with_equal_hashes_are_distinguished() {
     for (at, (topic, key)) in
         [("Aa", "k"), ("BB", "k"), ("t", "Aa"), ("t", "BB")].iter().enumerate()
     {
-        let limited = KeyQuery { max_messages: 3, ..KeyQuery::default() };
+        let limited = KeyQuery::new().max_messages(3);
         let batch = store.query(topic, key, &limited).unwrap();
         let at = at as u64;
         assert_eq!(numbers(&batch), [36 + at, 32 + at, 28 + at]);
@@ -322,11 +322,11 @@ fn query_respects_its_limit() {
     store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();
     for max_messages in [1, 2, 29, 30, 31] {
-        let batch = store.query("t", "d4", &KeyQuery { max_messages, ..unlimited() }).unwrap();
+        let batch = store.query("t", "d4", &unlimited().max_messages(max_messages)).unwrap();
         let all: Vec<_> = (0..300).rev().filter(|n| n % 10 == 4).collect();
         assert_eq!(numbers(&batch), all[..max_messages.min(30)]);
     }
-    let none = store.query("t", "d4", &KeyQuery { max_messages: 0, ..unlimited() });
+    let none = store.query("t", "d4", &unlimited().max_messages(0));
     assert_eq!(none.unwrap_err().kind(), ErrorKind::Invalid);
 }
 
@@ -348,7 +348,7 @@ fn queries_by_time_range_are_exact() {
     for _ in 0..200 {
         let from_ms = NOW_MS + rng.i64(-20..900);
         let to_ms = from_ms + rng.i64(-5..300);
-        let batch = store.query("t", "k", &KeyQuery { from_ms, to_ms, ..unlimited() }).unwrap();
+        let batch = store.query("t", "k", &unlimited().from_ms(from_ms).to_ms(to_ms)).unwrap();
         let is_in_range = |n: &u64| (from_ms..=to_ms).contains(&(NOW_MS + 7 * (*n as i64 + 1)));
         assert_eq!(numbers(&batch), (0..120).rev().filter(is_in_range).collect::<Vec<_>>());
     }
@@ -370,8 +370,7 @@ fn keys_are_found_at_any_store_time() {
     assert_eq!(find(&store, "k"), [4, 3, 2, 1, 0]);
     for (n, &offset_ms) in times.iter().enumerate() {
         let at = NOW_MS + offset_ms;
-        let batch =
-            store.query("t", "k", &KeyQuery { from_ms: at, to_ms: at, ..unlimited() }).unwrap();
+        let batch = store.query("t", "k", &unlimited().from_ms(at).to_ms(at)).unwrap();
         assert_eq!(numbers(&batch), [n as u64]);
     }
 }
@@ -493,7 +492,7 @@ fn filtered_reads_skip_other_messages() {
     store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();
     let filter = TagFilter::parse("Aa").unwrap();
-    let limits = ReadLimits { max_messages: 4, max_bytes: 1 << 20 };
+    let limits = ReadLimits::new().max_messages(4);
     let mut from = QueueOffset::ZERO;
     let mut seen = Vec::new();
     loop {
@@ -523,7 +522,7 @@ fn filtered_reads_have_the_statuses_of_reads() {
     let read = |expression: &str, queue, from| {
         let filter = TagFilter::parse(expression).unwrap();
         let from = QueueOffset::new(from);
-        store.read_filtered("t", queue, from, &filter, ReadLimits::default()).unwrap()
+        store.read_filtered("t", queue, from, &filter, ReadLimits::new()).unwrap()
     };
     assert_eq!(numbers(&read("even || odd", 1, 0)), (0..10).map(|n| 3 * n + 1).collect::<Vec<_>>());
     assert_eq!(numbers(&read("*", 1, 8)), [25, 28]);
@@ -556,7 +555,7 @@ fn reads_with_a_condition_examine_a_bounded_number_of_records() {
     let condition = PropertyFilter::parse(&format!("price > {}", COUNT - 4)).unwrap();
     let read = |tags: &str, from: QueueOffset| {
         let tags = TagFilter::parse(tags).unwrap();
-        store.read_where("t", 0, from, &tags, &condition, ReadLimits::default()).unwrap()
+        store.read_where("t", 0, from, &tags, &condition, ReadLimits::new()).unwrap()
     };
     let first = read("*", QueueOffset::ZERO);
     assert_eq!(first.status(), ReadStatus::NoMatch);
@@ -579,7 +578,7 @@ fn delayed_messages_are_found_by_tag() {
     store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();
     let filter = TagFilter::parse("a").unwrap();
-    let limits = ReadLimits::default();
+    let limits = ReadLimits::new();
     let batch = store.read_filtered("SCHEDULE_TOPIC_XXXX", 2, QueueOffset::ZERO, &filter, limits);
     assert_eq!(numbers(&batch.unwrap()), [0, 2]);
 }

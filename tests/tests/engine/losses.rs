@@ -64,7 +64,7 @@ fn create() -> (Arc<MemDisk>, Vec<Position>) {
 
 fn positions(store: &Store) -> Vec<Position> {
     let position = |number: u32| {
-        let found = store.query(TOPIC, &number.to_string(), &KeyQuery::default()).unwrap();
+        let found = store.query(TOPIC, &number.to_string(), &KeyQuery::new()).unwrap();
         assert_eq!(found.len(), 1, "message {number}");
         found.get(0).unwrap().position()
     };
@@ -112,8 +112,8 @@ fn work(cursor: &Cursor) -> (Vec<u32>, Vec<u32>) {
     let mut delivered = Vec::new();
     let mut missed = Vec::new();
     loop {
-        let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
-        for job in delivery.iter() {
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+        for job in &delivery {
             delivered.push(job.queue_offset().get() as u32 * QUEUES + job.queue());
             cursor.ack(job.lease()).unwrap();
         }
@@ -127,7 +127,7 @@ fn work(cursor: &Cursor) -> (Vec<u32>, Vec<u32>) {
 }
 
 fn cursor(store: &Store) -> Cursor {
-    store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap()
+    store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap()
 }
 
 fn verify(disk: &Arc<MemDisk>) -> Verification {
@@ -271,7 +271,7 @@ fn a_read_stops_at_lost_messages_and_reports_exactly_them() {
     let store = abandon(&create().0, "/d1");
     let loss = store.losses().unwrap().remove(0);
     let offsets = &loss.queues[0].offsets;
-    let read = |from| store.read(TOPIC, 0, from, ReadLimits::default()).unwrap();
+    let read = |from| store.read(TOPIC, 0, from, ReadLimits::new()).unwrap();
     assert_eq!(read(QueueOffset::ZERO).next(), offsets.start);
     let batch = read(offsets.start);
     assert_eq!((batch.status(), batch.next()), (ReadStatus::Removed, offsets.end));
@@ -552,7 +552,7 @@ fn neither_a_rescue_nor_a_restore_fills_a_disk_up_to_force() {
 #[test]
 fn a_restore_does_not_fill_the_capacity_up_to_force() {
     let store = abandon(&create().0, "/d1");
-    let thresholds = Thresholds { force_free_bytes: (4 << 20) - 4096, ..Thresholds::default() };
+    let thresholds = Thresholds::new().force_free_bytes((4 << 20) - 4096);
     store.configure(&Options::new().capacity(4 << 20).thresholds(thresholds)).unwrap();
     let error = store.restore("/backup").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Full);

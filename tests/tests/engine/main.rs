@@ -9,6 +9,7 @@ mod descriptor_failures;
 mod failing_disks;
 mod full_disks;
 mod golden;
+mod handles;
 mod looking;
 mod lookup;
 mod losses;

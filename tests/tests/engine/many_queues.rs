@@ -35,7 +35,7 @@ fn append(store: &Store, queues: impl IntoIterator<Item = u32>) {
 }
 
 fn read(store: &Store, queue: u32) -> usize {
-    store.read(TOPIC, queue, QueueOffset::ZERO, ReadLimits::default()).unwrap().len()
+    store.read(TOPIC, queue, QueueOffset::ZERO, ReadLimits::new()).unwrap().len()
 }
 
 /// Returns the disk of a closed store with two messages in each queue.
@@ -165,9 +165,9 @@ fn deleted_queues_are_rebuilt_when_the_store_is_opened() {
 fn a_cursor_serves_many_queues_in_turn() {
     let mem = Arc::new(closed_store());
     let store = small_store::open(&mem, options()).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     let poll = |max_messages| {
-        let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(max_messages);
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
         delivery.iter().map(|message| message.lease()).collect::<Vec<_>>()
     };
@@ -187,8 +187,8 @@ fn a_cursor_serves_many_queues_in_turn() {
     assert_eq!(finish(10), [QUEUES]);
     append(&store, [9]);
     let killed = small_store::open(&Arc::new(mem.kill()), options()).unwrap();
-    let cursor = killed.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
-    assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
+    let cursor = killed.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
 }
 
 /// Polls pass over such a queue until then.
@@ -197,9 +197,9 @@ fn a_retry_among_many_queues_is_delivered_when_it_is_due() {
     let clock = Arc::new(Clock::manual(small_store::NOW_MS));
     let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options()).unwrap();
     append(&store, 0..QUEUES);
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     let poll = || {
-        let limits = ReadLimits { max_messages: QUEUES as usize, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(QUEUES as usize);
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
         delivery.iter().map(|message| message.lease()).collect::<Vec<_>>()
     };
@@ -279,7 +279,7 @@ fn a_failed_rebuild_stops_nothing_else_and_is_repeated_later() {
     mem.corrupt(&segment, 200, &[0xFF; 200]).unwrap();
     let clock = Arc::new(Clock::manual(small_store::NOW_MS));
     let store = Store::open_on(mem, Arc::clone(&clock), ROOT, options()).unwrap();
-    let try_read = || store.read(TOPIC, 1, QueueOffset::ZERO, ReadLimits::default());
+    let try_read = || store.read(TOPIC, 1, QueueOffset::ZERO, ReadLimits::new());
     assert!(try_read().is_err());
     // This also deletes the corrupt record.
     delete_old_messages(&store);

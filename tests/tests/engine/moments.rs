@@ -49,7 +49,7 @@ pub struct History {
 impl History {
     pub fn new(store: &Store, seed: u64) -> Self {
         store.append(&Message::new(TOPIC, 0, b"first")).unwrap();
-        drop(store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap());
+        drop(store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap());
         store.flush().unwrap();
         Self { rng: Rng::with_seed(seed), moments: vec![Moment::of(store)] }
     }

@@ -12,7 +12,7 @@ use spanlog_tests::small_store::{TOPIC, append, check, open, options, try_append
 
 /// Returns the number of messages that a read from the first offset returns.
 fn count(store: &Store, max_messages: usize, max_bytes: u64) -> usize {
-    let limits = ReadLimits { max_messages, max_bytes };
+    let limits = ReadLimits::new().max_messages(max_messages).max_bytes(max_bytes);
     store.read("t", 0, QueueOffset::ZERO, limits).unwrap().len()
 }
 
@@ -37,7 +37,7 @@ fn reads_respect_their_limits() {
         assert_eq!(count(&store, 40, bytes), expected, "{bytes} bytes");
     }
     assert_eq!(count(&store, 40, u64::MAX), 40);
-    let none = ReadLimits { max_messages: 0, ..ReadLimits::default() };
+    let none = ReadLimits::new().max_messages(0);
     let error = store.read("t", 0, QueueOffset::ZERO, none).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
 }
@@ -89,13 +89,13 @@ fn reads_outside_of_the_bounds_return_the_next_valid_offset() {
         (u64::MAX, ReadStatus::TooLarge, max),
     ];
     for (from, status, next) in rows {
-        let batch = store.read(TOPIC, 0, QueueOffset::new(from), ReadLimits::default()).unwrap();
+        let batch = store.read(TOPIC, 0, QueueOffset::new(from), ReadLimits::new()).unwrap();
         assert_eq!((batch.status(), batch.next().get()), (status, next), "from {from}");
     }
     // New messages are found at the previous end of the queue.
     try_append(&store, 60).unwrap();
     store.wait_indexed().unwrap();
-    let batch = store.read(TOPIC, 0, bounds.max, ReadLimits::default()).unwrap();
+    let batch = store.read(TOPIC, 0, bounds.max, ReadLimits::new()).unwrap();
     assert_eq!((batch.status(), batch.len()), (ReadStatus::Found, 1));
 }
 
@@ -117,7 +117,7 @@ fn a_log_with_deleted_segments_survives_a_power_failure() {
     drop(store);
     let store = open(&crashed, options()).unwrap();
     assert_eq!(store.bounds(TOPIC, 0).unwrap(), Some(retained));
-    let batch = store.read("other", 0, durable.queue_offset, ReadLimits::default()).unwrap();
+    let batch = store.read("other", 0, durable.queue_offset, ReadLimits::new()).unwrap();
     assert_eq!(batch.iter().next().unwrap().decode_verified().unwrap().stored_body(), b"durable");
 }
 
@@ -154,9 +154,9 @@ fn a_cursor_from_the_end_ignores_preallocated_segments() {
             disk.remove(Path::new(&path)).unwrap();
         }
         let store = open(&disk, options()).unwrap();
-        let cursor_options = CursorOptions { from_end: true, ..CursorOptions::default() };
+        let cursor_options = CursorOptions::new().from_end(true);
         let cursor = store.cursor(TOPIC, name, cursor_options).unwrap();
-        let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
+        let poll = || cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len();
         assert_eq!(poll(), 0);
         append(&store, from..from + 3);
         store.wait_indexed().unwrap();

@@ -69,7 +69,7 @@ fn message(body: &str) -> Message<'_> {
 
 fn bodies(store: &Store) -> BTreeMap<QueueOffset, String> {
     let from = store.bounds(TOPIC, 0).unwrap().unwrap_or_default().min;
-    let all = ReadLimits { max_messages: usize::MAX, max_bytes: 1 << 30 };
+    let all = ReadLimits::new().max_messages(usize::MAX).max_bytes(1 << 30);
     let batch = store.read(TOPIC, 0, from, all).unwrap();
     let rows =
         batch.iter().map(|stored| (stored.queue_offset(), stored.decode_verified().unwrap()));
@@ -116,7 +116,7 @@ fn background_thread_delivers_and_wakes_readers() {
 fn identical_messages_are_each_delivered_once() {
     let machine = Machine::new(bare_options());
     let twin = message("a").properties(&[("UNIQ_KEY", "same")]);
-    let twins = [1, 2, 2].map(|delay_ms| Message { delay_ms, ..twin.clone() });
+    let twins = [1, 2, 2].map(|delay_ms| twin.clone().delay(Duration::from_millis(delay_ms)));
     machine.store.append_many(&twins).unwrap();
     assert_eq!(machine.after(1), ["a"]);
     assert_eq!(machine.restart(bare_options()).after(1), ["a"; 3]);
@@ -127,7 +127,7 @@ fn every_accepted_message_can_be_moved_and_delivered() {
     let machine = Machine::new(bare_options().segment_size(1 << 16));
     let append = |len| {
         let value = "x".repeat(len);
-        let message = Message { delay_ms: MAX_DELAY_MS, ..message("a") };
+        let message = message("a").delay(Duration::from_millis(MAX_DELAY_MS));
         machine.store.append(&message.properties(&[("p", &value)]))
     };
     (0..MAX_PROPERTIES_BYTES).rev().find(|&len| append(len).is_ok()).unwrap();
@@ -265,7 +265,7 @@ fn moves_stop_when_they_cannot_free_space() {
 fn accepted_messages_can_be_ended_with_other_options() {
     let machine = Machine::new(bare_options().record_checksum(false));
     let append = |len, key| {
-        let message = Message { delay_ms: 1, ..message("ab") };
+        let message = message("ab").delay(Duration::from_millis(1));
         machine.store.append(&message.keys(&[key, &"x".repeat(len)]))
     };
     let len = (0..4096).rev().find(|&len| append(len, "a").is_ok()).unwrap();
@@ -294,7 +294,7 @@ fn offline_message_is_not_reported_as_ended() {
 fn cancellation_of_an_id_that_begins_with_the_topic_survives_a_kill() {
     let machine = Machine::new(bare_options());
     let id = format!("{TOPIC}+7");
-    let delayed = Message { delay_ms: 1, ..message("a") };
+    let delayed = message("a").delay(Duration::from_millis(1));
     machine.store.append(&delayed.properties(&[("UNIQ_KEY", &id)])).unwrap();
     assert_eq!(machine.store.cancel(TOPIC, &id).unwrap(), 1);
     assert!(machine.restart(bare_options()).after(1).is_empty());

@@ -191,14 +191,14 @@ fn client_changes_options_through_the_owner_and_not_again_at_a_takeover() {
 fn cursor_keeps_its_options_and_open_handles_follow_changes() {
     let disk = filled(options());
     let store = open(&disk, bare_options()).unwrap();
-    let limited = |count| CursorOptions { max_pending: Some(count), ..CursorOptions::default() };
-    let first = CursorOptions { max_attempts: Some(3), ..limited(1) };
+    let limited = |count| CursorOptions::new().max_pending(count);
+    let first = limited(1).max_attempts(3);
     drop(store.cursor(TOPIC, "workers", first).unwrap());
     store.close().unwrap();
 
     let store = open(&disk, bare_options()).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
-    let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    let poll = || cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len();
     assert_eq!(poll(), QUEUES as usize);
     store.configure_cursor(TOPIC, "workers", &limited(3)).unwrap();
     assert_eq!(poll(), 2 * QUEUES as usize);
@@ -209,7 +209,7 @@ fn cursor_keeps_its_options_and_open_handles_follow_changes() {
 fn takeover_does_not_restore_the_options_of_an_open_cursor() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Store::open(dir.path(), parsed(&["shared=true", "segment_size=4KiB"])).unwrap();
-    let holding = |bytes| CursorOptions { hold_bytes: Some(bytes), ..CursorOptions::default() };
+    let holding = |bytes| CursorOptions::new().hold_bytes(bytes);
     let owner = open();
     let client = open();
     let cursor = client.cursor("jobs", "workers", holding(0)).unwrap();

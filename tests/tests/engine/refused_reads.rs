@@ -22,15 +22,15 @@ fn set_usage(store: &Store, percent: u64) {
 
 /// Returns the error of each kind of read.
 fn errors(store: &Store) -> [Option<ErrorKind>; 8] {
-    let limits = ReadLimits::default();
+    let limits = ReadLimits::new();
     let start = store.watermarks().unwrap().start;
-    let without_hold = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    let without_hold = CursorOptions::new().hold_bytes(0);
     let cursor = store.cursor(TOPIC, "plain", without_hold).unwrap();
     let errors = [
         store.read(TOPIC, 0, QueueOffset::ZERO, limits).err(),
         store.read_filtered(TOPIC, 0, QueueOffset::ZERO, &TagFilter::all(), limits).err(),
         store.get(start).err(),
-        store.query(TOPIC, "key", &KeyQuery::default()).err(),
+        store.query(TOPIC, "key", &KeyQuery::new()).err(),
         store.find_by_id(TOPIC, "id").err(),
         store.offset_at(TOPIC, 0, 0, Boundary::Lower).err(),
         store.read_log(start, 100).err(),
@@ -57,11 +57,11 @@ fn reads_are_refused_above_the_threshold_on_request() {
 #[test]
 fn a_cursor_that_holds_segments_can_still_release_them() {
     let store = open(&Arc::new(MemDisk::new()), options().refuse_reads(true)).unwrap();
-    let cursor = store.cursor(TOPIC, "held", CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "held", CursorOptions::new()).unwrap();
     append(&store, 0..6);
     store.wait_indexed().unwrap();
     set_usage(&store, 95);
-    assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 6);
+    assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 6);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_read_only_store_follows_the_disk_usage() {
     let store = open(&disk, bare_options().read_only(true).refuse_reads(true)).unwrap();
     for (capacity, expected) in [(4096, Some(ErrorKind::Full)), (1 << 30, None)] {
         disk.set_capacity(Path::new("/"), capacity);
-        let read = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::default());
+        let read = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new());
         assert_eq!(read.err().map(|error| error.kind()), expected);
     }
 }

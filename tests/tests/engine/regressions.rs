@@ -347,7 +347,7 @@ fn a_descriptor_shortage_does_not_end_a_cursors_hold() {
     let store = open(&mem, options.clone()).unwrap();
     append(&store, 0..100);
     store.wait_indexed().unwrap();
-    let held = CursorOptions { hold_age_ms: Some(1 << 50), ..CursorOptions::default() };
+    let held = CursorOptions::new().hold_age(Duration::from_millis(1 << 50));
     drop(store.cursor(TOPIC, "billing", held).unwrap());
     store.close().unwrap();
     for operation in [Operation::Open, Operation::Stat, Operation::List, Operation::Read] {
@@ -382,7 +382,7 @@ fn a_memory_shortage_does_not_skip_messages() {
     let store = open(&disk, options).unwrap();
     append(&store, 0..200);
     store.wait_indexed().unwrap();
-    let one = ReadLimits { max_messages: 1, max_bytes: 1 };
+    let one = ReadLimits::new().max_messages(1).max_bytes(1);
     let read = |offset| store.read(TOPIC, 0, QueueOffset::new(offset), one);
     let first = || read(0).map(|batch| batch.get(0).map(|message| message.queue_offset().get()));
     let seek = || store.offset_at(TOPIC, 0, NOW_MS, Boundary::Lower).map(|at| Some(at.get()));

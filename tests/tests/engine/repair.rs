@@ -34,8 +34,8 @@ impl TestStore {
         };
         let records = (0..MESSAGES).map(record).collect();
         store.wait_indexed().unwrap();
-        let cursor = store.cursor("orders", "billing", CursorOptions::default()).unwrap();
-        cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        let cursor = store.cursor("orders", "billing", CursorOptions::new()).unwrap();
+        cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
         for queue in 0..3 {
             cursor.ack_up_to(queue, QueueOffset::new(4)).unwrap();
         }
@@ -349,7 +349,7 @@ fn a_key_index_and_cursors_are_repaired() {
     assert_eq!(acknowledged, [4, 4, 4]);
     store.append(&Message::new("orders", 0, b"x").keys(&["k"])).unwrap();
     store.wait_indexed().unwrap();
-    assert_eq!(store.query("orders", "k", &spanlog::KeyQuery::default()).unwrap().len(), 1);
+    assert_eq!(store.query("orders", "k", &spanlog::KeyQuery::new()).unwrap().len(), 1);
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn a_store_with_a_corrupt_journal_opens_but_its_cursors_need_a_repair() {
     disk.write(&path, &garbage);
     let store = open(&disk, bare_options()).unwrap();
     append(&store, MESSAGES..MESSAGES + 3);
-    let open_cursor = |store: &Store| store.cursor("orders", "billing", CursorOptions::default());
+    let open_cursor = |store: &Store| store.cursor("orders", "billing", CursorOptions::new());
     let error = open_cursor(&store).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(&*path)));
     store.close().unwrap();

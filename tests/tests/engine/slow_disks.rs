@@ -2,6 +2,7 @@
 //! The pauses of a writer beside a flushing thread are tested in `disk/throttle_tests.rs`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::disk::MemDisk;
 use spanlog::{
@@ -74,7 +75,7 @@ fn bytes_of_another_log_stay_within_a_second_of_the_disk() {
 
 #[test]
 fn a_long_flush_interval_allows_a_long_backlog() {
-    let store = slow_store(Durability::Async { interval_ms: 60_000, bytes: 1 << 30 });
+    let store = slow_store(Durability::Async { interval: Duration::from_secs(60), bytes: 1 << 30 });
     for _ in 0..WRITES {
         store.append(&Message::new(TOPIC, 0, &vec![1; BODY_BYTES])).unwrap();
     }

@@ -52,7 +52,7 @@ fn fill(append: impl Fn() -> Result<(), Error>) -> (u64, Error) {
 
 /// Takes all jobs, and returns their offsets.
 fn take(cursor: &Cursor) -> Vec<spanlog::Lease> {
-    let all = ReadLimits { max_messages: 1000, max_bytes: 1 << 30 };
+    let all = ReadLimits::new().max_messages(1000).max_bytes(1 << 30);
     let delivery = cursor.poll(all, Duration::ZERO).unwrap();
     assert!(delivery.missed().is_empty() && delivery.failures().is_empty());
     delivery.iter().map(|job| job.lease()).collect()
@@ -134,7 +134,7 @@ fn space_that_does_not_come_back_stops_the_deletions() {
 fn unfinished_jobs_are_kept_until_the_last_one_is_a_dead_letter() {
     for (disk, options) in small_stores() {
         let options = options.retention(Duration::ZERO);
-        let once = CursorOptions { max_attempts: Some(1), ..CursorOptions::default() };
+        let once = CursorOptions::new().max_attempts(1);
         // The producer is another process, which never opens the cursor.
         let store = open(&disk, options.clone()).unwrap();
         drop(store.cursor("jobs", "workers", once.clone()).unwrap());
@@ -164,7 +164,7 @@ fn an_acknowledgement_wakes_a_producer_that_waits_for_space() {
     let hours = Duration::from_secs(10 * 3600);
     let options = options().capacity(SMALL).clean_interval(hours).probe_interval(hours);
     let store = open(&disk(1 << 40), options).unwrap();
-    let cursor = store.cursor("jobs", "workers", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
     let (count, _) = fill(|| put(&store));
     while store.run(Task::Clean).unwrap() == Next::Again {}
     assert!(!store.wait_space(Duration::ZERO).unwrap());
@@ -179,10 +179,12 @@ fn a_store_that_is_full_of_delayed_jobs_delivers_them_in_any_order() {
     for (disk, options) in small_stores() {
         let clock = Arc::new(Clock::manual(NOW_MS));
         let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options).unwrap();
-        let cursor = store.cursor("jobs", "workers", CursorOptions::default()).unwrap();
+        let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
         let delay = || {
             let delay_ms = 1 + store.watermarks()?.appended.get() * 7919 % 1000;
-            store.append(&Message { delay_ms, ..Message::new("jobs", 0, BODY) }).map(drop)
+            store
+                .append(&Message::new("jobs", 0, BODY).delay(Duration::from_millis(delay_ms)))
+                .map(drop)
         };
         let (count, _) = fill(delay);
         clock.advance(1000);
@@ -203,7 +205,7 @@ fn a_store_that_is_full_of_delayed_jobs_delivers_them_in_any_order() {
 #[test]
 fn parked_messages_are_not_rewritten_for_nothing() {
     let store = open(&disk(1 << 40), options()).unwrap();
-    let later = Message { delay_ms: 1 << 30, ..Message::new("jobs", 0, BODY) };
+    let later = Message::new("jobs", 0, BODY).delay(Duration::from_millis(1 << 30));
     (0..20).try_for_each(|_| store.append(&later).map(drop)).unwrap();
     store.set_usage("/store/commitlog", Usage::new(87 << 30, 13 << 30)).unwrap();
     let before = store.watermarks().unwrap().appended;
@@ -220,7 +222,7 @@ fn a_store_without_any_one_file_can_be_cleaned_on_a_full_disk() {
     let whole = disk(1 << 30);
     let store = open(&whole, options()).unwrap();
     (0..12).try_for_each(|_| put(&store)).unwrap();
-    store.append(&Message { delay_ms: 1 << 30, ..Message::new("jobs", 0, b"later") }).unwrap();
+    store.append(&Message::new("jobs", 0, b"later").delay(Duration::from_millis(1 << 30))).unwrap();
     store.close().unwrap();
     for (path, _) in files(whole.as_ref(), Path::new(ROOT)) {
         // Without the registry, the store needs the option `adopt`.

@@ -28,7 +28,7 @@ fn create_store(clean: bool) -> Arc<MemDisk> {
     let store = open(&disk, options()).unwrap();
     append(&store, 0..MESSAGES);
     store.wait_indexed().unwrap();
-    drop(store.cursor("billing", TOPIC, CursorOptions::default()).unwrap());
+    drop(store.cursor("billing", TOPIC, CursorOptions::new()).unwrap());
     store.run(Task::Checkpoint).unwrap();
     if clean {
         store.close().unwrap();
@@ -130,7 +130,7 @@ fn a_missing_segment_is_refused_or_reported_as_offline() {
     let mut offline = 0;
     for number in 0..MESSAGES {
         let offset = QueueOffset::new(u64::from(number / 3));
-        let limits = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(1);
         match store.read(TOPIC, number % 3, offset, limits) {
             Ok(batch) => {
                 let create_store = batch.iter().next().unwrap();

@@ -36,9 +36,9 @@ fn closed() -> MemDisk {
 /// Creates a cursor that acknowledged some messages out of order, in two flushes.
 fn consume(store: &Store) {
     store.wait_indexed().unwrap();
-    let cursor = store.cursor(TOPIC, "billing", CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "billing", CursorOptions::new()).unwrap();
     for round in 0..2 {
-        let limits = ReadLimits { max_messages: 9, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(9);
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
         for message in delivery.iter().skip(round).step_by(2) {
             cursor.ack(message.lease()).unwrap();
@@ -301,7 +301,7 @@ fn an_open_store_can_be_verified() {
 fn progress_reaches_its_total() {
     let disk = Arc::new(closed());
     let mut verification = Verification::on(disk as Arc<_>, ROOT, &Options::new()).unwrap();
-    let mut last = Progress { done: 0, total: 0 };
+    let mut last = Progress::default();
     while let Some(progress) = verification.step().unwrap() {
         assert!(last.done <= progress.done && progress.done <= progress.total, "{progress:?}");
         last = progress;

@@ -39,9 +39,9 @@ fn a_poll_that_times_out_while_it_skips_messages_wakes_the_watch() {
     store.append(&Message::new(TOPIC, 0, b"fresh")).unwrap();
     store.wait_indexed().unwrap();
     clock.advance(2000);
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     let watch = cursor.watch().unwrap();
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     let mut timeouts = 0;
     loop {
         watch.clear().unwrap();

@@ -87,14 +87,14 @@ fn queue_of(store: &Store, queue: &QueueReport) -> Value {
     let mut messages = Vec::new();
     let mut from = queue.bounds.min;
     loop {
-        let batch = store.read(&queue.topic, queue.queue, from, ReadLimits::default());
+        let batch = store.read(&queue.topic, queue.queue, from, ReadLimits::new());
         let batch = batch.expect("read failed");
         if !matches!(batch.status(), ReadStatus::Found | ReadStatus::Removed) {
             break;
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             let view = stored.decode_verified().expect("invalid record");
-            units.push(json!([view.position(), view.size(), view.tag_code()]));
+            units.push(json!([view.position().get(), view.size(), view.tag_code()]));
             messages.push(message(&view, stored.queue_offset()));
         }
         from = batch.next();
@@ -110,10 +110,10 @@ fn queue_of(store: &Store, queue: &QueueReport) -> Value {
 }
 
 fn message(view: &MessageView<'_>, offset: QueueOffset) -> Value {
-    assert_eq!(view.queue_offset(), offset.get());
+    assert_eq!(view.queue_offset(), offset);
     let properties: BTreeMap<_, _> = view.properties().collect();
     json!({
-        "position": view.position(),
+        "position": view.position().get(),
         "size": view.size(),
         "sha256": sha256(view.bytes()),
         "offset": offset.get(),

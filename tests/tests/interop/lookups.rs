@@ -17,9 +17,9 @@ const MAX_RESULTS: usize = 32;
 fn find(store: &Store, topic: &str, key: &str) -> Vec<u64> {
     let mut found = Vec::new();
     for kind in [KeyKind::Key, KeyKind::UniqueId] {
-        let query = KeyQuery { kind, max_messages: MAX_RESULTS, ..KeyQuery::default() };
+        let query = KeyQuery::new().kind(kind).max_messages(MAX_RESULTS);
         let batch = store.query(topic, key, &query).expect("lookup failed");
-        for stored in batch.iter() {
+        for stored in &batch {
             let view = stored.decode_verified().expect("invalid record");
             assert!(view.topic() == topic && kind.matches(&view, key), "{view:?}");
             found.push(stored.position().get());
@@ -134,7 +134,7 @@ fn check_all(store: &Store, turns: &[usize]) {
     store.wait_indexed().expect("wait_indexed failed");
     for &turn in turns {
         for number in 0..MESSAGES {
-            let query = KeyQuery::default();
+            let query = KeyQuery::new();
             let batch = store.query("Keyed", &key(turn, number), &query).expect("lookup failed");
             assert_eq!(batch.len(), 1, "{}", key(turn, number));
             let view =
@@ -145,10 +145,10 @@ fn check_all(store: &Store, turns: &[usize]) {
             assert_eq!(by_id.expect("lookup failed").len(), 1);
         }
     }
-    let unlimited = KeyQuery { max_messages: 10_000, ..KeyQuery::default() };
+    let unlimited = KeyQuery::new().max_messages(10_000);
     let all = store.query("Keyed", "all", &unlimited).expect("lookup failed");
     assert_eq!(all.len(), turns.len() * MESSAGES as usize);
-    let tagged = KeyQuery { kind: KeyKind::Tag, ..unlimited };
+    let tagged = unlimited.kind(KeyKind::Tag);
     let half = store.query("Keyed", "T1", &tagged).expect("lookup failed");
     assert_eq!(half.len(), turns.len() * MESSAGES as usize / 2);
 }

@@ -1,6 +1,7 @@
 //! RocketMQ's timer and spanlog take turns in delivering the delayed messages of a store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::{Clock, Message, Next, OsDisk, Placement, QueueOffset, ReadLimits, Store, Task};
 use spanlog_tests::oracle::Oracle;
@@ -9,7 +10,7 @@ use crate::world::World;
 
 fn deliver(store: &Store) -> Vec<String> {
     while store.run(Task::Deliver).unwrap() == Next::Again {}
-    let batch = store.read("Later", 1, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = store.read("Later", 1, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     batch
         .iter()
         .flat_map(|stored| stored.decode_verified().unwrap().keys())
@@ -33,7 +34,7 @@ fn rocketmq_delivers_only_parked_messages() {
     let rows = [("far", 86_400_000), ("java", 5000), ("rust", 1000), ("canceled", 6000)];
     for round in 1..=2 {
         for (key, delay_ms) in rows {
-            let message = Message { delay_ms, ..Message::new("Later", 1, b"tea") };
+            let message = Message::new("Later", 1, b"tea").delay(Duration::from_millis(delay_ms));
             store.append(&message.keys(&[key])).unwrap();
         }
         clock.advance(1000);

@@ -101,7 +101,7 @@ fn repair(world: &World, name: &str) {
 fn locate_message(world: &World, offset: u64) -> (PathBuf, u64) {
     let store = world.open(Placement::Rocketmq);
     let from = spanlog::QueueOffset::new(offset);
-    let batch = store.read("Orders", 1, from, spanlog::ReadLimits::default()).expect("read failed");
+    let batch = store.read("Orders", 1, from, spanlog::ReadLimits::new()).expect("read failed");
     let position = batch.iter().next().expect("no such message").position().get();
     let segments = store.segments().unwrap();
     let covers = |segment: &&spanlog::SegmentReport| {

@@ -48,7 +48,7 @@ fn create_store(root: &Path) -> Result<()> {
     }
     store.append(&Message::new("orders", 0, b"later").delay(Duration::from_secs(86_400)))?;
     store.delete_topic("deleted", false)?;
-    let without_hold = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    let without_hold = CursorOptions::new().hold_bytes(0);
     store.cursor("orders", "billing", without_hold)?.close()?;
     store.set_state("color", Some(b"blue"))?;
     let end = store.watermarks()?.appended;
@@ -206,7 +206,7 @@ type Answers = BTreeMap<&'static str, Result<usize>>;
 
 fn ask(store: &Store) -> Answers {
     let read = |topic| {
-        let batch = store.read(topic, 0, QueueOffset::ZERO, ReadLimits::default())?;
+        let batch = store.read(topic, 0, QueueOffset::ZERO, ReadLimits::new())?;
         batch.iter().try_fold(0, |count, stored| stored.decode_verified().map(|_| count + 1))
     };
     BTreeMap::from([

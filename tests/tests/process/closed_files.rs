@@ -24,9 +24,9 @@ fn files_in_use(root: &Path) -> Vec<String> {
 /// Reads, queries by key and watches the store, all of which use mappings. The watch and the
 /// caller's cursor still exist when the store is closed.
 fn use_and_close(root: &Path, store: &Store) {
-    let limits = ReadLimits::default();
+    let limits = ReadLimits::new();
     assert!(!store.read("orders", 0, QueueOffset::ZERO, limits).unwrap().is_empty());
-    assert_eq!(store.query("orders", "tea", &KeyQuery::default()).unwrap().len(), 1);
+    assert_eq!(store.query("orders", "tea", &KeyQuery::new()).unwrap().len(), 1);
     let watch = store.watch_appended().unwrap();
     assert!(!files_in_use(root).is_empty());
     store.close().unwrap();
@@ -48,8 +48,8 @@ fn a_closed_store_has_no_open_files() {
         }
         store.append(&Message::new("orders", 0, b"last").keys(&["tea"])).unwrap();
         store.wait_indexed().unwrap();
-        let cursor = store.cursor("orders", "billing", CursorOptions::default()).unwrap();
-        drop(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap());
+        let cursor = store.cursor("orders", "billing", CursorOptions::new()).unwrap();
+        drop(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap());
         use_and_close(&root, &store);
         use_and_close(&root, &Store::open(&root, options.read_only(true)).unwrap());
         drop(cursor);

@@ -52,7 +52,7 @@ fn use_everything(dir: &Path, close_twice: bool) {
     let watch = store.watch_appended().unwrap();
     watch.event_fd().unwrap();
     check_streams("an event");
-    let cursor = store.cursor("orders", "billing", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("orders", "billing", CursorOptions::new()).unwrap();
     for _ in 0..20 {
         store.append_durable(&Message::new("orders", 0, &[7; 500])).unwrap();
         check_streams("appending");

@@ -82,13 +82,13 @@ fn check_cold(store: &Store, what: &str, read: impl Fn() -> Batch) {
 
 fn check_all(store: &Store) {
     let read = |topic, max_messages| {
-        let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(max_messages);
         store.read(topic, 0, QueueOffset::new(1), limits).unwrap()
     };
     check_cold(store, "rare topic", || read("rare", RARE));
     check_cold(store, "one message", || read("dense", 1));
     check_cold(store, "dense topic", || read("dense", DENSE));
-    check_cold(store, "key", || store.query("rare", "key", &KeyQuery::default()).unwrap());
+    check_cold(store, "key", || store.query("rare", "key", &KeyQuery::new()).unwrap());
 }
 
 #[test]

@@ -65,19 +65,17 @@ fn read_state(dir: &Path) -> (Messages, Messages) {
     });
     let all = all.collect();
     // No delivery times out during the test.
-    let options = CursorOptions {
-        max_pending: Some(65_536),
-        visibility_ms: Some(24 * 60 * 60 * 1000),
-        ..CursorOptions::default()
-    };
+    let options = CursorOptions::new()
+        .max_pending(65_536)
+        .visibility(Duration::from_millis(24 * 60 * 60 * 1000));
     let cursor = store.cursor("orders", "billing", options).unwrap();
     let mut delivered = Messages::new();
     loop {
-        let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
         if delivery.is_empty() {
             break;
         }
-        for message in delivery.iter() {
+        for message in &delivery {
             let id = (message.queue(), message.queue_offset().get());
             assert!(delivered.insert(id), "{id:?} was delivered twice");
         }

@@ -103,7 +103,7 @@ fn appends_become_cheap_again_after_a_burst() {
     // A lookup adds the latest keys: a block for each of the two, as for an index of SQLite.
     let append_and_find = || {
         append(&store);
-        assert!(!store.query(TOPIC, "key", &KeyQuery::default()).unwrap().is_empty());
+        assert!(!store.query(TOPIC, "key", &KeyQuery::new()).unwrap().is_empty());
     };
     assert_commits(device.bytes_of(&store, append_and_find), 2);
 }
@@ -119,8 +119,8 @@ fn commits_and_changes_of_the_state_write_one_block() {
     };
     assert_commits(device.bytes_of(&store, change), 1);
     store.append_many(&vec![Message::new(TOPIC, 0, &BODY); 100]).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
-    let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let mut jobs = jobs.iter();
     let commit = || {
         cursor.ack(jobs.next().unwrap().lease()).unwrap();

@@ -2,6 +2,7 @@
 //! process.
 
 use std::path::Path;
+use std::time::Duration;
 
 use rusty_fork::rusty_fork_test;
 use spanlog::{
@@ -59,7 +60,7 @@ fn check_opening(home: &Path, durability: Durability) {
     let store = open().unwrap();
     append(&store).unwrap();
     assert!(store.disks().unwrap().iter().all(|row| row.offline.is_none() && row.takes_segments));
-    let limits = ReadLimits { max_messages: 1000, max_bytes: 1 << 30 };
+    let limits = ReadLimits::new().max_messages(1000).max_bytes(1 << 30);
     store.wait_indexed().unwrap();
     assert!(store.read("orders", 0, QueueOffset::ZERO, limits).unwrap().len() > 20);
 }
@@ -94,7 +95,7 @@ fn check_repeated_append(home: &Path) {
     limit(libc::RLIMIT_FSIZE, None);
     append(1).unwrap();
     store.wait_indexed().unwrap();
-    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     assert_eq!(batch.len(), 2);
 }
 
@@ -118,7 +119,7 @@ rusty_fork_test! {
     #[test]
     fn exceeding_the_file_size_limit_is_an_error() {
         let home = || tempfile::tempdir().unwrap();
-        for durability in [Durability::Group, Durability::Async { interval_ms: 1, bytes: 4096 }] {
+        for durability in [Durability::Group, Durability::Async { interval: Duration::from_millis(1), bytes: 4096 }] {
             check_opening(home().path(), durability);
         }
         check_dropping(home().path());

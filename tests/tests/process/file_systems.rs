@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use spanlog::{
     DirectoryOptions, Durability, Error, ErrorKind, Message, OnDamage, Options, Placement,
@@ -59,11 +60,11 @@ fn check(store: &Store, expected: std::ops::Range<u64>) {
     let mut from = QueueOffset::new(expected.start);
     let mut number = expected.start;
     loop {
-        let batch = store.read(TOPIC, 0, from, ReadLimits::default()).unwrap();
+        let batch = store.read(TOPIC, 0, from, ReadLimits::new()).unwrap();
         if batch.status() != ReadStatus::Found {
             break;
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             assert_eq!(stored.decode_verified().unwrap().stored_body(), body(number));
             number += 1;
         }
@@ -341,7 +342,7 @@ fn the_store_is_poisoned_if_its_only_disk_becomes_read_only() {
     assert_eq!(durable.kind(), ErrorKind::Io, "{durable}");
     let after = try_append(&store, 401).unwrap_err();
     assert_eq!(after.kind(), ErrorKind::Poisoned, "{after}");
-    let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::default());
+    let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new());
     assert!(batch.is_ok() && store.close().is_err());
 }
 
@@ -352,7 +353,7 @@ fn read_past_errors(store: &Store) -> (Vec<u64>, Vec<Error>) {
     let mut numbers = Vec::new();
     let mut errors = Vec::new();
     while errors.len() < 10 {
-        match store.read(TOPIC, 0, from, ReadLimits::default()) {
+        match store.read(TOPIC, 0, from, ReadLimits::new()) {
             Err(error) => errors.push(error),
             Ok(batch) if batch.status() == ReadStatus::AtEnd => break,
             Ok(batch) => {
@@ -405,7 +406,7 @@ fn failing_device(dir: &Path) -> Result<(Mount, Mount), String> {
 
 #[test]
 fn the_device_of_the_active_segment_may_fail() {
-    let interval = Durability::Async { interval_ms: 500, bytes: MIB };
+    let interval = Durability::Async { interval: Duration::from_millis(500), bytes: MIB };
     for (durability, count) in [(interval, 3000), (Durability::Group, 300)] {
         let dir = tempfile::tempdir().unwrap();
         let mount = failing_device(dir.path());

@@ -46,11 +46,11 @@ fn numbers(store: &Store, first: u64) -> Vec<u64> {
     let mut found = Vec::new();
     let mut from = QueueOffset::new(first);
     loop {
-        let batch = store.read(TOPIC, 0, from, ReadLimits::default()).unwrap();
+        let batch = store.read(TOPIC, 0, from, ReadLimits::new()).unwrap();
         if batch.status() != ReadStatus::Found {
             return found;
         }
-        for stored in batch.iter() {
+        for stored in &batch {
             let view = stored.decode_verified().unwrap();
             let number = u64::from_be_bytes(view.stored_body()[..8].try_into().unwrap());
             assert_eq!(view.stored_body(), body(number));
@@ -99,7 +99,7 @@ fn an_unmounted_directory_is_offline() {
     assert!(
         !missing.is_empty() && missing.iter().all(|range| range.end - range.start >= 64 * 1024)
     );
-    let first = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let first = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     assert_eq!(first.status(), ReadStatus::Found);
     assert!(files_below(&dirs[1]).is_empty(), "a file was created in the mount point");
 }
@@ -253,7 +253,7 @@ fn a_read_only_open_needs_no_free_space() {
     let mut messages = 0;
     for queue in 0..appender::QUEUES {
         let bounds = store.bounds(appender::TOPIC, queue).unwrap().unwrap();
-        let limits = ReadLimits { max_messages: 1000, max_bytes: 1 << 24 };
+        let limits = ReadLimits::new().max_messages(1000).max_bytes(1 << 24);
         let batch = store.read(appender::TOPIC, queue, bounds.min, limits).unwrap();
         assert!(batch.iter().all(|stored| stored.decode_verified().is_ok()));
         messages += bounds.max - bounds.min;

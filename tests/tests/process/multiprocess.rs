@@ -80,7 +80,7 @@ fn readers_follow_a_writer_that_deletes_segments() {
     assert!(store.recovery().was_clean, "readers must not affect the clean shutdown");
     for queue in 0..QUEUES {
         let last = QueueOffset::new(offsets[queue as usize]);
-        let batch = store.read(TOPIC, queue, last, ReadLimits::default()).unwrap();
+        let batch = store.read(TOPIC, queue, last, ReadLimits::new()).unwrap();
         assert_eq!(batch.get(0).unwrap().decode_verified().unwrap().stored_body(), END);
     }
 }

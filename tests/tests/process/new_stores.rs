@@ -81,7 +81,7 @@ fn append_with_keys(store: &Store, numbers: std::ops::Range<u64>) {
 fn count(store: &Store) -> u64 {
     store.wait_indexed().unwrap();
     let end = store.bounds(TOPIC, 0).unwrap().map_or(0, |bounds| bounds.max.get());
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     for number in 0..end {
         let batch = store.read(TOPIC, 0, QueueOffset::new(number), one).unwrap();
         let stored = batch.iter().next().unwrap();
@@ -151,10 +151,10 @@ fn first_messages_and_first_record_take_at_most_16_mib() {
         let before = used();
         for round in 0..3 {
             let store = Store::open(disk.dir().join("store"), defaults()).unwrap();
-            let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+            let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
             if round == 0 {
                 append_with_keys(&store, 0..1);
-                assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
+                assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
                 cursor.ack_up_to(0, QueueOffset::new(1)).unwrap();
             }
             append_with_keys(&store, 1 + round * 30..31 + round * 30);

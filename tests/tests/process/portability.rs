@@ -27,7 +27,7 @@ fn create(topics: &[&str]) -> tempfile::TempDir {
 }
 
 fn count(store: &Store, topic: &str) -> usize {
-    store.read(topic, 0, QueueOffset::ZERO, ReadLimits::default()).unwrap().len()
+    store.read(topic, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len()
 }
 
 /// Makes a store conclude that its file system is case-insensitive.

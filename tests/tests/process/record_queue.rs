@@ -40,7 +40,7 @@ fn consume(reader: &QueueReader, producers: u64, count: u64) {
                 }
             };
             assert!(popped > 0, "{next:?}");
-            for record in batch.iter() {
+            for record in &batch {
                 let body = record.body;
                 let word = |at: usize| u64::from_be_bytes(body[at..at + 8].try_into().unwrap());
                 assert_eq!(word(8), next[word(0) as usize], "producer {}", word(0));
@@ -145,7 +145,7 @@ fn producers_that_block_on_a_full_queue_do_not_deadlock() {
 /// were unmapped, and its threads waited for each other's segments forever.
 #[test]
 fn a_long_queue_works_with_few_mappings() {
-    let interval = QueueDurability::Async { interval_ms: 1, records: 50 };
+    let interval = QueueDurability::Async { interval: Duration::from_millis(1), records: 50 };
     run_concurrently(small_options().capacity(20_000 * 4096).durability(interval), false);
 }
 

@@ -20,7 +20,7 @@ fn use_store(root: &Path) -> spanlog::Result<()> {
     store.append(&Message::new("orders", 0, b"tea").keys(&["key"]))?;
     store.wait_indexed()?;
     store.query("orders", "key", &Default::default())?;
-    store.cursor("orders", "billing", CursorOptions::default())?.close()?;
+    store.cursor("orders", "billing", CursorOptions::new())?.close()?;
     store.close()
 }
 

@@ -27,12 +27,11 @@ impl Classic {
             Some("T") => KeyKind::Tag,
             _ => KeyKind::Key,
         };
-        let query = KeyQuery {
-            from_ms: request.parse("beginTimestamp")?,
-            to_ms: request.parse("endTimestamp")?,
-            max_messages: request.parse::<usize>("maxNum")?.min(MAX_MESSAGES),
-            kind,
-        };
+        let query = KeyQuery::new()
+            .from_ms(request.parse("beginTimestamp")?)
+            .to_ms(request.parse("endTimestamp")?)
+            .max_messages(request.parse::<usize>("maxNum")?.min(MAX_MESSAGES))
+            .kind(kind);
         let permit = CONNECTION.get().begin_read().await?;
         let find = move |Broker { store, .. }: &Broker| {
             let _permit = permit;

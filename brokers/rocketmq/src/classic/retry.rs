@@ -70,7 +70,7 @@ impl Classic {
 fn read_indexed(broker: &Broker, position: Position) -> Reply<Vec<u8>> {
     let record = broker.store.get(position)?;
     let view = parse_record(&record)?;
-    let offset = QueueOffset::new(view.queue_offset());
+    let offset = view.queue_offset();
     let batch = broker.read_one(view.topic(), view.queue(), offset)?;
     let stored = batch.get(0).filter(|stored| stored.position() == position);
     let missing = || Refusal::new(Code::MessageNotFound, format!("no message is at {position}"));
@@ -93,7 +93,7 @@ pub fn copy_failed(
     fate: &Fate,
     mark: Option<(&str, &str)>,
 ) -> Reply<()> {
-    let id = offset_id(view.store_host(), view.position());
+    let id = offset_id(view.store_host(), view.position().get());
     // The delay of the original is over.
     let is_kept = |(name, _): &(&str, &str)| *name != "DELAY" && !name.starts_with("TIMER_");
     let mut properties = broker.parse_properties(view.properties().filter(is_kept))?;
@@ -112,7 +112,7 @@ pub fn copy_failed(
         properties.delay_ms = delay_ms;
     }
     let reconsume_times = view.reconsume_times().saturating_add(1);
-    let message = properties.apply_to(Message { reconsume_times, ..view.to_message("", 0) });
+    let message = properties.apply_to(view.to_message("", 0).reconsume_times(reconsume_times));
     retry_or_give_up(broker, group, message, matches!(fate, Fate::Dead))?;
     Ok(())
 }
@@ -129,5 +129,7 @@ pub fn retry_or_give_up(
     if is_dead {
         message.delay_ms = 0;
     }
-    broker.append(&[Message { topic: &topic, queue: 0, ..message }])
+    message.topic = &topic;
+    message.queue = 0;
+    broker.append(&[message])
 }

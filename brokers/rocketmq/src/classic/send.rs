@@ -155,11 +155,11 @@ impl Classic {
         (&mut record[RECORD_QUEUE..]).put_u32(open.queue);
         let check = Response::request(RequestCode::CheckTransactionState)
             .field("topic", &open.topic)
-            .field("tranStateTableOffset", view.queue_offset())
-            .field("commitLogOffset", view.position())
+            .field("tranStateTableOffset", view.queue_offset().get())
+            .field("commitLogOffset", view.position().get())
             .field("msgId", &open.id)
             .field("transactionId", &open.id)
-            .field("offsetMsgId", offset_id(view.store_host(), view.position()));
+            .field("offsetMsgId", offset_id(view.store_host(), view.position().get()));
         Some(check.body(record))
     }
 }
@@ -179,14 +179,12 @@ impl Sending {
     fn store(&self, broker: &Broker) -> Reply<Response> {
         let request = &self.request;
         let name = |field| name(request, field);
-        let message = Message {
-            flag: request.parse_or(name(FLAG), 0)?,
-            sys_flag: request.parse_or(name(SYS_FLAG), 0)? & PRODUCER_FLAGS,
-            born_ms: Some(request.parse_or(name(BORN_MS), 0)?),
-            born_host: self.peer,
-            reconsume_times: request.parse_or(name(RETRIES), 0)?,
-            ..Message::new(request.text(name(TOPIC))?, self.queue, request.body())
-        };
+        let message = Message::new(request.text(name(TOPIC))?, self.queue, request.body())
+            .flag(request.parse_or(name(FLAG), 0)?)
+            .sys_flag(request.parse_or(name(SYS_FLAG), 0)? & PRODUCER_FLAGS)
+            .born_ms(request.parse_or(name(BORN_MS), 0)?)
+            .born_host(self.peer)
+            .reconsume_times(request.parse_or(name(RETRIES), 0)?);
         if request.optional(name(IS_BATCH)) == Some("true") {
             return self.store_batch(broker, &message);
         }
@@ -237,12 +235,9 @@ impl Sending {
         }
         let mut messages = Vec::new();
         for &(flag, body, ref properties) in &entries {
-            messages.push(properties.apply_to(Message {
-                flag,
-                body,
-                sys_flag: 0,
-                ..batch.clone()
-            }));
+            let mut message = batch.clone().flag(flag).sys_flag(0);
+            message.body = body;
+            messages.push(properties.apply_to(message));
         }
         let receipt =
             broker.append(&messages).map_err(Refusal::invalid_as(Code::MessageCorrupted))?;

@@ -29,9 +29,9 @@ pub fn convert(view: &MessageView<'_>) -> Result<ProxyMessageExt> {
     let id = view.unique_id().map(str::to_owned);
     Ok(ProxyMessageExt {
         message,
-        msg_id: id.unwrap_or_else(|| offset_id(view.store_host(), view.position())),
+        msg_id: id.unwrap_or_else(|| offset_id(view.store_host(), view.position().get())),
         queue_id: view.queue().cast_signed(),
-        queue_offset: view.queue_offset().cast_signed(),
+        queue_offset: view.queue_offset().get().cast_signed(),
         born_timestamp: view.born_ms(),
         born_host: view.born_host(),
         store_timestamp: view.store_ms(),

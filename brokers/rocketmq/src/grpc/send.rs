@@ -52,11 +52,10 @@ impl Broker {
             name => Some((name, &**value)),
         });
         let properties = self.parse_properties(pairs)?;
-        let message = properties.apply_to(Message {
-            born_host: peer,
-            born_ms: sent.property(BORN_MS).and_then(|ms| ms.parse().ok()),
-            ..Message::new(sent.topic(), queue, sent.body().unwrap_or_default())
-        });
+        let mut message =
+            Message::new(sent.topic(), queue, sent.body().unwrap_or_default()).born_host(peer);
+        message.born_ms = sent.property(BORN_MS).and_then(|ms| ms.parse().ok());
+        let message = properties.apply_to(message);
         let mut result = SendResult::default();
         if sent.property(IS_PREPARED).is_some() {
             result.transaction_id = Some(self.prepare(message)?);

@@ -88,7 +88,7 @@ impl<'a> Unacknowledged<'a> {
         let is_revive = |topic: &str| topic.starts_with(REVIVE_PREFIX);
         self.visit_unconsumed(REVIVE_GROUP, is_revive, |view| {
             let revive: Revive = serde_json::from_slice(&view.body()?)
-                .map_err(|error| self.corrupt(view.position(), error))?;
+                .map_err(|error| self.corrupt(view.position().get(), error))?;
             let key = |offset| (revive.pop.clone(), offset);
             let distance = |at: u8| revive.distances.get(usize::from(at)).map_or(at.into(), |d| *d);
             let offset = |at| revive.start.saturating_add(distance(at));
@@ -114,7 +114,7 @@ impl<'a> Unacknowledged<'a> {
             if pop.topic == topic {
                 found.insert((pop.queue, offset));
             } else if is_retry(&pop.topic) {
-                let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+                let one = ReadLimits::new().max_messages(1);
                 for copy in self.store.read(&pop.topic, pop.queue, offset, one)?.iter() {
                     self.add_original(&copy.decode()?, topic, &mut found)?;
                 }
@@ -156,7 +156,7 @@ impl<'a> Unacknowledged<'a> {
         for QueueReport { topic, queue, .. } in self.queues.iter().filter(|q| is_wanted(&q.topic)) {
             let mut from = self.first_unconsumed(group, topic, *queue);
             loop {
-                let batch = self.store.read(topic, *queue, from, ReadLimits::default())?;
+                let batch = self.store.read(topic, *queue, from, ReadLimits::new())?;
                 batch.iter().try_for_each(|stored| visit(&stored.decode()?))?;
                 if batch.next() <= from {
                     break;

@@ -33,11 +33,7 @@ impl IndexEntry {
     /// Returns the index entry of a record. `levels` are the delay levels.
     #[must_use]
     pub fn of(view: &MessageView<'_>, levels: &[Duration]) -> Self {
-        Self {
-            position: Position::new(view.position()),
-            size: view.size(),
-            tag_code: view.tag_code_with(levels),
-        }
+        Self { position: view.position(), size: view.size(), tag_code: view.tag_code_with(levels) }
     }
 
     /// Returns the filler for a missing message that is followed by the message of `next`. The

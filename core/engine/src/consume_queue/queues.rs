@@ -225,7 +225,7 @@ impl Queues {
     /// Adds the store time and the index entry of a record. The entry becomes visible with
     /// [`Queues::publish`].
     pub(crate) fn apply(&self, view: &MessageView<'_>) {
-        let position = Position::new(view.position());
+        let position = view.position();
         let end = position + u64::from(view.size());
         self.times().add(std::iter::once((position, end, view.store_ms())));
         let mut gap_limit = self.gap_limit.lock();
@@ -236,7 +236,7 @@ impl Queues {
         let queue = self.find_or_create(view.topic(), view.queue());
         let has_checksum = view.has_record_checksum();
         let entry = IndexEntry::of(view, &self.delay_levels);
-        if queue.add(view.queue_offset(), &[entry], has_checksum, &mut gap_limit) {
+        if queue.add(view.queue_offset().get(), &[entry], has_checksum, &mut gap_limit) {
             self.unpublished.lock().push(Arc::clone(queue));
         }
     }

@@ -16,6 +16,7 @@ const HEADER: &str = "spanlog policy 1";
 
 /// A change of a saved option, or of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct OptionChange {
     /// Name of the option, or `directory` and a path.
     pub name: String,

@@ -96,7 +96,7 @@ impl Backlog {
     pub(super) fn push_view(&mut self, view: &MessageView<'_>, hashes: &mut Vec<u32>) {
         hashes.clear();
         hash_record(view, hashes);
-        self.push(Position::new(view.position()), view.size(), view.store_ms(), hashes);
+        self.push(view.position(), view.size(), view.store_ms(), hashes);
     }
 
     /// Adds the padding at the end of a segment, in which no record begins.

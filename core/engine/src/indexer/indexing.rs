@@ -227,7 +227,7 @@ impl Indexing {
         let is_given_up = !expects_repair && log.suspects.get().is_some();
         let mut corrupt = None;
         let walked = log.walk_chunk(range.start, &mut |view| {
-            let position = Position::new(view.position());
+            let position = view.position();
             if corrupt.is_none() {
                 corrupt = log.check_repaired(view).err().map(|error| (position, error));
             }

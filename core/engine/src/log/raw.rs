@@ -97,7 +97,7 @@ impl Log {
         loop {
             let mut start = from;
             let chunk = self.walk_chunk(from, &mut |view| {
-                let end = Position::new(view.position()) + u64::from(view.size());
+                let end = view.position() + u64::from(view.size());
                 if end <= position {
                     start = end;
                 }
@@ -221,9 +221,9 @@ impl Log {
         if !self.expects_repair() || view.verify().is_ok() {
             return Ok(());
         }
-        self.reader().suspect(Position::new(view.position()));
+        self.reader().suspect(view.position());
         let error = Error::new(ErrorKind::Corrupt, "a corrupt record is being repaired");
-        Err(error.with_offset(view.position()))
+        Err(error.with_offset(view.position().get()))
     }
 
     /// Replaces corrupt bytes at `position` by `bytes`, durably. Requires: they are the bytes that

@@ -231,7 +231,7 @@ impl LogReader {
         let size = read_i32(self.bytes(head), 0).and_then(|size| u32::try_from(size).ok());
         let Some(size) = size.filter(|&size| u64::from(size) <= left) else { return Ok(None) };
         let span = self.span(position, size)?;
-        let is_in_place = |view: MessageView<'_>| view.position() == position.get();
+        let is_in_place = |view: MessageView<'_>| view.position() == position;
         Ok(MessageView::parse(self.bytes(span)).is_ok_and(is_in_place).then_some(span))
     }
 

@@ -37,6 +37,7 @@ pub enum StopReason {
 
 /// A range of the log that contains no valid records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Damaged {
     /// The range, in positions of the log.
     pub range: Range<u64>,

@@ -137,7 +137,7 @@ pub(super) fn walk(disk: &Arc<MemDisk>, from: u64) -> (Vec<(u64, u64)>, StopReas
     let mut scan = Scan::new(snapshot, Position::new(from));
     let mut records = Vec::new();
     let stop = scan.run(&mut |view: MessageView<'_>| {
-        records.push((view.position(), u64::from(view.size())));
+        records.push((view.position().get(), u64::from(view.size())));
         Ok(())
     });
     (records, stop.unwrap())
@@ -150,7 +150,7 @@ fn check(world: &World, appended: &[(u64, u64)]) {
     for &(position, size) in appended {
         let bytes = world.bytes(position, size as u32).unwrap();
         let view = MessageView::parse(&bytes).unwrap();
-        assert_eq!((view.position(), u64::from(view.size())), (position, size));
+        assert_eq!((view.position().get(), u64::from(view.size())), (position, size));
     }
 }
 
@@ -417,7 +417,7 @@ fn reads_continue_while_segments_are_deleted() {
             while !ended.load(Ordering::Relaxed) {
                 match world.bytes(position, 2000) {
                     Ok(bytes) => {
-                        assert_eq!(MessageView::parse(&bytes).unwrap().position(), position);
+                        assert_eq!(MessageView::parse(&bytes).unwrap().position().get(), position);
                         position += LEN;
                     }
                     Err(error) if error.kind() == ErrorKind::Gone => {
@@ -494,7 +494,7 @@ fn salvage_saves_records_after_the_end() {
         assert_eq!(records, 10);
         let bytes = world.disk.read(&path).unwrap().unwrap();
         let first = MessageView::parse(&bytes).unwrap();
-        assert_eq!((first.position(), bytes.len()), (2000, 10 * 1000));
+        assert_eq!((first.position().get(), bytes.len()), (2000, 10 * 1000));
     }
     let end = Position::new(2 * LEN + 4000);
     assert_eq!(salvage(world.disk.as_ref(), &snapshot, end, dir).unwrap(), None);

@@ -78,7 +78,7 @@ impl Log {
         let mut skipped = Vec::new();
         while position < range.end {
             let mut each = |view: &MessageView<'_>| {
-                if view.position() < range.end.get() {
+                if view.position() < range.end {
                     visit(view);
                 }
             };

@@ -161,7 +161,7 @@ impl Engine {
         let mut draft = Draft::new(&self.directories, segment.base())?;
         let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
         scan.run(&mut |view| {
-            let position = Position::new(view.position());
+            let position = view.position();
             if draft.has_room(position, view.size()) { draft.add(&view, position) } else { Ok(()) }
         })?;
         if scan.position() < segment.end() {

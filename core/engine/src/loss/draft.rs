@@ -55,8 +55,8 @@ impl Draft {
         self.fill_to(position, view.store_ms())?;
         let at = self.buffer.len();
         self.buffer.extend_from_slice(view.bytes());
-        if view.position() != position.get() {
-            let queue_offset = view.queue_offset();
+        if view.position() != position {
+            let queue_offset = view.queue_offset().get();
             let moved = Stamp { position: position.get(), queue_offset, store_ms: view.store_ms() };
             stamp(&mut self.buffer[at..], &moved);
         }

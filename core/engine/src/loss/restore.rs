@@ -178,11 +178,11 @@ impl<'a> Restore<'a> {
 
     /// Adds a record of the backup if it is lost.
     fn add(&mut self, view: &MessageView<'_>, keeps_position: bool, backup: &Backup) -> Result<()> {
-        let offset = view.queue_offset();
+        let offset = view.queue_offset().get();
         let queue = self.engine.queues.find(view.topic(), view.queue());
         let queue = queue.filter(|_| view.has_index_entry());
         let entry = queue.map(|queue| queue.next_entry(offset, offset + 1)).transpose()?.flatten();
-        let stored = Some(Position::new(view.position())).filter(|_| keeps_position);
+        let stored = Some(view.position()).filter(|_| keeps_position);
         let stored = stored.filter(|&at| at >= self.end && self.slot_at(at).is_some());
         let is_wanted = match queue {
             Some(queue) if stored.is_some() => offset < queue.bounds().max.get(),
@@ -254,7 +254,7 @@ impl<'a> Restore<'a> {
         }
         if view.has_index_entry() && old.is_none() {
             let name = Arc::new((view.topic().to_owned(), view.queue()));
-            current.queues.entry(name).or_default().push((view.queue_offset(), entry));
+            current.queues.entry(name).or_default().push((view.queue_offset().get(), entry));
         }
         self.hashes.clear();
         hash_record(view, &mut self.hashes);
@@ -360,7 +360,7 @@ fn scan(
         engine.check_open()?;
         let bytes = STEP_BYTES.min(range.end - scan.position());
         let mut within = |view: MessageView<'_>| {
-            if view.position() < range.end.get() { visit(&view) } else { Ok(()) }
+            if view.position() < range.end { visit(&view) } else { Ok(()) }
         };
         if scan.step(bytes, &mut within)?.is_some() {
             let Some(next) = scan.next_record()? else { break };

@@ -27,6 +27,7 @@ const PARTIAL: &str = "partial";
 /// assert_eq!(old.role, Some(Role::Draining));
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct DirectoryOptions {
     /// Path of the directory. Relative paths, symbolic links and trailing slashes are resolved.
     /// It may be a list separated by `:` or `,`; a directory with these characters in its name

@@ -110,11 +110,12 @@ choices!(
 ///
 /// ```
 /// use spanlog::Thresholds;
-/// let thresholds = Thresholds { refuse_free_bytes: 2 << 30, ..Thresholds::default() };
+/// let thresholds = Thresholds::new().refuse_free_bytes(2 << 30);
 /// assert!(thresholds.validate().is_ok());
-/// assert!(Thresholds { force: 85.0, ..thresholds }.validate().is_err());
+/// assert!(thresholds.force(85.0).validate().is_err());
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Thresholds {
     /// Used ratio above which expired segments are deleted at any hour, not only during
     /// `delete_hours`. Default: 0.75; range: 0.10 to 1.
@@ -151,6 +152,61 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
+    /// Returns the default thresholds.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the field `clean`.
+    #[must_use]
+    pub fn clean(mut self, clean: f64) -> Self {
+        self.clean = clean;
+        self
+    }
+
+    /// Sets the field `force`.
+    #[must_use]
+    pub fn force(mut self, force: f64) -> Self {
+        self.force = force;
+        self
+    }
+
+    /// Sets the field `refuse`.
+    #[must_use]
+    pub fn refuse(mut self, refuse: f64) -> Self {
+        self.refuse = refuse;
+        self
+    }
+
+    /// Sets the field `clean_free_bytes`.
+    #[must_use]
+    pub fn clean_free_bytes(mut self, clean_free_bytes: u64) -> Self {
+        self.clean_free_bytes = clean_free_bytes;
+        self
+    }
+
+    /// Sets the field `force_free_bytes`.
+    #[must_use]
+    pub fn force_free_bytes(mut self, force_free_bytes: u64) -> Self {
+        self.force_free_bytes = force_free_bytes;
+        self
+    }
+
+    /// Sets the field `refuse_free_bytes`.
+    #[must_use]
+    pub fn refuse_free_bytes(mut self, refuse_free_bytes: u64) -> Self {
+        self.refuse_free_bytes = refuse_free_bytes;
+        self
+    }
+
+    /// Sets the field `hysteresis`.
+    #[must_use]
+    pub fn hysteresis(mut self, hysteresis: f64) -> Self {
+        self.hysteresis = hysteresis;
+        self
+    }
+
     /// Checks that every value is in range.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 //! ones.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::choices;
 use crate::quantity::{format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes};
@@ -19,9 +20,9 @@ pub enum Durability {
     /// Appends return immediately, and a flush starts when either limit is reached. A power failure
     /// can lose records that were not flushed yet; a crash of the process loses none.
     Async {
-        /// Time after the last flush at which the next one starts, in milliseconds. Default: 500,
-        /// as in RocketMQ; range: 1 to 86,400,000 (one day).
-        interval_ms: u64,
+        /// Time after the last flush at which the next one starts. Default: 500 ms, as in
+        /// RocketMQ; range: 1 ms to one day.
+        interval: Duration,
         /// Number of bytes appended after the last flush at which the next one starts. Default: 16
         /// MiB; range: 1 to 2^63 - 1.
         bytes: u64,
@@ -32,7 +33,7 @@ pub enum Durability {
 
 impl Default for Durability {
     fn default() -> Self {
-        Self::Async { interval_ms: 500, bytes: 16 << 20 }
+        Self::Async { interval: Duration::from_millis(500), bytes: 16 << 20 }
     }
 }
 
@@ -41,7 +42,7 @@ impl Durability {
     /// flushes. With group durability, only the records of failed appends are left to it.
     pub(crate) fn flush_limits(self) -> (u64, u64) {
         match self {
-            Self::Async { interval_ms, bytes } => (interval_ms, bytes),
+            Self::Async { interval, bytes } => (millis(interval), bytes),
             Self::Group => (1000, u64::MAX),
         }
     }
@@ -59,7 +60,7 @@ impl Durability {
             Some(("async", limits)) => {
                 let (interval, bytes) = limits.split_once(',')?;
                 Some(Self::Async {
-                    interval_ms: parse_duration_ms(interval).ok()?,
+                    interval: Duration::from_millis(parse_duration_ms(interval).ok()?),
                     bytes: parse_size_bytes(bytes).ok()?,
                 })
             }
@@ -74,8 +75,9 @@ impl fmt::Display for Durability {
         match *self {
             Self::Group => f.write_str("group"),
             _ if *self == Self::default() => f.write_str("async"),
-            Self::Async { interval_ms, bytes } => {
-                write!(f, "async={},{}", format_duration_ms(interval_ms), format_size_bytes(bytes))
+            Self::Async { interval, bytes } => {
+                let interval = format_duration_ms(millis(interval));
+                write!(f, "async={interval},{}", format_size_bytes(bytes))
             }
         }
     }
@@ -104,3 +106,8 @@ pub enum OnDamage {
 }
 
 choices!(OnDamage, "on_damage": Refuse = "refuse", Skip = "skip", Truncate = "truncate");
+
+/// Returns a duration in milliseconds, limited to 2^63 - 1.
+pub fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX).min(i64::MAX.unsigned_abs())
+}

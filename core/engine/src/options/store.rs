@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::value::MAX_DELAY_LEVELS;
 use super::{
     DeleteHours, DirectoryOptions, Durability, OnDamage, Placement, Quantifier, Thresholds,
-    check_range,
+    check_range, millis,
 };
 use crate::error::{Error, ErrorKind, Result};
 
@@ -170,8 +170,8 @@ impl Options {
         self.check_ranges()?;
         self.check_capacity(self.segment_size)?;
         check_range("delay_levels.len", self.delay_levels.len(), 1..=MAX_DELAY_LEVELS)?;
-        if let Durability::Async { interval_ms, bytes } = self.durability {
-            check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
+        if let Durability::Async { interval, bytes } = self.durability {
+            check_range("durability.interval in ms", millis(interval), 1..=DAY_MS)?;
             check_range("durability.bytes", bytes, 1..=i64::MAX.unsigned_abs())?;
         }
         if !self.queue_file_size.is_multiple_of(INDEX_ENTRY_BYTES) {
@@ -210,11 +210,6 @@ impl Options {
     pub fn may_force(&self) -> bool {
         self.forced_clean && self.retention != Duration::MAX
     }
-}
-
-/// Returns a duration in milliseconds, limited to 2^63 - 1.
-pub fn millis(duration: Duration) -> u64 {
-    duration.as_millis().try_into().unwrap_or(u64::MAX).min(i64::MAX.unsigned_abs())
 }
 
 /// Returns the error for an option that is not a multiple of `unit`.

@@ -198,7 +198,7 @@ macro_rules! option_table {
                 )]
                 pub $name: $type,
             )*
-            /// The options that were set. Public only for the syntax `..Default::default()`.
+            /// The options that were set. Public only for conversions between tables.
             #[doc(hidden)]
             pub given: $crate::options::Given,
         }

@@ -1,6 +1,7 @@
 //! [`Batch`], records that stay mapped for as long as it exists.
 
 use std::fmt::Display;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,10 +20,11 @@ use crate::record::MessageView;
 ///
 /// ```
 /// use spanlog::ReadLimits;
-/// let limits = ReadLimits { max_messages: 10, ..ReadLimits::default() };
+/// let limits = ReadLimits::new().max_messages(10);
 /// assert_eq!(limits.max_bytes, 1 << 20);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ReadLimits {
     /// Maximum number of messages, at least 1. Default 256.
     pub max_messages: usize,
@@ -30,9 +32,31 @@ pub struct ReadLimits {
     pub max_bytes: u64,
 }
 
+impl ReadLimits {
+    /// Returns the default limits.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self { max_messages: 256, max_bytes: 1 << 20 }
+    }
+
+    /// Sets the field `max_messages`.
+    #[must_use]
+    pub const fn max_messages(mut self, max_messages: usize) -> Self {
+        self.max_messages = max_messages;
+        self
+    }
+
+    /// Sets the field `max_bytes`.
+    #[must_use]
+    pub const fn max_bytes(mut self, max_bytes: u64) -> Self {
+        self.max_bytes = max_bytes;
+        self
+    }
+}
+
 impl Default for ReadLimits {
     fn default() -> Self {
-        Self { max_messages: 256, max_bytes: 1 << 20 }
+        Self::new()
     }
 }
 
@@ -182,8 +206,8 @@ impl Batch {
     }
 
     /// Returns the messages in queue order, or newest first after a lookup by key or id.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = Stored<'_>> {
-        (0..self.messages.len()).map(|at| Stored { batch: self, at })
+    pub fn iter(&self) -> BatchIter<'_> {
+        BatchIter { batch: self, indexes: 0..self.messages.len() }
     }
 
     /// Removes the messages whose time to live has ended, and returns their offsets.
@@ -211,6 +235,38 @@ impl Batch {
         self.messages.truncate(attempts.len());
         self.bytes = self.messages.iter().map(|(_, span)| u64::from(span.len)).sum();
         self.attempts = attempts;
+    }
+}
+
+/// An iterator over the messages of a [`Batch`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct BatchIter<'a> {
+    batch: &'a Batch,
+    indexes: Range<usize>,
+}
+
+impl<'a> Iterator for BatchIter<'a> {
+    type Item = Stored<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Stored<'a>> {
+        self.indexes.next().map(|at| Stored { batch: self.batch, at })
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.indexes.size_hint()
+    }
+}
+
+impl ExactSizeIterator for BatchIter<'_> {}
+
+impl<'a> IntoIterator for &'a Batch {
+    type Item = Stored<'a>;
+    type IntoIter = BatchIter<'a>;
+
+    fn into_iter(self) -> BatchIter<'a> {
+        self.iter()
     }
 }
 

@@ -20,10 +20,11 @@ use crate::record::{MessageView, parse_offset_id};
 ///
 /// ```
 /// use spanlog::{KeyKind, KeyQuery};
-/// let by_tag = KeyQuery { kind: KeyKind::Tag, ..KeyQuery::default() };
+/// let by_tag = KeyQuery::new().kind(KeyKind::Tag);
 /// assert_eq!(by_tag.max_messages, 32);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct KeyQuery {
     /// Earliest store time, in milliseconds since 1970. Default: no limit.
     pub from_ms: i64,
@@ -33,6 +34,42 @@ pub struct KeyQuery {
     pub max_messages: usize,
     /// What the key is. Default [`KeyKind::Key`]: one of the message's keys.
     pub kind: KeyKind,
+}
+
+impl KeyQuery {
+    /// Returns the default options.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the field `from_ms`.
+    #[must_use]
+    pub fn from_ms(mut self, from_ms: i64) -> Self {
+        self.from_ms = from_ms;
+        self
+    }
+
+    /// Sets the field `to_ms`.
+    #[must_use]
+    pub fn to_ms(mut self, to_ms: i64) -> Self {
+        self.to_ms = to_ms;
+        self
+    }
+
+    /// Sets the field `max_messages`.
+    #[must_use]
+    pub fn max_messages(mut self, max_messages: usize) -> Self {
+        self.max_messages = max_messages;
+        self
+    }
+
+    /// Sets the field `kind`.
+    #[must_use]
+    pub fn kind(mut self, kind: KeyKind) -> Self {
+        self.kind = kind;
+        self
+    }
 }
 
 impl Default for KeyQuery {
@@ -175,7 +212,7 @@ impl<'a> Finder<'a> {
         let mut found = VecDeque::new();
         let errors = self.engine.log.walk(range, &mut |view| {
             if self.is_found(view) {
-                found.push_back(Position::new(view.position()));
+                found.push_back(view.position());
                 if found.len() > remaining {
                     found.pop_front();
                 }

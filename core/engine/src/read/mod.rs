@@ -12,7 +12,7 @@ mod read_only;
 mod seek_time;
 mod watch;
 
-pub use batch::{Batch, ReadLimits, ReadStatus, Stored};
+pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
 pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_in};
 pub use queue::{end_of_lost, read_queue};

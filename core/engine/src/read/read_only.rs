@@ -393,5 +393,5 @@ fn stamp(engine: &Engine, path: &Path) -> Result<Option<(u64, u64)>> {
 }
 
 fn end_of(view: &MessageView<'_>) -> Position {
-    Position::new(view.position()) + u64::from(view.size())
+    view.position() + u64::from(view.size())
 }

@@ -223,7 +223,7 @@ fn born_time_defaults_to_store_time() {
         stamp(&mut record, &later);
         let view = MessageView::parse(&record).unwrap();
         assert_eq!((view.born_ms(), view.store_ms()), (expected, later.store_ms));
-        assert_eq!((view.position(), view.queue_offset()), (9, 8));
+        assert_eq!((view.position().get(), view.queue_offset().get()), (9, 8));
         assert_eq!(view.verify(), Ok(()));
     }
 }
@@ -269,7 +269,7 @@ fn batched_records_are_distinct() {
     for (i, range) in ranges.iter().enumerate() {
         let found = classify(&out[range.start..], 1000 + range.start as u64);
         let Content::Record(view) = found else { panic!("{i}: {found:?}") };
-        assert_eq!((view.queue_offset(), view.stored_body()), (i as u64, &[i as u8][..]));
+        assert_eq!((view.queue_offset().get(), view.stored_body()), (i as u64, &[i as u8][..]));
         assert!(seen.insert(view.unique_id().unwrap()));
     }
 }
@@ -412,8 +412,8 @@ proptest! {
         prop_assert_eq!((view.flag(), view.sys_flag()), (flag, sys_flag & !0x30 | hosts));
         prop_assert_eq!((view.born_ms(), view.born_host()), (born_ms, born_host));
         prop_assert_eq!((view.store_ms(), view.store_host()), (STAMP.store_ms, store_host));
-        prop_assert_eq!(view.position(), STAMP.position);
-        prop_assert_eq!(view.queue_offset(), STAMP.queue_offset);
+        prop_assert_eq!(view.position().get(), STAMP.position);
+        prop_assert_eq!(view.queue_offset().get(), STAMP.queue_offset);
         prop_assert_eq!(view.reconsume_times(), reconsume_times);
         prop_assert_eq!(view.prepared_position(), prepared_position);
     }

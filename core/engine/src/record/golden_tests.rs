@@ -60,7 +60,7 @@ fn record_a_is_decoded() {
     let bytes = record_a();
     let view = MessageView::parse(&bytes).unwrap();
     assert_eq!((view.size(), view.topic(), view.queue()), (167, "TopicTest", 2));
-    assert_eq!((view.queue_offset(), view.position()), (7, 0x4000_0000));
+    assert_eq!((view.queue_offset().get(), view.position().get()), (7, 0x4000_0000));
     assert_eq!((view.flag(), view.sys_flag(), view.reconsume_times()), (0, 0, 0));
     assert_eq!((view.born_ms(), view.store_ms()), (BORN_MS, STORE_MS));
     assert_eq!(view.born_host(), host("192.168.1.10:51234"));
@@ -119,7 +119,7 @@ fn record_c_is_decoded() {
     let bytes = record_c();
     let view = MessageView::parse(&bytes).unwrap();
     assert_eq!((view.size(), view.topic().len()), (233, 128));
-    assert_eq!((view.queue(), view.queue_offset(), view.reconsume_times()), (1, 3, 1));
+    assert_eq!((view.queue(), view.queue_offset().get(), view.reconsume_times()), (1, 3, 1));
     assert_eq!((view.stored_body(), view.body_checksum()), (&b""[..], 0));
     assert!(view.properties().eq([("REAL_TOPIC", "x")]));
     assert_eq!((view.unique_id(), view.tag_code()), (None, 0));
@@ -188,8 +188,8 @@ fn segment_of_rocketmq_5_5_with_checksums_and_padding() {
         assert!(view.property(property::RECORD_CHECKSUM).is_some(), "{position}");
         let mut again = view.bytes().to_vec();
         let fields = Stamp {
-            position: view.position(),
-            queue_offset: view.queue_offset(),
+            position: view.position().get(),
+            queue_offset: view.queue_offset().get(),
             store_ms: view.store_ms(),
         };
         stamp(&mut again, &fields);

@@ -63,6 +63,7 @@ pub mod sys_flag {
 /// assert_eq!(message.tags, Some("kitchen"));
 /// ```
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Message<'a> {
     /// The topic: 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`.
     pub topic: &'a str,
@@ -94,9 +95,10 @@ pub struct Message<'a> {
     pub prepared_position: u64,
     /// Time from the append until the message appears in its topic, in ms: at most 3,650 days, or 0
     /// for no delay. Until then a `Store` parks it in a system topic, to which the receipt refers.
+    #[doc(hidden)]
     pub delay_ms: u64,
     /// When the message appears in its topic, in ms since 1970. 0 and other times in the past stand
-    /// for now. If `delay_ms` is set too, the later time applies.
+    /// for now. If there is a [delay](Self::delay) too, the later time applies.
     pub deliver_at_ms: i64,
     /// An id that makes the append idempotent: if the topic has had a message with this id within
     /// the option `id_window`, a `Store` returns the receipt of that one and stores nothing. The id
@@ -104,6 +106,7 @@ pub struct Message<'a> {
     pub id: Option<&'a str>,
     /// The time to live, in ms from the append or from the end of the delay, or 0 for no limit.
     /// After it, cursors do not deliver the message. It can still be read.
+    #[doc(hidden)]
     pub ttl_ms: u64,
 }
 

@@ -47,8 +47,8 @@ pub fn classify_structure(rest: &[u8], position: u64) -> Content<'_> {
         return padding(rest);
     }
     match MessageView::parse(rest) {
-        Ok(view) if view.position() == position => Content::Record(view),
-        Ok(view) => Content::Damaged(Damage::WrongPosition { stored: view.position() }),
+        Ok(view) if view.position().get() == position => Content::Record(view),
+        Ok(view) => Content::Damaged(Damage::WrongPosition { stored: view.position().get() }),
         Err(damage) => Content::Damaged(damage),
     }
 }

@@ -21,6 +21,7 @@ use super::topic::{DELAY_TOPIC, is_directory_name};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
 use crate::base::crc::{CHECKSUM_MASK, checksum_around, crc};
 use crate::base::hash::java_hash;
+use crate::base::offsets::{Position, QueueOffset};
 use crate::error::Result;
 
 /// Why a record is invalid.
@@ -163,15 +164,15 @@ impl<'a> MessageView<'a> {
     /// [`MessageView::has_index_entry`] returns false.
     #[must_use]
     #[inline]
-    pub fn queue_offset(&self) -> u64 {
-        self.i64_at(QUEUE_OFFSET) as u64
+    pub fn queue_offset(&self) -> QueueOffset {
+        QueueOffset::new(self.i64_at(QUEUE_OFFSET) as u64)
     }
 
     /// Returns the position in the log that is stored in the record, in bytes.
     #[must_use]
     #[inline]
-    pub fn position(&self) -> u64 {
-        self.i64_at(POSITION) as u64
+    pub fn position(&self) -> Position {
+        Position::new(self.i64_at(POSITION) as u64)
     }
 
     /// Returns the flag, which is defined by the application.
@@ -247,7 +248,7 @@ impl<'a> MessageView<'a> {
         }
         decompress(self.body, self.sys_flag(), MAX_DECOMPRESSED_BYTES)
             .map(Cow::Owned)
-            .map_err(|error| error.with_offset(self.position()))
+            .map_err(|error| error.with_offset(self.position().get()))
     }
 
     /// Returns the body as stored: still compressed if the producer compressed it.

@@ -30,6 +30,7 @@ const MIN_HOLE_BYTES: u64 = 32;
 
 /// The result of recovery when a store was opened: what was found and repaired.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Recovery {
     /// True if the store had been closed cleanly.
     pub was_clean: bool,
@@ -147,11 +148,11 @@ impl Survey {
         let acknowledged = self.acknowledged.map_or(u64::MAX, Position::get);
         let truncate = loop {
             let stop = scan.run(&mut |view| {
-                if view.position() >= acknowledged {
+                if view.position().get() >= acknowledged {
                     return Ok(());
                 }
                 self.queues.apply(&view);
-                *last = Some((Position::new(view.position()), view.store_ms()));
+                *last = Some((view.position(), view.store_ms()));
                 report.records += 1;
                 if report.records.is_multiple_of(PUBLISH_RECORDS) {
                     self.queues.publish(limit);

@@ -15,6 +15,7 @@ use crate::options::Role;
 
 /// The move of a segment to another directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Move {
     /// Position of the first byte of the segment.
     pub base: Position,

@@ -215,6 +215,7 @@ fn duration_text(duration_ms: u64) -> String {
 
 /// The decision about one segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SegmentDecision {
     /// Position of its first byte.
     pub base: Position,
@@ -260,6 +261,7 @@ impl fmt::Display for SegmentDecision {
 /// The decisions about all segments. A dry run prints them, and a cleaning round carries them out.
 /// A plan that deletes nothing is valid, not an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct CleanPlan {
     /// Number of segments to delete, starting with the oldest.
     pub delete_count: usize,

@@ -37,10 +37,10 @@ fn check_records(golden: &Golden, store: &Store) {
 fn check_fields(view: &MessageView<'_>, row: &Value) {
     view.verify().expect("invalid checksum");
     assert_eq!(u64::from(view.size()), number(&row["size"]));
-    assert_eq!(view.position(), number(&row["physicalOffset"]));
+    assert_eq!(view.position().get(), number(&row["physicalOffset"]));
     assert_eq!(view.topic(), row["topic"]);
     assert_eq!(view.queue(), row["queueId"]);
-    assert_eq!(view.queue_offset(), number(&row["queueOffset"]));
+    assert_eq!(view.queue_offset().get(), number(&row["queueOffset"]));
     assert_eq!(view.flag(), row["flag"]);
     assert_eq!(view.sys_flag(), row["sysFlag"]);
     assert_eq!(view.born_ms(), row["bornTimestamp"]);
@@ -78,13 +78,13 @@ pub fn read(store: &Store, topic: &str, queue: u32, from: u64, count: usize) -> 
     let check = |stored: Stored<'_>| {
         let view = stored.decode_verified().expect("invalid record");
         assert_eq!((view.topic(), view.queue()), (topic, queue));
-        assert_eq!(view.queue_offset(), stored.queue_offset().get());
+        assert_eq!(view.queue_offset(), stored.queue_offset());
         stored.position().get()
     };
     let mut positions = Vec::new();
     let mut from = QueueOffset::new(from);
     loop {
-        let limits = ReadLimits { max_messages: count - positions.len(), max_bytes: u64::MAX };
+        let limits = ReadLimits::new().max_messages(count - positions.len()).max_bytes(u64::MAX);
         let batch = store.read(topic, queue, from, limits).expect("read failed");
         positions.extend(batch.iter().map(check));
         if !batch.has_met_loss() || positions.len() == count {
@@ -159,7 +159,7 @@ fn check_edges(store: &Store, row: &Value) {
     let ask = |from: u64| {
         let queue = u32::try_from(number(&row["queueId"])).expect("expected a queue number");
         let from = QueueOffset::new(from);
-        let batch = store.read(text(&row["topic"]), queue, from, ReadLimits::default());
+        let batch = store.read(text(&row["topic"]), queue, from, ReadLimits::new());
         batch.map(|batch| (batch.status(), batch.next().get())).expect("read failed")
     };
     assert_eq!(ask(max), (ReadStatus::AtEnd, max));

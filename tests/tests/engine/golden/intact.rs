@@ -154,7 +154,7 @@ fn check_appended(golden: &Golden, store: &Store, rounds: u64) {
         let topic = text(&row["topic"]);
         let max = number(&row["max"]);
         let queue = u32::try_from(number(&row["queueId"])).expect("expected a queue number");
-        let batch = store.read(topic, queue, QueueOffset::new(max), ReadLimits::default());
+        let batch = store.read(topic, queue, QueueOffset::new(max), ReadLimits::new());
         let batch = batch.expect("read failed");
         let bodies: Vec<_> = batch
             .iter()
@@ -260,12 +260,8 @@ fn inner_batches_are_returned_as_single_messages() {
     assert_eq!(read(&store, "InnerBatch", 0, 0, 10), [0, 225, 450, 675]);
     assert_eq!(read(&store, "InnerBatch", 0, 3, 1), [225]);
     assert_eq!(read(&store, "InnerBatch", 0, 4, 10), [450, 675]);
-    let between = store.read(
-        "InnerBatch",
-        0,
-        QueueOffset::new(1),
-        ReadLimits { max_messages: 2, ..ReadLimits::default() },
-    );
+    let between =
+        store.read("InnerBatch", 0, QueueOffset::new(1), ReadLimits::new().max_messages(2));
     let between = between.expect("read failed");
     assert_eq!((between.status(), between.next().get()), (ReadStatus::Removed, 3));
     let error = expect_error(

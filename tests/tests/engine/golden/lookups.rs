@@ -12,9 +12,9 @@ use super::intact::COMPATIBLE;
 fn positions(store: &Store, topic: &str, key: &str) -> Vec<u64> {
     let mut found = Vec::new();
     for kind in [KeyKind::Key, KeyKind::UniqueId] {
-        let query = KeyQuery { kind, max_messages: 1000, ..KeyQuery::default() };
+        let query = KeyQuery::new().kind(kind).max_messages(1000);
         let batch = store.query(topic, key, &query).expect("lookup failed");
-        for stored in batch.iter() {
+        for stored in &batch {
             let view = stored.decode_verified().expect("invalid record");
             assert_eq!(view.topic(), topic);
             assert!(kind.matches(&view, key));

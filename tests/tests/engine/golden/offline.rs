@@ -106,7 +106,7 @@ fn check_queue(offline: &OfflineDirectory, store: &Store, row: &Value) {
     let queue = u32::try_from(number(&row["queueId"])).expect("expected a queue number");
     for (index, entry) in rows(&row["units"]).iter().enumerate() {
         let offset = QueueOffset::new(number(&row["min"]) + index as u64);
-        let limits = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let limits = ReadLimits::new().max_messages(1);
         let batch = store.read(text(&row["topic"]), queue, offset, limits);
         let first = batch.map(|batch| {
             batch

@@ -21,7 +21,7 @@ fn deliver(golden: &Golden, now_ms: i64) -> Vec<String> {
     let mut keys = Vec::new();
     for queue in store.queues().unwrap().iter().filter(|queue| !queue.topic.starts_with("RMQ_SYS"))
     {
-        let batch = store.read(&queue.topic, queue.queue, QueueOffset::ZERO, ReadLimits::default());
+        let batch = store.read(&queue.topic, queue.queue, QueueOffset::ZERO, ReadLimits::new());
         for stored in batch.unwrap().iter().filter(|stored| stored.position() >= end) {
             assert_eq!(queue.topic, "Later");
             keys.extend(stored.decode_verified().unwrap().keys().map(str::to_owned));

@@ -32,7 +32,7 @@ pub fn move_on(leader: &Store) {
     leader.delete_topic("drafts", false).unwrap();
     leader.set_state("0", None).unwrap();
     leader.set_state("1", Some(b"new")).unwrap();
-    let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    let options = CursorOptions::new().hold_bytes(0);
     drop(leader.cursor(TOPIC, "workers", options).unwrap());
     leader.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
     let end = leader.watermarks().unwrap().appended;
@@ -111,7 +111,7 @@ fn a_member_that_is_far_behind_starts_again_despite_readers_and_power_failures()
     append(&leader, 0..5);
     leader.set_state("0", Some(b"old")).unwrap();
     wait_for_copy(&third, &leader);
-    let batch = third.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = third.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     let reader = machines[2].open_read_only();
     check(&reader, 0..5);
     suspend(&third);
@@ -249,7 +249,7 @@ fn keys_that_were_indexed_from_a_corrupt_record_are_indexed_again() {
     wait_for(&follower, |_| read(&segment) == bytes);
     follower.close().unwrap();
     machines[1].verify();
-    assert_eq!(machines[1].open().query("keyed", "teapot", &KeyQuery::default()).unwrap().len(), 1);
+    assert_eq!(machines[1].open().query("keyed", "teapot", &KeyQuery::new()).unwrap().len(), 1);
 }
 
 #[test]
@@ -493,7 +493,7 @@ fn finished_jobs_stay_finished_if_the_acknowledged_position_is_lost() {
     let [leader, follower] = machines.each_ref().map(Machine::open);
     elect(&leader, 1, &[&follower]);
     append(&leader, 0..5);
-    drop(leader.cursor(TOPIC, "workers", CursorOptions::default()).unwrap());
+    drop(leader.cursor(TOPIC, "workers", CursorOptions::new()).unwrap());
     leader.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
     leader.wait_indexed().unwrap();
     let before = Moment::of(&leader);

@@ -21,7 +21,7 @@ fn a_follower_has_every_change_that_has_returned() {
         wait_for_copy(&follower, &leader);
         assert_eq!(Moment::of(&follower), Moment::of(&leader));
     }
-    let cursor = follower.cursor(TOPIC, "workers", CursorOptions::default());
+    let cursor = follower.cursor(TOPIC, "workers", CursorOptions::new());
     assert_eq!(cursor.unwrap_err().kind(), ErrorKind::NotLeader);
     assert_eq!(follower.set_state("0", None).unwrap_err().kind(), ErrorKind::NotLeader);
     let last = Moment::of(&leader);
@@ -97,8 +97,8 @@ fn a_flushed_job_does_not_return_after_a_failover() {
     for is_group in [true, false] {
         let (_, [leader, second, third], _link) = trio(is_group);
         append(&leader, 0..6);
-        let cursor = leader.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
-        let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        let cursor = leader.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
         for job in jobs.iter() {
             let end = if job.queue() == 2 { Cursor::release } else { Cursor::ack };
             end(&cursor, job.lease()).unwrap();
@@ -110,8 +110,8 @@ fn a_flushed_job_does_not_return_after_a_failover() {
         } else {
             third.promote(true).unwrap();
         }
-        let cursor = third.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
-        let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        let cursor = third.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
         assert_eq!(jobs.iter().map(|job| job.queue()).collect::<Vec<_>>(), [2, 2]);
     }
 }
@@ -121,7 +121,7 @@ fn a_leader_with_too_few_followers_in_its_set_flushes_no_job() {
     let [leader, follower] = group().map(|machine| machine.open());
     elect(&leader, 1, &[&follower]);
     append(&leader, 0..1);
-    let cursor = leader.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    let cursor = leader.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     cursor.flush().unwrap();
     let before = report(&leader).flushed;
 
@@ -140,9 +140,9 @@ fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
     for body in [b"a", b"b"] {
         first.append(&Message::new(TOPIC, 0, body)).unwrap();
     }
-    let cursor = first.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    let cursor = first.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     cursor.flush().unwrap();
-    let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO);
+    let poll = || cursor.poll(ReadLimits::new(), Duration::ZERO);
 
     elect(&second, 2, &[&first]);
     assert_eq!(poll().unwrap_err().kind(), ErrorKind::NotLeader);

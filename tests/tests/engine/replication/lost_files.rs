@@ -238,7 +238,7 @@ fn nothing_is_derived_from_a_zeroed_segment_before_it_is_repaired() {
     follow(&store, 1, &leader);
     wait_for(&store, |_| store.wait_keys_indexed().is_ok());
     assert_eq!(store.transactions(Duration::ZERO, 9).unwrap().len(), 0);
-    assert_eq!(store.query("keyed", "key", &KeyQuery::default()).unwrap().len(), 1);
+    assert_eq!(store.query("keyed", "key", &KeyQuery::new()).unwrap().len(), 1);
 }
 
 #[test]

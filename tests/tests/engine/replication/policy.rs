@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use spanlog::{
     Clock, Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, ReadLimits, Result,
@@ -32,11 +33,11 @@ fn put(store: &Store) -> Result<()> {
 }
 
 fn workers(store: &Store) -> Cursor {
-    store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap()
+    store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap()
 }
 
 fn take(cursor: &Cursor) -> Lease {
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    let one = ReadLimits::new().max_messages(1);
     cursor.poll(one, HANG_TIMEOUT).unwrap().iter().next().unwrap().lease()
 }
 
@@ -111,7 +112,7 @@ fn a_follower_that_has_started_again_keeps_no_segment_for_its_old_delayed_messag
     let park = |key| {
         let keys = [key];
         let message = Message::new(TOPIC, 0, b"tomorrow").keys(&keys);
-        leader.append(&Message { delay_ms: 86_400_000, ..message }).unwrap();
+        leader.append(&message.delay(Duration::from_millis(86_400_000))).unwrap();
     };
     let cancel = |key| {
         assert_eq!(leader.cancel(TOPIC, key).unwrap(), 1);
@@ -142,7 +143,7 @@ fn a_small_follower_keeps_up_and_keeps_a_delayed_message() {
     make_small(&machines[1]);
     let [leader, follower] = machines.each_ref().map(Machine::open);
     leader
-        .append(&Message { delay_ms: 86_400_000, ..Message::new(TOPIC, 0, b"tomorrow") })
+        .append(&Message::new(TOPIC, 0, b"tomorrow").delay(Duration::from_millis(86_400_000)))
         .unwrap();
     (0..TOO_MANY).for_each(|_| put(&leader).unwrap());
     wait_for(&follower, |report| report.flushed >= leader.watermarks().unwrap().appended);
@@ -225,7 +226,7 @@ fn a_flush_reports_that_the_leader_has_changed_since_the_acknowledgement() {
     idle.flush().unwrap();
     cursor.ack(take(&cursor)).unwrap();
     thread::scope(|scope| {
-        let blocked = scope.spawn(|| idle.poll(ReadLimits::default(), HANG_TIMEOUT));
+        let blocked = scope.spawn(|| idle.poll(ReadLimits::new(), HANG_TIMEOUT));
         suspend(&first);
         assert_eq!(blocked.join().unwrap().unwrap_err().kind(), ErrorKind::NotLeader);
     });

@@ -176,7 +176,7 @@ fn truncation_saves_the_records_and_rewinds_keys_and_cursors() {
     let (machine, store) = filled(3);
     let keyed = |body| Message::new(TOPIC, 0, body).keys(&["key"]);
     let old = store.append(&keyed(b"old")).unwrap();
-    drop(store.cursor(TOPIC, "all", CursorOptions::default()).unwrap());
+    drop(store.cursor(TOPIC, "all", CursorOptions::new()).unwrap());
     store.reset_cursor(TOPIC, "all", Seek::End).unwrap();
     let truncate = |end| Store::truncate_on(machine.disk.clone(), ROOT, &bare_options(), end);
     assert_eq!(truncate(old.position).unwrap_err().kind(), ErrorKind::Locked);

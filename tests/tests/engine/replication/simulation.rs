@@ -42,8 +42,8 @@ impl Ledger {
 /// Reads from `from` to the end of the queue, and returns that end.
 fn read(store: &Store, ledger: &Mutex<Ledger>, mut from: QueueOffset) -> Result<QueueOffset> {
     loop {
-        let batch = store.read(TOPIC, 0, from, ReadLimits::default())?;
-        for stored in batch.iter() {
+        let batch = store.read(TOPIC, 0, from, ReadLimits::new())?;
+        for stored in &batch {
             let body = stored.decode_verified()?.stored_body();
             let number = u64::from_be_bytes(body[..8].try_into().unwrap());
             ledger.lock().unwrap().record(stored.queue_offset(), (number, stored.position()));
@@ -70,13 +70,13 @@ fn append(store: &Store, ledger: &Mutex<Ledger>, rng: &mut Rng) -> Result<()> {
 }
 
 fn run_jobs(store: &Store, ledger: &Mutex<Ledger>, cursor: &mut Option<Cursor>) -> Result<()> {
-    let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    let options = CursorOptions::new().hold_bytes(0);
     let cursor = match cursor {
         Some(cursor) => cursor,
         None => cursor.insert(store.cursor(TOPIC, "workers", options)?),
     };
     let epoch = store.replication()?.epoch;
-    let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO)?;
+    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO)?;
     for job in jobs.iter() {
         // A leader that was replaced cannot know what its successor has flushed.
         let flushed = ledger.lock().unwrap().flushed.get(&job.queue_offset()).copied();

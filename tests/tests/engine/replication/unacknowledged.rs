@@ -38,9 +38,9 @@ fn bodies(batch: &spanlog::Batch) -> Vec<String> {
 fn assert_sees(store: &Store, expected: &[&str]) {
     store.refresh().unwrap();
     let end = QueueOffset::new(expected.len() as u64);
-    let batch = store.read("keyed", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = store.read("keyed", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     assert_eq!(bodies(&batch), expected);
-    let mut by_key = bodies(&store.query("keyed", "key", &KeyQuery::default()).unwrap());
+    let mut by_key = bodies(&store.query("keyed", "key", &KeyQuery::new()).unwrap());
     by_key.sort();
     assert_eq!(by_key, expected);
     assert_eq!(store.bounds("keyed", 0).unwrap().unwrap().max, end);
@@ -63,7 +63,7 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
     for is_group in [true, false] {
         let (machines, [leader, second, _third], link) = trio(is_group);
         keyed(&leader, "a").unwrap();
-        let cursor = leader.cursor("keyed", "workers", CursorOptions::default()).unwrap();
+        let cursor = leader.cursor("keyed", "workers", CursorOptions::new()).unwrap();
         cursor.seek(Seek::End).unwrap();
         cursor.flush().unwrap();
         wait_for_copy(&second, &leader);
@@ -84,7 +84,7 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
             while copy.step().unwrap().is_some() {}
             assert_sees(&backup, &["a"]);
         }
-        assert!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().is_empty());
+        assert!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().is_empty());
         assert_eq!(cursor.lag().unwrap().messages, 0);
         assert!(watches.iter().all(|watch| !watch.wait(Duration::ZERO).unwrap()));
         for machine in &machines[..2] {
@@ -102,7 +102,7 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
         assert_eq!(waiting.join().unwrap().unwrap(), position);
         assert!(watches.iter().all(|watch| watch.wait(HANG_TIMEOUT).unwrap()));
         assert!(readers.iter().all(|store| store.wait("keyed", 0, SECOND, HANG_TIMEOUT).unwrap()));
-        assert_eq!(cursor.poll(ReadLimits::default(), HANG_TIMEOUT).unwrap().len(), 1);
+        assert_eq!(cursor.poll(ReadLimits::new(), HANG_TIMEOUT).unwrap().len(), 1);
     }
 }
 
@@ -166,9 +166,9 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     let kept = Message::new("kept", 0, b"").keys(&["key"]);
     old.append(&kept.delay(Duration::from_secs(3600))).unwrap();
     let transaction = old.prepare(&Message::new("decided", 0, b"")).unwrap();
-    let cursor = old.cursor("keyed", "workers", CursorOptions::default()).unwrap();
+    let cursor = old.cursor("keyed", "workers", CursorOptions::new()).unwrap();
     cursor.flush().unwrap();
-    let batch = old.read("keyed", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let batch = old.read("keyed", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     let reader = machines[0].open_read_only();
     let watch = old.watch("keyed", None).unwrap();
     watch.clear().unwrap();
@@ -211,7 +211,7 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
 
     // What a leader keeps in memory must not be left from the removed records either.
     elect(&old, 3, &[&new]);
-    assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 2);
+    assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 2);
     let receipt = old.append(&Message::new("keyed", 0, b"").id("c")).unwrap();
     assert_eq!((receipt.is_duplicate, receipt.queue_offset.get()), (false, 2));
     assert_eq!(old.append(&Message::new("new", 0, b"")).unwrap().queue_offset.get(), 0);

@@ -103,7 +103,7 @@ fn a_topic_is_deleted_completely_or_not_at_all() {
         |store| {
             append(store, 0..15);
             store.flush().unwrap();
-            store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap().close().unwrap();
+            store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap().close().unwrap();
             append(store, 15..30);
         },
         |store| store.delete_topic(TOPIC, false),

@@ -18,7 +18,7 @@ const FILE: &str = "/store/.spanlog/deleted";
 #[test]
 fn trim_keeps_held_segments_and_the_last_one() {
     let (_, store) = filled(60);
-    let holding = CursorOptions { hold_bytes: Some(1 << 30), ..CursorOptions::default() };
+    let holding = CursorOptions::new().hold_bytes(1 << 30);
     let cursor = store.cursor(TOPIC, "a", holding).unwrap();
     let end = store.watermarks().unwrap().appended;
     assert_eq!(store.trim(end).unwrap(), Position::ZERO);
@@ -105,7 +105,7 @@ fn lookups_do_not_find_deleted_messages() {
     store.append(&message).unwrap();
     follower.refresh().unwrap();
     for store in [&store, &follower] {
-        assert_eq!(store.query(TOPIC, "key", &KeyQuery::default()).unwrap().len(), 1);
+        assert_eq!(store.query(TOPIC, "key", &KeyQuery::new()).unwrap().len(), 1);
         assert!(store.find_by_id(TOPIC, &id).unwrap().is_empty());
         assert_eq!(store.offset_at(TOPIC, 0, 0, Boundary::Lower).unwrap().get(), 1);
     }

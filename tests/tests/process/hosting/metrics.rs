@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spanlog::{CursorOptions, Metrics, ReadLimits};
+use spanlog::{CursorOptions, ReadLimits};
 use spanlog_tests::small_store::TOPIC;
 
 use super::filled;
@@ -11,11 +11,11 @@ use super::filled;
 fn deliveries_dead_letters_and_flushes_are_counted() {
     let (_, store) = filled(1);
     let len = store.watermarks().unwrap().appended.get();
-    let twice = CursorOptions { max_attempts: Some(2), ..CursorOptions::default() };
+    let twice = CursorOptions::new().max_attempts(2);
     let cursor = store.cursor(TOPIC, "workers", twice).unwrap();
     for _ in 0..3 {
         assert_eq!(store.metrics().unwrap().read_messages, 0, "measuring the lag is not a read");
-        for job in cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().iter() {
+        for job in cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().iter() {
             cursor.nack(job.lease(), Duration::ZERO, None).unwrap();
         }
     }
@@ -28,10 +28,12 @@ fn deliveries_dead_letters_and_flushes_are_counted() {
 #[test]
 fn the_text_has_cumulative_buckets_and_escaped_labels() {
     let (_, store) = filled(5);
-    let _cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    let _cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     let flush_buckets = vec![1, 2, 0, 0, 0, 0, 1];
     let flush_time_us = 11_500_000;
-    let mut metrics = Metrics { flush_buckets, flush_time_us, ..store.metrics().unwrap() };
+    let mut metrics = store.metrics().unwrap();
+    metrics.flush_buckets = flush_buckets;
+    metrics.flush_time_us = flush_time_us;
     metrics.cursors[0].name = "a\"b\\c\nd".to_owned();
     let text = metrics.metrics_text();
     for line in [

@@ -65,7 +65,7 @@ impl Cursors {
 }
 
 fn options(given: &Value) -> CursorOptions {
-    let mut options = CursorOptions::default();
+    let mut options = CursorOptions::new();
     for (name, value) in given.as_object().into_iter().flatten() {
         let count = || number(given, name, 0);
         match name.as_str() {
@@ -76,7 +76,7 @@ fn options(given: &Value) -> CursorOptions {
                     Some(value.as_array().expect("expected an array").iter().map(row).collect());
             }
             "from_end" => options.from_end = value.as_bool().expect("expected a boolean"),
-            "visibility_ms" => options.visibility_ms = Some(count()),
+            "visibility_ms" => options.visibility = Some(Duration::from_millis(count())),
             "max_pending" => options.max_pending = Some(count() as usize),
             "hold_bytes" => options.hold_bytes = Some(count()),
             "max_attempts" => options.max_attempts = Some(count() as u32),

@@ -188,7 +188,7 @@ fn seeded_records_are_valid() {
                 let view = MessageView::parse(&bytes).expect("invalid record");
                 view.verify().expect("invalid checksum");
                 let at = u64::try_from(integer(&part["at"]).unwrap()).unwrap();
-                assert_eq!(view.position(), base + at, "{name}");
+                assert_eq!(view.position().get(), base + at, "{name}");
                 seeded += 1;
             }
         }

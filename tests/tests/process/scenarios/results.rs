@@ -56,8 +56,8 @@ pub fn message(view: MessageView<'_>) -> Value {
     json!({
         "topic": view.topic(),
         "queue": view.queue(),
-        "queue_offset": view.queue_offset(),
-        "position": view.position(),
+        "queue_offset": view.queue_offset().get(),
+        "position": view.position().get(),
         "body": body(&view),
         "stored_body": hex(view.stored_body()),
         "tags": view.tags(),

@@ -71,19 +71,18 @@ impl<'a> Draft<'a> {
     }
 
     fn message(&self) -> Message<'_> {
-        Message {
-            tags: self.tags,
-            keys: &self.keys,
-            properties: &self.properties,
-            flag: self.flag,
-            sys_flag: self.sys_flag,
-            born_ms: self.born_ms,
-            delay_ms: self.delay_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            id: self.id,
-            ttl_ms: self.ttl_ms,
-            ..Message::new(self.topic, self.queue, &self.body)
-        }
+        let mut message = Message::new(self.topic, self.queue, &self.body)
+            .keys(&self.keys)
+            .properties(&self.properties)
+            .flag(self.flag)
+            .sys_flag(self.sys_flag)
+            .delay(Duration::from_millis(self.delay_ms))
+            .deliver_at_ms(self.deliver_at_ms);
+        message.tags = self.tags;
+        message.born_ms = self.born_ms;
+        message.id = self.id;
+        message.ttl_ms = self.ttl_ms;
+        message
     }
 }
 
@@ -264,11 +263,10 @@ fn transaction(store: &Store, operation: &str, step: &Value) -> Option<Result<Va
 }
 
 pub fn limits(step: &Value) -> ReadLimits {
-    let default = ReadLimits::default();
-    ReadLimits {
-        max_messages: number(step, "max_messages", default.max_messages as u64) as usize,
-        max_bytes: number(step, "max_bytes", default.max_bytes),
-    }
+    let default = ReadLimits::new();
+    ReadLimits::new()
+        .max_messages(number(step, "max_messages", default.max_messages as u64) as usize)
+        .max_bytes(number(step, "max_bytes", default.max_bytes))
 }
 
 fn from(step: &Value) -> QueueOffset {
@@ -295,9 +293,9 @@ fn read_where(store: &Store, step: &Value) -> Result<Value> {
 }
 
 fn query(store: &Store, step: &Value) -> Result<Value> {
-    let default = KeyQuery::default();
+    let default = KeyQuery::new();
     let max_messages = number(step, "max_messages", default.max_messages as u64) as usize;
-    let query = KeyQuery { max_messages, ..default };
+    let query = default.max_messages(max_messages);
     results::batch(&store.query(text(step, "topic"), text(step, "key"), &query)?)
 }
 

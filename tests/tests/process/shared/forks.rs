@@ -58,7 +58,7 @@ fn a_child_keeps_only_the_active_segment_and_those_of_its_batches() {
     let body = "a".repeat(40_000);
     (0..10).for_each(|_| _ = put(&store, &body));
     assert_eq!(bodies(&store).len(), 10);
-    let one = ReadLimits { max_messages: 1, max_bytes: 1 };
+    let one = ReadLimits::new().max_messages(1).max_bytes(1);
     let held = store.read("jobs", 0, QueueOffset::ZERO, one).unwrap();
     let mapped_inode = |line: &str| line.split_whitespace().nth(4).unwrap().parse().unwrap();
     let inode = |segment: SegmentReport| segment.path.metadata().unwrap().ino();
@@ -103,7 +103,7 @@ fn every_handle_that_is_not_shared_fails_in_a_child() {
             kind(store.append(&Message::new("jobs", 0, b"child"))),
             kind(store.queues()),
             kind(queue.push(b"child")),
-            kind(cursor.poll(ReadLimits::default(), NOW)),
+            kind(cursor.poll(ReadLimits::new(), NOW)),
             kind(watch.wait(NOW)),
             kind(reader.pop(NOW)),
         ];

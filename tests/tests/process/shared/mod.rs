@@ -37,7 +37,7 @@ fn open(root: impl AsRef<Path>) -> Store {
 }
 
 fn workers(store: &Store) -> Cursor {
-    let options = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
+    let options = CursorOptions::new().visibility(Duration::from_secs(3600));
     store.cursor("jobs", "workers", options).unwrap()
 }
 
@@ -52,7 +52,7 @@ fn take(cursor: &Cursor, timeout: Duration) -> Option<(u64, u32)> {
 
 /// Takes a job, and returns its lease and attempt.
 fn lease(cursor: &Cursor, timeout: Duration) -> Option<(spanlog::Lease, u32)> {
-    let delivery = cursor.poll(ReadLimits { max_messages: 1, max_bytes: 1 }, timeout).unwrap();
+    let delivery = cursor.poll(ReadLimits::new().max_messages(1).max_bytes(1), timeout).unwrap();
     delivery.iter().next().map(|job| (job.lease(), job.attempt()))
 }
 
@@ -61,7 +61,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 fn bodies(store: &Store) -> Vec<String> {
-    let all = ReadLimits { max_messages: usize::MAX, max_bytes: u64::MAX };
+    let all = ReadLimits::new().max_messages(usize::MAX).max_bytes(u64::MAX);
     let batch = store.read("jobs", 0, QueueOffset::ZERO, all).unwrap();
     batch.iter().map(|job| text(job.decode_verified().unwrap().stored_body())).collect()
 }

@@ -60,13 +60,13 @@ fn calls_fail_while_the_owner_is_suspended_and_work_afterwards() {
     let observer = Store::open(&root, impatient.clone().read_only(true)).unwrap();
     let queue_options = QueueOptions::new().shared(true).owner_timeout(SHORT);
     let queue = answered(|| Queue::open(dir.path().join("queue"), queue_options.clone()));
-    let cursor = answered(|| store.cursor("jobs", "workers", CursorOptions::default()));
+    let cursor = answered(|| store.cursor("jobs", "workers", CursorOptions::new()));
     let suspended = Suspended::new(&owner);
     let kinds = [
         kind(store.append(&Message::new("jobs", 0, b"late"))),
         kind(store.bounds("jobs", 0)),
         kind(store.wait("jobs", 0, QueueOffset::ZERO, Duration::MAX)),
-        kind(cursor.poll(ReadLimits::default(), NOW)),
+        kind(cursor.poll(ReadLimits::new(), NOW)),
         kind(observer.metrics()),
         // More than the socket can buffer.
         kind(queue.push(&vec![0; 1 << 20])),

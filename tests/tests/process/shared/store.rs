@@ -185,7 +185,7 @@ fn jobs_count_as_in_process_during_the_grace_period() {
     leave_job_in_process(dir.path());
     let store = open_frozen(dir.path());
     put(&store, "next");
-    let in_order = CursorOptions { max_pending: Some(1), ..CursorOptions::default() };
+    let in_order = CursorOptions::new().max_pending(1);
     assert_eq!(take(&store.cursor("jobs", "workers", in_order).unwrap(), NOW), None);
 }
 
@@ -283,8 +283,7 @@ fn order_and_kept_leases_survive_a_takeover() {
     let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
     let owner = open();
     let client = open();
-    let options =
-        CursorOptions { ordered: Some(true), keep_leases: true, ..CursorOptions::default() };
+    let options = CursorOptions::new().ordered(true).keep_leases(true);
     let [first, second] = [0, 1].map(|_| client.cursor("jobs", "broker", options.clone()).unwrap());
     ["one", "two"].into_iter().for_each(|body| _ = put(&owner, body));
     let (job, _) = lease(&first, LONG).unwrap();
@@ -367,7 +366,7 @@ fn a_waiting_poll_survives_a_takeover_and_ends_with_its_store() {
         owner.close().unwrap();
         put(&client, "job");
         assert_eq!(waiting.join().unwrap(), Some((0, 1)));
-        let waiting = scope.spawn(|| kind(cursor.poll(ReadLimits::default(), LONG)));
+        let waiting = scope.spawn(|| kind(cursor.poll(ReadLimits::new(), LONG)));
         client.close().unwrap();
         assert_eq!(waiting.join().unwrap(), ErrorKind::Closed);
     });

@@ -45,6 +45,6 @@ impl Queues {
     #[must_use]
     pub fn is_deleted(&self, view: &MessageView<'_>) -> bool {
         let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
-        queue.is_some_and(|queue| view.queue_offset() < queue.deleted_below())
+        queue.is_some_and(|queue| view.queue_offset().get() < queue.deleted_below())
     }
 }

@@ -159,7 +159,7 @@ impl Queues {
             let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
             if let Some(entries) = queue.and_then(|queue| found.get_mut(&queue.number)) {
                 let entry = IndexEntry::of(view, &self.delay_levels);
-                entries.entry(view.queue_offset()).or_insert(entry);
+                entries.entry(view.queue_offset().get()).or_insert(entry);
             }
         })?;
         let mut outcome = Ok(());

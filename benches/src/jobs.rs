@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use memmap2::MmapMut;
-use spanlog::record::checksum;
+use spanlog::internal::record::checksum;
 use spanlog::{Cursor, CursorOptions, Message, Options, ReadLimits, Store};
 
 use crate::harness::size;

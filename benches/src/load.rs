@@ -5,10 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use memmap2::MmapMut;
-use spanlog::record::{Encoding, UniqueIds, encode};
-use spanlog::{
-    Durability, Message, Options, QueueOffset, ReadLimits, ReadStatus, Receipt, Store, Stored,
-};
+use spanlog::internal::record::{Encoding, UniqueIds, encode};
+use spanlog::read::ReadStatus;
+use spanlog::{Durability, Message, Options, QueueOffset, ReadLimits, Receipt, Store, Stored};
 
 use crate::harness::size;
 use crate::protocol::{Outcome, STEP};

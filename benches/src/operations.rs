@@ -7,7 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, fadvise};
-use spanlog::{Boundary, KeyQuery, Message, StateUpdate, Store};
+use spanlog::read::{Boundary, KeyQuery};
+use spanlog::state::StateUpdate;
+use spanlog::{Message, Store};
 
 use crate::harness::{microseconds, proc_number, publish, rate, sample_time, size};
 use crate::load::{

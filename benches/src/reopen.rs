@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use spanlog::{Options, Store, Verification};
+use spanlog::repair::Verification;
+use spanlog::{Options, Store};
 
 use crate::harness::{proc_number, publish, size};
 use crate::load::{QUEUES, wait_indexed};

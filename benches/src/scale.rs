@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use spanlog::{Clock, Message, OsDisk, QueueOffset, Store};
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::{Message, QueueOffset, Store};
 
 use crate::harness::{alternate, cost, publish, sample_time, size, warm_memory};
 use crate::jobs::{BODY_BYTES, Jobs};

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{OnFull, Queue, QueueBatch, QueueDurability, QueueOptions, Store};
+use spanlog::config::{OnFull, QueueDurability};
+use spanlog::{Queue, QueueBatch, QueueOptions, Store};
 
 use crate::harness::size;
 use crate::jobs::{Floor, Jobs};

@@ -4,8 +4,9 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::time::Duration;
 
+use spanlog::embedding::Next;
 use spanlog::{
-    CursorOptions, Message, Next, Options, Queue, QueueBatch, QueueOptions, ReadLimits, Store,
+    CursorOptions, Message, Options, Queue, QueueBatch, QueueOptions, ReadLimits, Store,
 };
 use tempfile::TempDir;
 

@@ -6,10 +6,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
+use spanlog::config::{DirectoryOptions, OptionValue, Thresholds};
+use spanlog::jobs::Seek;
+use spanlog::read::{Boundary, KeyKind, KeyQuery, PropertyFilter, TagFilter};
+use spanlog::report::Usage;
 use spanlog::{
-    Boundary, CursorOptions, DirectoryOptions, Error, KeyKind, KeyQuery, OptionValue, Options,
-    Position, PropertyFilter, QueueOffset, QueueOptions, ReadLimits, Result, Seek, TagFilter,
-    Thresholds, Usage,
+    CursorOptions, Error, Options, Position, QueueOffset, QueueOptions, ReadLimits, Result,
 };
 
 use crate::batch::MAX_BATCH_BYTES;

@@ -19,10 +19,9 @@
 
 use napi::bindgen_prelude::{BigUint64Array, Uint8Array};
 use serde_json::{Value, json};
-use spanlog::record::{Damage, property};
-use spanlog::{
-    Batch, Bounds, Delivery, Error, ErrorKind, MessageView, ReadStatus, Result, Slice, Stored,
-};
+use spanlog::read::{Bounds, ReadStatus, Slice};
+use spanlog::record::{Damage, MessageView, property};
+use spanlog::{Batch, Delivery, Error, ErrorKind, Result, Stored};
 
 use crate::block;
 use crate::errors::{error_to_json, invalid};

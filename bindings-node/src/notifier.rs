@@ -15,7 +15,7 @@ use napi_derive::napi;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::io::{ioctl_fionbio, read, write};
-use spanlog::disk::start_thread;
+use spanlog::internal::start_thread;
 use spanlog::{Error, ErrorKind, QueueReader, Result, Watch};
 
 use crate::errors::guarded;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use napi::Result;
 use napi_derive::napi;
-use spanlog::disk::start_thread;
+use spanlog::internal::start_thread;
 use spanlog::{Cursor, Error, ErrorKind, Lease};
 
 use crate::arguments::Arguments;

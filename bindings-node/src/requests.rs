@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use spanlog::{
-    Error, Next, PropertyFilter, QueueOffset, ReadLimits, Result, Store, TagFilter, Thresholds,
-};
+use spanlog::config::Thresholds;
+use spanlog::embedding::Next;
+use spanlog::read::{PropertyFilter, TagFilter};
+use spanlog::{Error, QueueOffset, ReadLimits, Result, Store};
 
 use crate::arguments::{Arguments, directory, options, options_to_json};
 use crate::batch::Messages;

@@ -7,7 +7,10 @@ use std::time::Duration;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 use serde_json::{Value, json};
-use spanlog::{Cursor, MessageView, Receipt, StateUpdate, Store, Verification};
+use spanlog::record::MessageView;
+use spanlog::repair::Verification;
+use spanlog::state::StateUpdate;
+use spanlog::{Cursor, Receipt, Store};
 
 use crate::arguments::{self, Arguments};
 use crate::calls::{Calls, FillArgs, FindArgs, ReadArgs};
@@ -76,13 +79,13 @@ pub fn destroy(root: String, options: String) -> AsyncTask<Work> {
 /// Converts any name to a topic.
 #[napi(catch_unwind)]
 pub fn escape_topic(name: String) -> Result<String> {
-    guarded(|| spanlog::escape_topic(&name))
+    guarded(|| spanlog::record::escape_topic(&name))
 }
 
 /// Returns the name that a topic stands for.
 #[napi(catch_unwind)]
 pub fn unescape_topic(topic: String) -> Result<String> {
-    guarded(|| spanlog::unescape_topic(&topic))
+    guarded(|| spanlog::record::unescape_topic(&topic))
 }
 
 /// Returns the fields of a record that are not in its row, as JSON.

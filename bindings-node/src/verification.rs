@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 use serde_json::json;
-use spanlog::Verification;
+use spanlog::repair::Verification;
 
 use crate::arguments::{self, Arguments};
 use crate::errors::guarded;

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
-use spanlog::{MessageView, ReadStatus, Stored};
+use spanlog::Stored;
+use spanlog::read::ReadStatus;
+use spanlog::record::MessageView;
 
 use crate::arguments;
 use crate::errors::into_exception;

@@ -19,7 +19,7 @@ pub fn call<T: Send>(
     py: Python<'_>,
     work: impl FnOnce() -> spanlog::Result<T> + Send,
 ) -> PyResult<T> {
-    let outcome = py.detach(|| spanlog::interruptible(run_signal_handlers, work));
+    let outcome = py.detach(|| spanlog::embedding::interruptible(run_signal_handlers, work));
     let raised = RAISED.take();
     logging::deliver_if_threadless(py);
     match raised {

@@ -8,8 +8,10 @@ use std::time::Duration;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
-use spanlog::disk::{Clock, Deadline, EventFd};
-use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits, Seek};
+use spanlog::disk::Clock;
+use spanlog::internal::{Deadline, EventFd};
+use spanlog::jobs::Seek;
+use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits};
 
 use crate::arguments;
 use crate::calls::{Detached, call};
@@ -62,7 +64,7 @@ pub struct Cursor {
 #[derive(Default)]
 struct Polled {
     messages: Vec<Message>,
-    missed: Vec<spanlog::MissedRange>,
+    missed: Vec<spanlog::jobs::MissedRange>,
     failures: Vec<(u32, Error)>,
 }
 
@@ -203,7 +205,7 @@ fn closed_error() -> Error {
 }
 
 /// Returns the exception for messages that retention deleted.
-fn gone_error(missed: &spanlog::MissedRange) -> PyErr {
+fn gone_error(missed: &spanlog::jobs::MissedRange) -> PyErr {
     into_exception(missed.to_error())
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use spanlog::Usage;
+use spanlog::report::Usage;
 
 use crate::arguments;
 use crate::calls::call;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyo3::prelude::*;
-use spanlog::disk::process_number;
+use spanlog::internal::process_number;
 use spanlog::{Error, ErrorKind};
 
 use crate::calls::{Detached, call};

@@ -119,7 +119,7 @@ impl Queue {
 ///     InvalidError: The name is empty, or the topic would exceed 255 bytes.
 #[pyfunction]
 pub fn escape_topic(#[pyo3(from_py_with = arguments::name)] name: &str) -> PyResult<String> {
-    spanlog::escape_topic(name).map_err(into_exception)
+    spanlog::record::escape_topic(name).map_err(into_exception)
 }
 
 /// Reverses escape_topic.
@@ -134,5 +134,5 @@ pub fn escape_topic(#[pyo3(from_py_with = arguments::name)] name: &str) -> PyRes
 ///     InvalidError: There is no such name.
 #[pyfunction]
 pub fn unescape_topic(#[pyo3(from_py_with = arguments::topic)] topic: &str) -> PyResult<String> {
-    spanlog::unescape_topic(topic).map_err(into_exception)
+    spanlog::record::unescape_topic(topic).map_err(into_exception)
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use pyo3::prelude::*;
-use spanlog::disk::{process_number, start_thread};
+use spanlog::internal::{process_number, start_thread};
 
 /// Maximum number of messages that wait for delivery. Further ones are only counted.
 const MAX_PENDING: usize = 1024;

@@ -12,7 +12,9 @@ use pyo3::exceptions::{PyBufferError, PyValueError};
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString, PyTuple, PyType};
-use spanlog::{Lease, MessageView, Slice};
+use spanlog::Lease;
+use spanlog::read::Slice;
+use spanlog::record::MessageView;
 
 use crate::calls::call;
 use crate::errors::into_exception;

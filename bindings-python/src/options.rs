@@ -9,8 +9,8 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyBool, PyDict, PyInt, PyString};
+use spanlog::config::{DirectoryOptions, OptionInfo, OptionKind, OptionValue, Role, Thresholds};
 use spanlog::quantity::parse_duration_ms;
-use spanlog::{DirectoryOptions, OptionInfo, OptionKind, OptionValue, Role, Thresholds};
 
 use crate::arguments::{Argument, argument_error, items};
 use crate::errors::into_exception;

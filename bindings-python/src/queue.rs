@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use spanlog::{Next, QueueOptions};
+use spanlog::QueueOptions;
+use spanlog::embedding::Next;
 
 use crate::arguments::{self, items};
 use crate::calls::call;

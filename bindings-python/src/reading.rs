@@ -5,9 +5,8 @@ use std::sync::Arc;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
-use spanlog::{
-    Boundary, KeyKind, KeyQuery, Position, PropertyFilter, QueueOffset, ReadLimits, TagFilter,
-};
+use spanlog::read::{Boundary, KeyKind, KeyQuery, PropertyFilter, TagFilter};
+use spanlog::{Position, QueueOffset, ReadLimits};
 
 use crate::arguments;
 use crate::batch::{Batch, CheckedBatch, Messages};
@@ -299,7 +298,8 @@ impl Store {
     ) -> PyResult<Message> {
         let store = self.inner()?;
         let record = call(py, || store.get(Position::new(position)))?;
-        let view = spanlog::MessageView::parse(&record).expect("the core checked the record");
+        let view =
+            spanlog::record::MessageView::parse(&record).expect("the core checked the record");
         Ok(Message::new(Record::Mapped(record.clone()), &view, view.queue_offset().get()))
     }
 

@@ -18,6 +18,6 @@ pub fn report<'py>(py: Python<'py>, report: &impl Serialize) -> Object<'py> {
 }
 
 /// Creates `Bounds`. Faster than `report`, because programs call it often.
-pub fn bounds(py: Python<'_>, bounds: spanlog::Bounds) -> Object<'_> {
+pub fn bounds(py: Python<'_>, bounds: spanlog::read::Bounds) -> Object<'_> {
     object(py, "Bounds", (bounds.min.get(), bounds.max.get()))
 }

@@ -3,7 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyDict, PyMapping};
-use spanlog::StateUpdate;
+use spanlog::state::StateUpdate;
 
 use crate::arguments::{self, Argument, argument_error};
 use crate::new_message::Body;

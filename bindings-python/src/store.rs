@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use spanlog::{Next, Options, Position, QueueOffset, Task};
+use spanlog::embedding::{Next, Task};
+use spanlog::{Options, Position, QueueOffset};
 
 use crate::calls::call;
 use crate::errors::into_exception;
@@ -242,7 +243,7 @@ impl Store {
         #[pyo3(from_py_with = arguments::progress)] progress: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let store = self.inner()?;
-        let verification = call(py, || spanlog::Verification::of(store))?;
+        let verification = call(py, || spanlog::repair::Verification::of(store))?;
         run_verification(py, verification, progress)
     }
 

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use pyo3::prelude::*;
-use spanlog::{Options, Verification};
+use spanlog::Options;
+use spanlog::repair::Verification;
 
 use crate::arguments;
 use crate::calls::call;

@@ -4,7 +4,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use spanlog::disk::{Deadline, wait_readable};
+use spanlog::internal::{Deadline, wait_readable};
 
 use crate::arguments;
 use crate::calls::{Detached, call};
@@ -41,7 +41,7 @@ pub fn wait_or_sleep(
         if let Some(end) = end.filter(|_| waited >= IDLE_AFTER) {
             // The slices work without descriptors, and report an error that concerns them too.
             drop(sleep(end));
-            if spanlog::is_interrupted() {
+            if spanlog::internal::is_interrupted() {
                 return Ok(None);
             }
             slice = slice.min(end.remaining()).max(Duration::from_millis(1));
@@ -49,14 +49,14 @@ pub fn wait_or_sleep(
         waited += slice;
         Ok(wait(slice)?.then_some(()))
     };
-    Ok(call(py, || spanlog::wait_in_slices(timeout, wait_once))?.is_some())
+    Ok(call(py, || spanlog::internal::wait_in_slices(timeout, wait_once))?.is_some())
 }
 
 /// Sleeps until a descriptor is readable, a signal handler raises an exception, or `end`.
 pub fn sleep_on<const N: usize>(descriptors: [BorrowedFd<'_>; N], end: Deadline) {
     while !end.remaining().is_zero()
         && !wait_readable(descriptors, end.remaining().min(SIGNAL_CHECK))
-        && !spanlog::is_interrupted()
+        && !spanlog::internal::is_interrupted()
     {}
 }
 

@@ -13,8 +13,9 @@ use clap::{Args, value_parser};
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 use serde_json::{Value, json};
-use spanlog::record::java_hash;
-use spanlog::{Error, ErrorKind, Message, MessageView, Position, Receipt, Store};
+use spanlog::internal::record::java_hash;
+use spanlog::record::MessageView;
+use spanlog::{Error, ErrorKind, Message, Position, Receipt, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;

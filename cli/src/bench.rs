@@ -9,7 +9,8 @@ use anstyle::Style;
 use clap::{Args, value_parser};
 use indicatif::{HumanBytes, HumanCount, ProgressBar};
 use serde_json::json;
-use spanlog::{Message, QueueOffset, ReadLimits, ReadStatus, Result, Store, quantity};
+use spanlog::read::ReadStatus;
+use spanlog::{Message, QueueOffset, ReadLimits, Result, Store, quantity};
 
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;

@@ -7,7 +7,8 @@ pub mod topics;
 use std::path::PathBuf;
 
 use serde_json::{Map, Value};
-use spanlog::{Disk, OsDisk, Result, Store};
+use spanlog::disk::{Disk, OsDisk};
+use spanlog::{Result, Store};
 
 /// A JSON object.
 pub type Object = Map<String, Value>;

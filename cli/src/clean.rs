@@ -8,7 +8,7 @@ use anstyle::{AnsiColor, Style};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::retention::{CleanPlan, Reason, SegmentDecision};
+use spanlog::report::{CleanPlan, Reason, SegmentDecision};
 use spanlog::{Position, Store};
 
 use crate::failure::{Failure, Outcome};

@@ -15,7 +15,8 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use spanlog::{DeleteHours, DirectoryOptions, Durability, Error, ErrorKind, Options, Role};
+use spanlog::config::{DeleteHours, DirectoryOptions, Role};
+use spanlog::{Durability, Error, ErrorKind, Options};
 
 use crate::failure::{Failure, Outcome};
 use crate::lines::read_whole;

@@ -1,6 +1,6 @@
 //! Tests for reading broker configuration files.
 
-use spanlog::Thresholds;
+use spanlog::config::Thresholds;
 
 use super::*;
 

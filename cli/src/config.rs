@@ -4,7 +4,8 @@ use std::path::Path;
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{Error, ErrorKind, OptionChange, OptionInfo, OptionScope, Options, Store};
+use spanlog::config::{OptionChange, OptionInfo, OptionScope};
+use spanlog::{Error, ErrorKind, Options, Store};
 
 use crate::directory;
 use crate::failure::{Failure, Outcome};
@@ -156,7 +157,7 @@ fn show(mut target: Target, changes: &[OptionChange], output: &mut Output) -> Ou
 fn print_json(store: &Store, changes: &[OptionChange], output: &mut Output) -> Outcome<()> {
     let mut options = store.options().values();
     options.retain(|name, _| lasting(Options::LIST).any(|option| option.name == *name));
-    let directory = |disk: spanlog::DirectoryReport| {
+    let directory = |disk: spanlog::report::DirectoryReport| {
         let thresholds = disk.thresholds.to_string();
         json!({"path": disk.path.to_string_lossy(), "role": disk.role, "thresholds": thresholds})
     };

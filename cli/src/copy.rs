@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::{ErrorKind, Options, Position, Store, StoreCopy, Verification, quantity};
+use spanlog::repair::{StoreCopy, Verification};
+use spanlog::{ErrorKind, Options, Position, Store, quantity};
 
 use crate::directory;
 use crate::failure::{Failure, Outcome};

@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::json;
-use spanlog::{CursorReport, Error, JobCounts, Lag, QueueOffset, Seek, Store};
+use spanlog::jobs::Seek;
+use spanlog::report::{CursorReport, JobCounts, Lag};
+use spanlog::{Error, QueueOffset, Store};
 
 use self::name::CursorName;
 use crate::failure::{Failure, Outcome};

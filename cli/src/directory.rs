@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use spanlog::{DirectoryOptions, Result, Thresholds};
+use spanlog::Result;
+use spanlog::config::{DirectoryOptions, Thresholds};
 
 /// Returns a parser that accepts valid directories.
 pub fn parser() -> impl TypedValueParser<Value = OsString> {

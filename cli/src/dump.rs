@@ -7,7 +7,9 @@ use anstyle::{AnsiColor, Style};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, value_parser};
 use serde_json::json;
-use spanlog::{DescribeOptions, Element, FileKind, MessageView, OsDisk, StoreFile, describe_file};
+use spanlog::disk::OsDisk;
+use spanlog::record::MessageView;
+use spanlog::repair::{DescribeOptions, Element, FileKind, StoreFile, describe_file};
 
 use crate::failure::{Failure, Outcome};
 use crate::message::time_text;

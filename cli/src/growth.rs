@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use spanlog::Role;
+use spanlog::config::Role;
 
 use crate::status::Reports;
 use crate::totals::Totals;

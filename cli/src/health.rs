@@ -4,7 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Serialize, Serializer};
-use spanlog::{DirectoryReport, ErrorKind, Loss, Replication, ReplicationState, Role};
+use spanlog::ErrorKind;
+use spanlog::config::Role;
+use spanlog::report::{DirectoryReport, Loss, Replication, ReplicationState};
 
 use crate::failure::{Cause, Failure};
 use crate::losses;

@@ -8,7 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::json;
-use spanlog::{FileKind, Message, MessageView, OsDisk, Store, describe_file};
+use spanlog::disk::OsDisk;
+use spanlog::record::MessageView;
+use spanlog::repair::{FileKind, describe_file};
+use spanlog::{Message, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;

@@ -5,7 +5,7 @@ mod metrics;
 use anstyle::{AnsiColor, Style};
 use clap::{Arg, Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount};
-use spanlog::Inspection;
+use spanlog::report::Inspection;
 
 use crate::disks::directory_table;
 use crate::failure::Outcome;

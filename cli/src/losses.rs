@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use indicatif::{HumanBytes, HumanCount};
-use spanlog::Loss;
+use spanlog::report::Loss;
 
 use crate::message::time_text;
 use crate::output::counted;

@@ -9,8 +9,7 @@ use anstyle::{AnsiColor, Style};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use spanlog::MessageView;
-use spanlog::record::{property, sys_flag};
+use spanlog::record::{MessageView, property, sys_flag};
 
 use crate::escape::visible;
 use crate::failure::Outcome;

@@ -6,7 +6,8 @@ use std::marker::PhantomData;
 
 use clap::builder::ValueParser;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use spanlog::{OptionInfo, OptionKind, OptionScope, Options, QueueOptions, Result};
+use spanlog::config::{OptionInfo, OptionKind, OptionScope};
+use spanlog::{Options, QueueOptions, Result};
 
 /// Options that have no flag, because each command sets them itself.
 const WITHOUT_FLAG: [&str; 3] = ["create", "background", "deliver"];

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use spanlog::{Error, ErrorKind, Next, ParkedMessage, Store, Task, quantity};
+use spanlog::embedding::{Next, Task};
+use spanlog::report::ParkedMessage;
+use spanlog::{Error, ErrorKind, Store, quantity};
 
 use crate::failure::Outcome;
 use crate::message::time_text;

@@ -1,7 +1,9 @@
 //! `spanlog query`: finds messages by key, ID, tag or position.
 
 use clap::{Args, ValueEnum, value_parser};
-use spanlog::{Error, ErrorKind, KeyKind, KeyQuery, MessageView, Position, Store};
+use spanlog::read::{KeyKind, KeyQuery};
+use spanlog::record::MessageView;
+use spanlog::{Error, ErrorKind, Position, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::message::{self, time_ms};
@@ -84,7 +86,11 @@ impl QueryArgs {
         let Some(topic) = &self.topic else {
             return Err(Failure::usage("--topic is required, except with --by position"));
         };
-        let query = KeyQuery::new().from_ms(self.since.unwrap_or(i64::MIN)).to_ms(self.until.unwrap_or(i64::MAX)).max_messages(if self.body { 1 } else { self.count as usize }).kind(kind);
+        let query = KeyQuery::new()
+            .from_ms(self.since.unwrap_or(i64::MIN))
+            .to_ms(self.until.unwrap_or(i64::MAX))
+            .max_messages(if self.body { 1 } else { self.count as usize })
+            .kind(kind);
         let mut batch = store.query(topic, &self.value, &query)?;
         if self.by == By::Id && batch.is_empty() {
             // RocketMQ's message ID contains the position, and is in no index.

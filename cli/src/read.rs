@@ -7,7 +7,11 @@ use std::time::{Duration, Instant};
 use clap::{Args, value_parser};
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::{ErrorKind, MessageView, OnDamage, PropertyFilter, QueueReport, Store, TagFilter};
+use spanlog::config::OnDamage;
+use spanlog::read::{PropertyFilter, TagFilter};
+use spanlog::record::MessageView;
+use spanlog::report::QueueReport;
+use spanlog::{ErrorKind, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;

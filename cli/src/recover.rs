@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{Damaged, Recovery};
+use spanlog::report::{Damaged, Recovery};
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{RepairAction, RepairPlan, Verification};
+use spanlog::repair::{RepairAction, RepairPlan, Verification};
 
 use crate::failure::{Failure, Outcome};
 use crate::opening::{StoreArgs, Target};

@@ -4,7 +4,7 @@ mod truncate;
 
 use clap::{Arg, Args, Subcommand};
 use serde_json::{Value, json};
-use spanlog::{FollowerReport, Replication, ReplicationState};
+use spanlog::report::{FollowerReport, Replication, ReplicationState};
 
 use crate::failure::{Failure, Outcome};
 use crate::opening::{StoreArgs, Target};

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use spanlog::{ErrorKind, Options, Replication, Store};
+use spanlog::report::Replication;
+use spanlog::{ErrorKind, Options, Store};
 use spanlog_etcd::{Agent, EtcdArgs};
 
 use crate::failure::{Cause, Failure, Outcome};

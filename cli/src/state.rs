@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use spanlog::{Error, ErrorKind, StateEntry, StateUpdate, quantity};
+use spanlog::state::{StateEntry, StateUpdate};
+use spanlog::{Error, ErrorKind, quantity};
 
 use crate::failure::Outcome;
 use crate::message::{body_text, text_or_base64, time_text};

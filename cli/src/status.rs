@@ -9,10 +9,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use humantime::{format_duration, parse_duration};
 use indicatif::HumanBytes;
-use spanlog::{
-    CleanPlan, CursorReport, DeletedSegment, Error, ErrorKind, Inspection, Metrics, MoveReport,
-    Observer, Options, Replication, Role,
+use spanlog::config::Role;
+use spanlog::report::{
+    CleanPlan, CursorReport, DeletedSegment, Inspection, Metrics, MoveReport, Observer, Replication,
 };
+use spanlog::{Error, ErrorKind, Options};
 
 use crate::failure::{Cause, Failure, Outcome};
 use crate::logger;

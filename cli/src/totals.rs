@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use indicatif::HumanBytes;
 use serde::Serialize;
-use spanlog::{DirectoryReport, Role, Usage};
+use spanlog::config::Role;
+use spanlog::report::{DirectoryReport, Usage};
 
 use crate::status::Reports;
 

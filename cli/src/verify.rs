@@ -5,7 +5,8 @@ use std::time::Instant;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use indicatif::HumanBytes;
-use spanlog::{ErrorKind, Finding, Verification, VerificationReport};
+use spanlog::ErrorKind;
+use spanlog::repair::{Finding, Verification, VerificationReport};
 
 use crate::escape::visible;
 use crate::failure::{Failure, Outcome};

@@ -96,14 +96,14 @@ pub struct Finding {
     /// The number of affected bytes; 0 if the finding is about the whole file.
     pub len_bytes: u64,
     /// The affected range of the log, if there is one.
-    pub range: Option<Range<u64>>,
+    pub range: Option<Range<Position>>,
     /// Description for people.
     pub text: String,
 }
 
 impl VerificationReport {
     /// Returns the report for the `Corrupt` error of
-    /// [`Verification::new`](crate::Verification::new). Without the registry, the directories are
+    /// [`Verification::new`](crate::repair::Verification::new). Without the registry, the directories are
     /// unknown and nothing else can be verified.
     #[must_use]
     pub fn of_corrupt_registry(error: &Error) -> Self {
@@ -139,7 +139,7 @@ impl Finding {
     }
 
     /// Sets the affected range of the log.
-    pub(crate) fn with_range(self, range: Range<u64>) -> Self {
+    pub(crate) fn with_range(self, range: Range<Position>) -> Self {
         Self { range: Some(range), ..self }
     }
 

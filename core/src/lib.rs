@@ -1,16 +1,48 @@
-//! An embedded, persistent message log. Most programs need three calls: open, write and read.
+//! An embedded, persistent message log on one disk or many.
 //!
-//! | | [`Queue`] | [`Store`] |
-//! |---|---|---|
-//! | open | [`Queue::open`] | [`Store::open`] |
-//! | write | [`Queue::push`] | [`Store::append`] |
-//! | read | [`Queue::pop`] | [`Store::read`] |
+//! | for | open | write | read |
+//! |---|---|---|---|
+//! | topics and their history | [`Store::open`] | [`Store::append`] | [`Store::messages`] |
+//! | jobs with retries | [`Store::cursor`] | [`Cursor::put`] | [`Cursor::get`] |
+//! | a buffer of a fixed size | [`Queue::open`] | [`Queue::push`] | [`Queue::pop`] |
 //!
-//! # Queue or store?
+//! A [`Store`] keeps messages by topic for a retention period, and finds them by offset, time, tag
+//! or key. Its files are those of Apache RocketMQ.
 //!
-//! Use a [`Queue`] to pass records from one part of a program to another. It is a single stream
-//! with a fixed limit on disk space, and it keeps each record until every reader has acknowledged
-//! it.
+//! ```
+//! use spanlog::{Message, Options, QueueOffset, Store};
+//!
+//! # let dir = tempfile::tempdir().unwrap();
+//! # let path = dir.path();
+//! let store = Store::open(path, Options::new())?;
+//! store.append(&Message::new("orders", 0, b"tea").tags("drink"))?;
+//! for message in store.messages("orders", 0, QueueOffset::ZERO) {
+//!     assert_eq!(message?.body(), b"tea");
+//! }
+//! store.close()?;
+//! # Ok::<(), spanlog::Error>(())
+//! ```
+//!
+//! A [`Cursor`] of a store delivers each message of a topic to one of its workers, until it is
+//! acknowledged.
+//!
+//! ```
+//! use std::time::Duration;
+//! use spanlog::{CursorOptions, Options, Store};
+//!
+//! # let dir = tempfile::tempdir().unwrap();
+//! # let store = Store::open(dir.path(), Options::new())?;
+//! let jobs = store.cursor("images", "resizer", CursorOptions::new().max_attempts(5))?;
+//! jobs.put(b"17.png")?;
+//! while let Some(job) = jobs.get(Duration::ZERO)? {
+//!     assert_eq!(job.body(), b"17.png");
+//!     jobs.ack(job.lease())?;
+//! }
+//! # Ok::<(), spanlog::Error>(())
+//! ```
+//!
+//! A [`Queue`] is a single stream with a fixed limit on disk space. It keeps each record until
+//! every reader has acknowledged it.
 //!
 //! ```
 //! use std::time::Duration;
@@ -22,119 +54,74 @@
 //! queue.push(b"tea")?;
 //! while let Some(record) = queue.pop(Duration::ZERO)? {
 //!     assert_eq!(&*record.body, b"tea");
-//!     queue.ack_up_to(record.end)?; // records that are not acknowledged are read again after a restart
+//!     queue.ack_up_to(record.end)?; // otherwise it is popped again after a restart
 //! }
 //! queue.close()?;
-//! # Ok::<(), spanlog::Error>(())
-//! ```
-//!
-//! Use a [`Store`] to keep messages by topic for a retention period, to find them by offset, time,
-//! tag or key, or to share files with Apache RocketMQ, whose format it reads and writes.
-//!
-//! ```
-//! use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
-//!
-//! # let dir = tempfile::tempdir().unwrap();
-//! # let path = dir.path();
-//! let store = Store::open(path, Options::new())?;
-//! store.append(&Message::new("orders", 0, b"tea").tags("drink"))?;
-//! let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new())?;
-//! for stored in &batch {
-//!     assert_eq!(&*stored.decode_verified()?.body()?, b"tea");
-//! }
-//! store.close()?;
 //! # Ok::<(), spanlog::Error>(())
 //! ```
 //!
 //! # Durability
 //!
 //! Records survive a crash of the process as soon as the call that wrote them returns. They survive
-//! a power failure once they are flushed to disk: [`Durability`] and [`QueueDurability`] control
-//! when that happens, and [`Store::append_durable`] waits for it.
+//! a power failure once they are flushed to disk: [`Durability`] and [`config::QueueDurability`]
+//! control when that happens, and [`Store::append_durable`] waits for it.
 //!
-//! # Errors
+//! # Threads and async
+//!
+//! All handles are `Clone`, `Send` and `Sync`, and all calls block. In tokio, move a clone into
+//! `spawn_blocking` for calls that wait for the disk or for a message. To wait without a thread,
+//! poll the descriptor of a [`Watch`] or a [`QueueReader`], as `examples/rust/with_tokio.rs` in the
+//! repository does. Neither needs `unsafe`.
+//!
+//! # Errors and times
 //!
 //! Every fallible function returns an [`Error`]. Its [`ErrorKind`] determines how to react.
 //!
-//! # Modules
-//!
-//! * [`retention`]: the disk policy, which decides when segments are deleted and appends refused.
-//! * [`record`]: encodes and decodes messages in RocketMQ's format.
-//! * [`disk`]: the interface to the operating system, with an in-memory implementation for tests.
-//! * [`quantity`]: parses sizes, durations and ratios.
+//! An argument for a length of time is a [`Duration`](std::time::Duration). A point in time is a
+//! number of milliseconds since 1970, as in the file format, and its name ends with `_ms`.
 #![deny(unsafe_code)]
+#![warn(clippy::exhaustive_structs)]
+
+pub mod config;
+pub mod disk;
+pub mod embedding;
+#[doc(hidden)]
+pub mod internal;
+pub mod jobs;
+pub mod read;
+pub mod record;
+pub mod repair;
+pub mod report;
+pub mod state;
 
 mod cursor;
 mod delay;
 mod describe;
-pub mod disk;
 mod encoding;
 mod filter;
 mod finding;
 mod handle;
 mod host;
-#[doc(hidden)]
-pub mod journal;
+mod journal;
 mod operations;
 mod options;
 mod queue;
-pub mod record;
 mod replication;
-pub mod retention;
 mod sharing;
 mod store;
 mod timer;
 mod verify;
 
 pub use spanlog_engine::append::Receipt;
-pub use spanlog_engine::background::Next;
-#[doc(hidden)]
-pub use spanlog_engine::base::bytes;
 pub use spanlog_engine::base::offsets::{Position, QueueOffset};
-pub use spanlog_engine::cleaner::DeletedSegment;
-pub use spanlog_engine::consume_queue::{Bounds, TagFilter};
-pub use spanlog_engine::directory::OptionChange;
 pub use spanlog_engine::error::{Error, ErrorKind, Result};
-pub use spanlog_engine::key_index::KeyKind;
-pub use spanlog_engine::layout::{FileKind, IfBad, StoreFile};
-pub use spanlog_engine::log::Damaged;
-pub use spanlog_engine::losses::{Loss, LostMessages, Restoration};
-pub use spanlog_engine::mover::MoveReport;
-pub use spanlog_engine::options::{
-    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, OptionScope,
-    OptionValue, Placement, Quantifier, Role, Thresholds,
-};
+pub use spanlog_engine::options::Durability;
 #[doc(inline)]
 pub use spanlog_engine::quantity;
-pub use spanlog_engine::read::{
-    Batch, BatchIter, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored,
-};
-pub use spanlog_engine::recovery::Recovery;
+pub use spanlog_engine::read::{Batch, ReadLimits, Stored};
+pub use spanlog_engine::record::Message;
 
-pub use cursor::{
-    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivered, Delivery, DeliveryIter,
-    JobCounts, JobReport, JobState, Lag, Lease, MissedRange, Seek,
-};
-pub use delay::ParkedMessage;
-pub use describe::{DescribeOptions, Element, Elements, describe_file};
-pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
-pub use finding::{Finding, FindingKind, VerificationReport};
-#[doc(hidden)]
-pub use handle::PerProcess;
-pub use handle::{Cursor, Job, Messages, Observer, OwnedMessage, Queue, QueueReader, Store, Watch};
-pub use host::*;
-pub use options::{AddressSet, Options};
-pub use queue::{
-    MAX_READER_NAME_BYTES, MAX_READERS, OnFull, QueueBatch, QueueBatchIter, QueueDurability,
-    QueueOptions, QueueRecord, QueueRecovery, QueueStat, ReaderStat,
-};
-pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
-pub use replication::{
-    Assignment, FollowerReport, NodeRole, Promotion, Replication, ReplicationState,
-};
-pub use retention::{CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage};
-pub use sharing::interruptible;
-#[doc(hidden)]
-pub use sharing::{is_interrupted, wait_in_slices};
-pub use store::Task;
-pub use verify::{Progress, RepairAction, RepairPlan, StoreCopy, Verification};
+pub use cursor::{CursorOptions, Delivery, Lease};
+pub use handle::{Cursor, Job, OwnedMessage, Queue, QueueReader, Store, Watch};
+pub use options::Options;
+pub use queue::{QueueBatch, QueueOptions, QueueRecord};

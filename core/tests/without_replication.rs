@@ -4,7 +4,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::{Clock, Disk, ErrorKind, MemDisk, Message, Options, Result, Store};
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::{ErrorKind, Message, Options, Result, Store};
 
 fn open(disk: &Arc<MemDisk>, options: Options) -> Result<Store> {
     Store::open_on(disk.clone(), Arc::new(Clock::system()), "/store", options.segment_size(4096))

@@ -5,8 +5,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
-use spanlog::disk::start_thread;
-use spanlog::{Disk, Error, ErrorKind, Options, OsDisk, Replication, Result, Store};
+use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::start_thread;
+use spanlog::report::Replication;
+use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::{EtcdArgs, invalid};
 use crate::decide::{Decider, Decision};

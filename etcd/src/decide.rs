@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spanlog::ReplicationState::Leading;
-use spanlog::{Assignment, FollowerReport, NodeRole, Promotion, Replication};
+use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::report::ReplicationState::Leading;
+use spanlog::report::{FollowerReport, Promotion, Replication};
 
 use crate::keys::{Group, Node, Progress, View};
 

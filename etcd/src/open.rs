@@ -4,7 +4,8 @@ use std::path::{self, Path};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use spanlog::{Error, ErrorKind, Options, OsDisk, Result, Store};
+use spanlog::disk::OsDisk;
+use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::EtcdArgs;
 use crate::decide::has_whole_log;

@@ -16,7 +16,7 @@ use etcd_client::{
     GetOptions, Identity, KeyValue, PutOptions, TlsOptions, Txn, TxnOp, WatchOptions,
 };
 use serde::Serialize;
-use spanlog::disk::without_signals;
+use spanlog::internal::without_signals;
 use spanlog::{Error, ErrorKind, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;

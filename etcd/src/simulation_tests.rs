@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use spanlog::ReplicationState::{Leading, Waiting};
-use spanlog::{Assignment, FollowerReport, NodeRole, Position, Promotion, Replication};
+use spanlog::Position;
+use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::report::ReplicationState::{Leading, Waiting};
+use spanlog::report::{FollowerReport, Promotion, Replication};
 
 use crate::decide::Decider;
 use crate::keys::{Group, View};

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use spanlog::{DirectoryOptions, Message, Options, Placement, Result, Store, Thresholds};
+use spanlog::config::{DirectoryOptions, Placement, Thresholds};
+use spanlog::{Message, Options, Result, Store};
 
 fn main() -> Result<()> {
     let root = PathBuf::from(std::env::args().nth(1).unwrap_or_else(|| "many-disks-store".into()));

@@ -1,6 +1,7 @@
 //! Background work that the caller runs.
 
-use spanlog_core::{Next, Store, Task};
+use spanlog_core::Store;
+use spanlog_core::embedding::{Next, Task};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -1,6 +1,8 @@
 //! Batches: the messages found by one read.
 
-use spanlog_core::{Batch, MessageView, ReadStatus, Result, Slice};
+use spanlog_core::read::{ReadStatus, Slice};
+use spanlog_core::record::MessageView;
+use spanlog_core::{Batch, Result};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

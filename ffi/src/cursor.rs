@@ -3,7 +3,8 @@
 use std::ffi::c_char;
 use std::time::Duration;
 
-use spanlog_core::{Cursor, CursorOptions, QueueOffset, Result, Seek};
+use spanlog_core::jobs::Seek;
+use spanlog_core::{Cursor, CursorOptions, QueueOffset, Result};
 
 use crate::delivery::{self, spanlog_delivery, spanlog_lease};
 use crate::error::spanlog_error;
@@ -194,7 +195,7 @@ pub extern "C" fn spanlog_cursor_poll(
             return Err(invalid("`tags` and `where` must be set when the cursor is opened"));
         }
         // Freeing the handle waits only for one slice.
-        let found = spanlog_core::wait_in_slices(timeout(timeout_ms), |slice| {
+        let found = spanlog_core::internal::wait_in_slices(timeout(timeout_ms), |slice| {
             let delivery = self::cursor(cursor)?.poll(request.limits, slice)?;
             let is_empty = delivery.is_empty() && delivery.missed().is_empty();
             Ok((!is_empty).then_some(delivery))

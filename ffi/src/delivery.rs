@@ -3,7 +3,8 @@
 use std::ffi::{CString, c_char};
 use std::os::unix::ffi::OsStrExt;
 
-use spanlog_core::{Delivered, Delivery, Error, Lease, MissedRange, QueueOffset, Result};
+use spanlog_core::jobs::{Delivered, MissedRange};
+use spanlog_core::{Delivery, Error, Lease, QueueOffset, Result};
 
 use crate::error::c_text;
 use crate::handle::Table;

@@ -2,7 +2,8 @@
 
 use std::ffi::c_char;
 
-use spanlog_core::{DirectoryOptions, Usage};
+use spanlog_core::config::DirectoryOptions;
+use spanlog_core::report::Usage;
 
 use crate::error::spanlog_error;
 use crate::guard::call;

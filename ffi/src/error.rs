@@ -3,7 +3,7 @@
 use std::ffi::{CStr, CString, c_char};
 use std::os::unix::ffi::OsStrExt;
 
-use spanlog_core::disk::is_out_of_resources;
+use spanlog_core::internal::is_out_of_resources;
 use spanlog_core::{Error, Result};
 
 use crate::handle::Table;

@@ -12,7 +12,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 
-use spanlog_core::disk::process_number;
+use spanlog_core::internal::process_number;
 use spanlog_core::{Error, ErrorKind, Result};
 
 /// Number of bits of a handle that contain the slot.

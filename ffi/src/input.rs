@@ -14,7 +14,7 @@ use std::path::Path;
 use std::slice;
 use std::str::Utf8Error;
 
-use spanlog_core::bytes::{REPEAT_BYTE, all_words};
+use spanlog_core::internal::bytes::{REPEAT_BYTE, all_words};
 use spanlog_core::{Error, Result};
 
 /// Returns an error about an argument.

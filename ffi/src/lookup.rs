@@ -2,7 +2,8 @@
 
 use std::ffi::c_char;
 
-use spanlog_core::{Boundary, KeyKind, KeyQuery, Position, Result};
+use spanlog_core::read::{Boundary, KeyKind, KeyQuery};
+use spanlog_core::{Position, Result};
 
 use crate::batch::{self, spanlog_batch};
 use crate::error::spanlog_error;

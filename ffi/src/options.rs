@@ -5,7 +5,9 @@ use std::ffi::c_char;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use spanlog_core::{JobState, Result, Role};
+use spanlog_core::Result;
+use spanlog_core::config::Role;
+use spanlog_core::jobs::JobState;
 
 use crate::input::{In, invalid};
 

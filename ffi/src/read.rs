@@ -2,7 +2,8 @@
 
 use std::ffi::c_char;
 
-use spanlog_core::{Bounds, PropertyFilter, QueueOffset, ReadLimits, Result, TagFilter};
+use spanlog_core::read::{Bounds, PropertyFilter, TagFilter};
+use spanlog_core::{QueueOffset, ReadLimits, Result};
 
 use crate::batch::{self, spanlog_batch};
 use crate::error::spanlog_error;

@@ -164,7 +164,7 @@ pub extern "C" fn spanlog_reader_pop_many(
         let max_records = if max_records == 0 { 256 } else { max_records };
         let max_bytes = if max_bytes == 0 { 1 << 20 } else { max_bytes };
         // Freeing the handle waits only for one slice.
-        let found = spanlog_core::wait_in_slices(timeout(timeout_ms), |slice| {
+        let found = spanlog_core::internal::wait_in_slices(timeout(timeout_ms), |slice| {
             let mut batch = QueueBatch::default();
             let count =
                 self::reader(reader)?.pop_into(&mut batch, max_records, max_bytes, slice)?;
@@ -302,8 +302,8 @@ pub extern "C" fn spanlog_reader_skip_damaged(
         let Some(range) = self::reader(reader)?.skip_damaged()? else {
             return Ok(spanlog_status::End);
         };
-        from.write(range.start);
-        to.write(range.end);
+        from.write(range.start.get());
+        to.write(range.end.get());
         Ok(spanlog_status::Ok)
     })
 }

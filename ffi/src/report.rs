@@ -3,7 +3,8 @@
 use std::ffi::{CString, c_char};
 
 use serde::Serialize;
-use spanlog_core::{Options, QueueOptions, Result, Watermarks};
+use spanlog_core::report::Watermarks;
+use spanlog_core::{Options, QueueOptions, Result};
 
 use crate::cursor::{cursor, spanlog_cursor};
 use crate::error::{c_text, spanlog_error};

@@ -3,7 +3,8 @@
 use std::ffi::{c_char, c_void};
 use std::time::Duration;
 
-use spanlog_core::{Error, ErrorKind, Result, StateUpdate};
+use spanlog_core::state::StateUpdate;
+use spanlog_core::{Error, ErrorKind, Result};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

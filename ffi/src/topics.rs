@@ -38,7 +38,7 @@ pub extern "C" fn spanlog_escape_topic(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        write(topic.required("topic")?, &spanlog_core::escape_topic(name.text("name")?)?)
+        write(topic.required("topic")?, &spanlog_core::record::escape_topic(name.text("name")?)?)
     })
 }
 
@@ -52,6 +52,6 @@ pub extern "C" fn spanlog_unescape_topic(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        write(name.required("name")?, &spanlog_core::unescape_topic(topic.text("topic")?)?)
+        write(name.required("name")?, &spanlog_core::record::unescape_topic(topic.text("topic")?)?)
     })
 }

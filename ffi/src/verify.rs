@@ -3,7 +3,9 @@
 use std::ffi::c_char;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use spanlog_core::{Options, PerProcess, Result, Verification};
+use spanlog_core::internal::PerProcess;
+use spanlog_core::repair::Verification;
+use spanlog_core::{Options, Result};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::ffi::c_char;
 
-use spanlog_core::record::{MAX_DECOMPRESSED_BYTES, property};
-use spanlog_core::{MessageView, Result};
+use spanlog_core::Result;
+use spanlog_core::record::{MAX_DECOMPRESSED_BYTES, MessageView, property};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

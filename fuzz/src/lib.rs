@@ -8,16 +8,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::journal::write_file;
-use spanlog::disk::slots::{Slots, decode_slots};
-use spanlog::disk::{Clock, Disk};
-use spanlog::record::{
-    Content, MessageView, classify, classify_structure, find_properties, resync, split_properties,
+use spanlog::config::OnDamage;
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::record::{
+    Content, classify, classify_structure, find_properties, resync, split_properties,
 };
-use spanlog::{
-    CursorOptions, KeyQuery, MemDisk, Message, OnDamage, Options, PropertyFilter, QueueOffset,
-    ReadLimits, RepairPlan, Store, TagFilter, Verification,
-};
+use spanlog::internal::slots::{Slots, decode_slots};
+use spanlog::internal::write_journal;
+use spanlog::read::{KeyQuery, PropertyFilter, TagFilter};
+use spanlog::record::MessageView;
+use spanlog::repair::{RepairPlan, Verification};
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 
 // The command is not a library, so its configuration parser is included as source.
 #[allow(dead_code)]
@@ -239,7 +240,7 @@ pub fn cursors(data: &[u8]) {
     store.close().expect("close failed");
     let values = [("orders/a/0", data), ("orders/b", data), ("orders/b/0", data)];
     let values = values.map(|(key, value)| (key.to_owned(), value.to_vec()));
-    write_file(disk.as_ref(), path, values.into()).expect("cannot replace the journal");
+    write_journal(disk.as_ref(), path, values.into()).expect("cannot replace the journal");
     for _ in 0..2 {
         consume(&open().expect("cursors must not prevent opening a store"));
         repair(&disk);

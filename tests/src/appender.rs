@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use spanlog::{Durability, Options, Placement, QueueOffset, ReadLimits, ReadStatus, Store};
+use spanlog::config::Placement;
+use spanlog::read::ReadStatus;
+use spanlog::{Durability, Options, QueueOffset, ReadLimits, Store};
 
 /// The only topic.
 pub const TOPIC: &str = "killed";

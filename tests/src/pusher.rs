@@ -4,7 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{QueueDurability, QueueOptions};
+use spanlog::QueueOptions;
+use spanlog::config::QueueDurability;
 
 /// Returns the options of both processes: three directories and small segments.
 #[must_use]

@@ -8,11 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use spanlog::config::{OnFull, Placement, QueueDurability};
 use spanlog::disk::{Clock, Disk, MemDisk};
-use spanlog::{
-    Error, OnFull, Placement, Position, Queue, QueueBatch, QueueDurability, QueueOptions,
-    QueueReader,
-};
+use spanlog::{Error, Position, Queue, QueueBatch, QueueOptions, QueueReader};
 
 use crate::fault_disk::{FaultDisk, SilentFault};
 use crate::simulation::describe;

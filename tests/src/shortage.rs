@@ -8,10 +8,11 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use spanlog::config::QueueDurability;
 use spanlog::disk::OsDisk;
+use spanlog::read::KeyQuery;
 use spanlog::{
-    Durability, Error, KeyQuery, Message, Options, Queue, QueueDurability, QueueOffset,
-    QueueOptions, ReadLimits, Store,
+    Durability, Error, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store,
 };
 
 use crate::small_store;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::disk::{Clock, Disk};
-use spanlog::{Error, Message, Options, QueueOffset, ReadLimits, ReadStatus, Receipt, Store};
+use spanlog::read::ReadStatus;
+use spanlog::{Error, Message, Options, QueueOffset, ReadLimits, Receipt, Store};
 
 /// The root directory.
 pub const ROOT: &str = "/store";

@@ -9,7 +9,8 @@ use rocketmq_proxy::v2::Code;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spanlog::record::{check_topic, is_system_topic};
-use spanlog::{Error, ErrorKind, Result, StateUpdate, Store};
+use spanlog::state::StateUpdate;
+use spanlog::{Error, ErrorKind, Result, Store};
 
 use crate::status::{Refusal, Reply};
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
-use spanlog::{Batch, Boundary, Bounds, QueueOffset, ReadLimits, ReadStatus, Seek};
+use spanlog::jobs::Seek;
+use spanlog::read::{Boundary, Bounds, ReadStatus};
+use spanlog::{Batch, QueueOffset, ReadLimits};
 use tokio::time::Instant;
 
 use crate::broker::Broker;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
-use spanlog::ReplicationState;
+use spanlog::report::ReplicationState;
 use spanlog_cli::Outcome;
 
 use crate::broker::{Broker, Role};

@@ -3,7 +3,8 @@
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ProxyError, ProxyPayloadStatus};
 use rocketmq_proxy_core::error::canonical;
-use spanlog::{Error, ErrorKind, MessageView};
+use spanlog::record::MessageView;
+use spanlog::{Error, ErrorKind};
 
 /// The result of a request.
 pub type Reply<T> = Result<T, Refusal>;

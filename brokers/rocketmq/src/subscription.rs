@@ -7,10 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ClientSessionRegistry, ConsumerFilterExpression};
-use spanlog::{
-    Cursor, CursorOptions, ErrorKind, Lease, Position, PropertyFilter, QueueOffset, Store,
-    TagFilter, Watch,
-};
+use spanlog::read::{PropertyFilter, TagFilter};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Lease, Position, QueueOffset, Store, Watch};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep_until};

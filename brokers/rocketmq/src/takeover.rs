@@ -7,10 +7,10 @@ use std::time::Duration;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use spanlog::{
-    CursorOffsets, CursorOptions, Error, ErrorKind, QueueReport, ReadLimits, Result, Seek,
-    StateUpdate, Store,
-};
+use spanlog::jobs::{CursorOffsets, Seek};
+use spanlog::report::QueueReport;
+use spanlog::state::StateUpdate;
+use spanlog::{CursorOptions, Error, ErrorKind, ReadLimits, Result, Store};
 use spanlog_cli::{Failure, Outcome, parse_consumer_offsets};
 
 use crate::catalog::{self, Group, GroupConfig, RETRY_PREFIX, Settings, Topic, TopicConfig};

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
 use rocketmq_proxy::v2::Code;
-use spanlog::{ErrorKind, KeyKind, KeyQuery, MessageView, ParkedMessage};
+use spanlog::ErrorKind;
+use spanlog::read::{KeyKind, KeyQuery};
+use spanlog::record::MessageView;
+use spanlog::report::ParkedMessage;
 
 use crate::acl::{PUB, authorize_topic};
 use crate::broker::Broker;

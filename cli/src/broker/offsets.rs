@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 use spanlog::record::check_topic;
-use spanlog::{CursorReport, Result, Store};
+use spanlog::report::CursorReport;
+use spanlog::{Result, Store};
 
 use crate::broker::{self, Object, member};
 use crate::cursors::rocketmq::{SEPARATOR, parse_object};

@@ -2,7 +2,9 @@
 
 use std::path::{self, Path, PathBuf};
 
-use spanlog::{DirectoryReport, Options, Role, Store};
+use spanlog::config::Role;
+use spanlog::report::DirectoryReport;
+use spanlog::{Options, Store};
 
 use crate::broker::topics::queue_counts;
 use crate::conf::Conf;

@@ -5,7 +5,8 @@ use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
 use spanlog::record::is_system_topic;
-use spanlog::{Error, ErrorKind, Result, StateEntry, Store};
+use spanlog::state::StateEntry;
+use spanlog::{Error, ErrorKind, Result, Store};
 
 use crate::broker::{self, Object, member};
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use spanlog::CursorOptions;
 use spanlog::quantity::{
     format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes,
 };
-use spanlog::{CursorOptions, CursorReport};
+use spanlog::report::CursorReport;
 
 use super::name::CursorName;
 use crate::failure::Outcome;

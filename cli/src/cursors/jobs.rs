@@ -3,7 +3,9 @@
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
-use spanlog::{Error, ErrorKind, JobReport, JobState};
+use spanlog::jobs::JobState;
+use spanlog::report::JobReport;
+use spanlog::{Error, ErrorKind};
 
 use super::name::CursorName;
 use crate::failure::Outcome;

@@ -2,7 +2,8 @@
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{CursorReport, Error, ErrorKind, Store};
+use spanlog::report::CursorReport;
+use spanlog::{Error, ErrorKind, Store};
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;

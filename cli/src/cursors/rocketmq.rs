@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use spanlog::{CursorOffsets, CursorReport, Error, ErrorKind, Result};
+use spanlog::jobs::CursorOffsets;
+use spanlog::report::CursorReport;
+use spanlog::{Error, ErrorKind, Result};
 
 use crate::broker::Object;
 use crate::escape::json_text;
@@ -113,8 +115,9 @@ fn byte_offset(text: &str, line: usize, column: usize) -> usize {
 pub fn to_text(cursors: &[CursorReport]) -> String {
     let group = |cursor: &CursorReport| {
         let name = json_text(&format!("{}{SEPARATOR}{}", cursor.topic, cursor.name));
-        let offset =
-            |queue: &spanlog::CursorQueue| format!("{}:{}", queue.queue, queue.acknowledged);
+        let offset = |queue: &spanlog::report::CursorQueue| {
+            format!("{}:{}", queue.queue, queue.acknowledged)
+        };
         let offsets: Vec<_> = cursor.queues.iter().map(offset).collect();
         format!("\n\t\t{name}:{{{}\n\t\t}}", offsets.join(","))
     };

@@ -5,7 +5,9 @@ use std::path::{self, Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{DirectoryOptions, DirectoryReport, Error, ErrorKind, Loss, Role, Store};
+use spanlog::config::{DirectoryOptions, Role};
+use spanlog::report::{DirectoryReport, Loss};
+use spanlog::{Error, ErrorKind, Store};
 
 use super::show::print_losses;
 use crate::directory;

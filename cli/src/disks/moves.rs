@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::{Move, Store};
+use spanlog::Store;
+use spanlog::report::Move;
 
 use crate::failure::{Failure, Outcome};
 use crate::health::{command_line, quoted};

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::HumanBytes;
-use spanlog::{Error, ErrorKind, Restoration, Store};
+use spanlog::report::Restoration;
+use spanlog::{Error, ErrorKind, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::long_call;

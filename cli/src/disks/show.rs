@@ -3,7 +3,7 @@
 use anstyle::{AnsiColor, Style};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use spanlog::{CleanPlan, DirectoryReport, Loss, Pressure};
+use spanlog::report::{CleanPlan, DirectoryReport, Loss, Pressure};
 
 use crate::failure::{Failure, Outcome};
 use crate::health::{Health, appends_text, refusal};

@@ -1,6 +1,6 @@
 //! `spanlog inspect metrics`: prints the metrics of a store.
 
-use spanlog::Observer;
+use spanlog::report::Observer;
 
 use crate::failure::Outcome;
 use crate::opening::Target;

@@ -5,7 +5,9 @@ use std::fmt::Write;
 use std::path::Path;
 
 use indicatif::{HumanBytes, HumanCount};
-use spanlog::{DirectoryReport, Position, Pressure, Role, SegmentReport, Thresholds, Usage};
+use spanlog::Position;
+use spanlog::config::{Role, Thresholds};
+use spanlog::report::{DirectoryReport, Pressure, SegmentReport, Usage};
 
 use super::html::escape;
 use crate::message::time_text;

@@ -5,7 +5,8 @@ use std::fmt::Write;
 use std::ops::Range;
 
 use indicatif::{HumanBytes, HumanCount};
-use spanlog::{CursorReport, Position, Watermarks};
+use spanlog::Position;
+use spanlog::report::{CursorReport, Watermarks};
 
 use super::html::escape;
 use crate::output::counted;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
-use spanlog::{CursorReport, FollowerReport, QueueReport};
+use spanlog::report::{CursorReport, FollowerReport, QueueReport};
 
 use super::html::{escape, table};
 use crate::losses;

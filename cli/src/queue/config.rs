@@ -2,7 +2,8 @@
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{OptionChange, Queue, QueueOptions};
+use spanlog::config::OptionChange;
+use spanlog::{Queue, QueueOptions};
 
 use crate::config::{exists, lasting, print_options};
 use crate::directory;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::{OsDisk, Queue};
+use spanlog::Queue;
+use spanlog::disk::OsDisk;
 
 use super::opening::{QueueArgs, close_after};
 use super::satellite::SatelliteQueue;

@@ -15,9 +15,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::bytes::array;
-use spanlog::disk::{Access, File};
-use spanlog::{Disk, Error, ErrorKind, Result};
+use spanlog::disk::{Access, Disk, File};
+use spanlog::internal::bytes::array;
+use spanlog::{Error, ErrorKind, Result};
 
 /// Number of bytes in use in the meta page.
 const META_BYTES: usize = 80;
@@ -254,7 +254,7 @@ fn segment_len(disk: &dyn Disk, dir: &Path) -> Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use spanlog::MemDisk;
+    use spanlog::disk::MemDisk;
 
     const SEGMENT: u64 = 4096;
     const CAPACITY: u64 = 5;

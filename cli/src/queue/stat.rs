@@ -2,7 +2,9 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
-use spanlog::{Error, ErrorKind, QueueStat, VerificationReport};
+use spanlog::repair::VerificationReport;
+use spanlog::report::QueueStat;
+use spanlog::{Error, ErrorKind};
 
 use super::opening::{QueueArgs, close_after};
 use crate::failure::Outcome;
@@ -85,5 +87,6 @@ fn print_verification(report: &VerificationReport, output: &mut Output) -> Outco
         count => format!("{count} ranges of the queue are corrupt"),
     };
     let error = Error::new(ErrorKind::Corrupt, text).at(&first.path);
-    Err(error.with_range(first.range.clone().unwrap_or_default()).into())
+    let range = first.range.clone().unwrap_or_default();
+    Err(error.with_range(range.start.get()..range.end.get()).into())
 }

@@ -4,10 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-use spanlog::{
-    Batch, Boundary, Error, ErrorKind, MessageView, Position, QueueOffset, QueueReport, ReadLimits,
-    ReadStatus, Result, Store, TagFilter,
-};
+use spanlog::read::{Boundary, ReadStatus, TagFilter};
+use spanlog::record::MessageView;
+use spanlog::report::QueueReport;
+use spanlog::{Batch, Error, ErrorKind, Position, QueueOffset, ReadLimits, Result, Store};
 
 /// The next element of the stream.
 pub enum Step<T> {

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use spanlog::record::{PADDING_BYTES, is_padding};
+use spanlog::internal::record::{PADDING_BYTES, is_padding};
 use spanlog::{Position, Store};
 
 use crate::failure::Outcome;

@@ -4,8 +4,11 @@ use std::time::UNIX_EPOCH;
 
 use indicatif::HumanCount;
 use serde::Serialize;
+use spanlog::jobs::CursorOffsets;
+use spanlog::read::Bounds;
 use spanlog::record::is_system_topic;
-use spanlog::{Bounds, CursorOffsets, QueueOffset, QueueReport, ReadLimits, Result, Store};
+use spanlog::report::QueueReport;
+use spanlog::{QueueOffset, ReadLimits, Result, Store};
 
 use crate::broker::topics::{TABLE, Topics};
 use crate::broker::{self, offsets};

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use serde_json::json;
-use spanlog::{Error, ErrorKind, Store, Verification};
+use spanlog::repair::Verification;
+use spanlog::{Error, ErrorKind, Store};
 
 use crate::broker::offsets::{self, Offsets};
 use crate::broker::settings::{self, Setting};

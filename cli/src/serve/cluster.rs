@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
-use spanlog::{Replication, ReplicationState, Store};
+use spanlog::Store;
+use spanlog::report::{Replication, ReplicationState};
 
 use super::remoting::{Connection, SUCCESS};
 use crate::broker::topics::{TABLE, Topics};

@@ -3,7 +3,8 @@
 use std::fs;
 
 use serde_json::json;
-use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, Role, Store};
+use spanlog::config::Role;
+use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, Store};
 
 use crate::run::{Cli, run_with};
 

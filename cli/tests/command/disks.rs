@@ -4,7 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
-use spanlog::{Message, Options, Store, Usage};
+use spanlog::report::Usage;
+use spanlog::{Message, Options, Store};
 
 use crate::run::{Cli, CommandOutput};
 

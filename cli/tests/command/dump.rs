@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use spanlog::{FileKind, StoreFile};
+use spanlog::repair::{FileKind, StoreFile};
 
 use crate::operating::{lines, overwrite};
 use crate::run::{Cli, CommandOutput, entries_below, run_with};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{Clock, Message, Options, OsDisk, Store};
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::{Message, Options, Store};
 
 use crate::run::Cli;
 

@@ -20,6 +20,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "the caller has to give every field")]
 pub struct Lease {
     /// Identifies the store, the topic and the cursor.
     pub cursor: u64,

@@ -39,6 +39,7 @@ pub struct CursorQueue {
 
 /// The progress of a cursor, for [`Store::set_cursors`](crate::Store::set_cursors).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "the caller has to give every field")]
 pub struct CursorOffsets {
     /// Topic of the cursor.
     pub topic: String,

@@ -25,7 +25,7 @@ pub struct Element {
     /// Names and values. A name may repeat. Names of times end in `_ms`.
     pub fields: Vec<(&'static str, String)>,
     /// Instead of fields, a record of the log has its bytes, for
-    /// [`MessageView::parse`](crate::MessageView::parse).
+    /// [`MessageView::parse`](crate::record::MessageView::parse).
     pub record: Option<Vec<u8>>,
     /// Why the element is invalid, with the path and the offset.
     pub damage: Option<Error>,

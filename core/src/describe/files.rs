@@ -39,7 +39,8 @@ pub struct DescribeOptions {
 ///
 /// ```
 /// use std::path::Path;
-/// use spanlog::{DescribeOptions, Disk, FileKind, MemDisk, describe_file};
+/// use spanlog::disk::{Disk, MemDisk};
+/// use spanlog::repair::{DescribeOptions, FileKind, describe_file};
 /// let disk = MemDisk::new();
 /// let path = Path::new("/queues");
 /// disk.replace(path, b"not a table")?;

@@ -25,7 +25,7 @@ const MAX_LEN_BYTES: usize = 4096;
 ///
 /// ```
 /// # if cfg!(not(feature = "sql")) { return Ok(()); }
-/// use spanlog::PropertyFilter;
+/// use spanlog::read::PropertyFilter;
 /// let filter = PropertyFilter::parse("price > 10 AND region = 'eu'")?;
 /// let message = |name: &str| match name {
 ///     "price" => Some("12"),

@@ -24,7 +24,8 @@ use crate::sharing::{Request, ask_owner};
 /// Create one for each round of reports. The files that it has open keep their disks mounted.
 ///
 /// ```
-/// use spanlog::{Observer, Options, Store};
+/// use spanlog::report::Observer;
+/// use spanlog::{Options, Store};
 /// let dir = tempfile::tempdir().unwrap();
 /// let _program = Store::open(dir.path(), Options::new().shared(true))?;
 /// let mut observer = Observer::new(dir.path(), Options::new().shared(true));

@@ -95,6 +95,7 @@ impl Queue {
     /// ```
     /// # use spanlog::*;
     /// # let dir = tempfile::tempdir().unwrap();
+    /// # use spanlog::config::OnFull;
     /// let options = QueueOptions::new().capacity(64 << 20).on_full(OnFull::DropOldest);
     /// let queue = Queue::open(dir.path(), options)?;
     /// assert_eq!(queue.stat()?.records, 0);
@@ -211,8 +212,8 @@ impl Queue {
 
     /// Pushes one record and returns the position of its end, in bytes.
     ///
-    /// With [`QueueDurability::Group`](crate::QueueDurability::Group) and
-    /// [`QueueDurability::Each`](crate::QueueDurability::Each) it returns once the record is
+    /// With [`QueueDurability::Group`](crate::config::QueueDurability::Group) and
+    /// [`QueueDurability::Each`](crate::config::QueueDurability::Each) it returns once the record is
     /// durable.
     ///
     /// # Errors

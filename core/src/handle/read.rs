@@ -67,7 +67,7 @@ impl Store {
     /// contains hashes of the tags, so most other messages are skipped without being read.
     ///
     /// One read checks a limited number of messages. With
-    /// [`ReadStatus::NoMatch`](crate::ReadStatus::NoMatch) there may be matches further on:
+    /// [`ReadStatus::NoMatch`](crate::read::ReadStatus::NoMatch) there may be matches further on:
     /// continue at [`Batch::next`].
     ///
     /// # Errors
@@ -142,7 +142,7 @@ impl Store {
     /// # Errors
     /// - `Invalid`: `max_messages` is 0.
     /// - `Corrupt`: a record is corrupt, and `on_damage` is not
-    ///   [`OnDamage::Skip`](crate::OnDamage::Skip).
+    ///   [`OnDamage::Skip`](crate::config::OnDamage::Skip).
     /// - `Offline`: a part of the log is offline, and `allow_offline` is not set.
     /// - `Full`: batches and slices hold all `max_maps` mappings, or `refuse_reads` is in effect.
     /// - `Io`: a file cannot be read.
@@ -152,6 +152,7 @@ impl Store {
     /// # use spanlog::*;
     /// # let dir = tempfile::tempdir().unwrap();
     /// # let store = Store::open(dir.path(), Options::new())?;
+    /// # use spanlog::read::KeyQuery;
     /// store.append(&Message::new("orders", 0, b"tea").keys(&["customer-4"]))?;
     /// assert_eq!(store.query("orders", "customer-4", &KeyQuery::new())?.len(), 1);
     /// # Ok::<(), spanlog::Error>(())
@@ -205,11 +206,11 @@ impl Store {
     /// has, false if `timeout` elapsed. A timeout of zero checks without waiting.
     ///
     /// The queue need not exist yet. If retention has deleted the message at `from`, this returns
-    /// true, and reading returns [`ReadStatus::TooSmall`](crate::ReadStatus::TooSmall).
+    /// true, and reading returns [`ReadStatus::TooSmall`](crate::read::ReadStatus::TooSmall).
     ///
     /// Any number of threads may wait. They wake as soon as an appended message can be read; with
     /// group durability, that is when it is durable. In a store without background threads, running
-    /// [`Task::Index`](crate::Task::Index) wakes them.
+    /// [`Task::Index`](crate::embedding::Task::Index) wakes them.
     ///
     /// # Errors
     /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only

@@ -238,7 +238,7 @@ impl QueueReader {
     /// * [`ErrorKind::Full`]: batches and records in use hold all mappings.
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
-    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+    pub fn skip_damaged(&self) -> Result<Option<Range<Position>>> {
         match self.0.get()? {
             Local(reader) => reader.skip_damaged(),
             Remote(remote) => remote.skip_damaged(),

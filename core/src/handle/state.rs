@@ -17,7 +17,8 @@ impl Store {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use spanlog::{Options, StateUpdate, Store};
+    /// use spanlog::state::StateUpdate;
+    /// use spanlog::{Options, Store};
     /// # let dir = tempfile::tempdir().unwrap();
     /// let store = Store::open(dir.path(), Options::new())?;
     /// let lock = StateUpdate::new().expect("lock", None).set("lock", Some(b"worker 7"));

@@ -105,7 +105,7 @@ impl Store {
     ///
     /// A failed open changes no record and keeps no lock.
     ///
-    /// [`OnDamage::Refuse`]: crate::OnDamage::Refuse
+    /// [`OnDamage::Refuse`]: crate::config::OnDamage::Refuse
     ///
     /// ```
     /// # use std::time::Duration;

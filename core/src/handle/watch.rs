@@ -64,7 +64,7 @@ impl Watch {
     /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout
     /// of zero checks without waiting.
     ///
-    /// In a store without background threads, running [`Task::Index`](crate::Task::Index) wakes the
+    /// In a store without background threads, running [`Task::Index`](crate::embedding::Task::Index) wakes the
     /// waiting threads. A store opened read-only polls the writer every few milliseconds: see
     /// [`Store::refresh`](crate::Store::refresh).
     ///

@@ -4,11 +4,10 @@
 //! The reports are plain data, which `store` fills in.
 
 mod open_metrics;
-mod report;
+pub(crate) mod report;
 pub(crate) mod table;
 mod update;
 
-// With a wildcard, a new report is public without another edit.
 pub use report::*;
 pub use table::StateEntry;
 pub use update::StateUpdate;

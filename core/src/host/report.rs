@@ -122,7 +122,7 @@ pub struct Inspection {
     /// The queues, ordered by topic and number.
     pub queues: Vec<QueueReport>,
     /// Ranges of the log that are in offline directories, as positions.
-    pub offline: Vec<Range<u64>>,
+    pub offline: Vec<Range<Position>>,
     /// The messages that are lost or offline.
     pub losses: Vec<Loss>,
     /// Number of files that are mapped into memory.

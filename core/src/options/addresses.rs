@@ -18,7 +18,7 @@ const MAPPED_PREFIX_BITS: u8 = 96;
 /// commas, or `none`. An IPv4-mapped IPv6 address is the same as its IPv4 address.
 ///
 /// ```
-/// use spanlog::AddressSet;
+/// use spanlog::config::AddressSet;
 /// let allowed: AddressSet = "10.0.0.0/8,::1".parse()?;
 /// assert!(allowed.contains([10, 1, 2, 3].into()) && !allowed.contains([127, 0, 0, 1].into()));
 /// # Ok::<(), spanlog::Error>(())

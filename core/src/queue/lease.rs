@@ -134,7 +134,7 @@ impl LeasingReader {
         Ok(())
     }
 
-    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+    pub fn skip_damaged(&self) -> Result<Option<Range<Position>>> {
         self.read_returned(&mut self.leases(), || self.local.skip_damaged())
     }
 

@@ -243,7 +243,7 @@ impl RecordQueue {
         Finding::new(FindingKind::Record, path, "no valid record at this position")
             .repairable_if(false)
             .with_bytes(from - base..to - base)
-            .with_range(from.get()..to.get())
+            .with_range(from..to)
     }
 }
 

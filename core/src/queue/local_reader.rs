@@ -91,7 +91,7 @@ impl LocalReader {
         Ok(ReaderStat::new(meta.progress(&self.reader)?, start, end))
     }
 
-    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+    pub fn skip_damaged(&self) -> Result<Option<Range<Position>>> {
         let queue = &self.queue;
         let mut frames = self.open()?;
         let visible = queue.appended.published();
@@ -111,7 +111,7 @@ impl LocalReader {
         progress.skipped.push(before);
         progress.next = next;
         frames.release_unless_covering(next.position);
-        Ok(Some(from.get()..next.position.get()))
+        Ok(Some(from..next.position))
     }
 
     pub fn wait(&self, timeout: Duration) -> Result<bool> {

@@ -39,7 +39,7 @@ pub enum OnFull {
     /// takes longer than this duration.
     Block(Duration),
     /// Drops the oldest segment with all its records. Readers that have not acknowledged these
-    /// records get `Gone` once, and [`QueueStat::dropped`](crate::QueueStat::dropped) counts them.
+    /// records get `Gone` once, and [`QueueStat::dropped`](crate::report::QueueStat::dropped) counts them.
     DropOldest,
 }
 
@@ -139,7 +139,8 @@ option_table! {
     /// values are never clamped. Most are saved, like [those of a store](crate::Options).
     ///
     /// ```
-    /// use spanlog::{OnFull, QueueOptions};
+    /// use spanlog::config::OnFull;
+    /// use spanlog::QueueOptions;
     /// let mut options = QueueOptions::new().on_full(OnFull::DropOldest);
     /// options.set("capacity", "256MiB")?;
     /// options.validate()?;

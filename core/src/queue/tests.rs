@@ -727,13 +727,16 @@ fn corrupt_records_are_reported_and_can_be_skipped() {
     let file = PathBuf::from("/queue/segments/00000000000000000000");
     disk.flip(&file, 528 + 100, 4).expect("flip a bit of the second record");
     let queue = open(&disk);
-    assert_eq!(queue.verify().unwrap().findings[0].range, Some(528..1056));
+    assert_eq!(
+        queue.verify().unwrap().findings[0].range,
+        Some(Position::new(528)..Position::new(1056))
+    );
     assert_eq!(pop_all(&queue), [body(0, 500)]);
     let damaged = queue.pop(NO_WAIT).unwrap_err();
     assert_eq!((damaged.kind(), damaged.path()), (ErrorKind::Corrupt, Some(&*file)));
     assert_eq!(damaged.offset(), Some(528));
     let reader = queue.reader("default").unwrap();
-    assert_eq!(reader.skip_damaged().unwrap(), Some(528..1056));
+    assert_eq!(reader.skip_damaged().unwrap(), Some(Position::new(528)..Position::new(1056)));
     assert_eq!(reader.skip_damaged().unwrap(), None);
     assert_eq!(pop_all(&queue), [body(2, 500)]);
 }

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 /// The role that a coordinator gives to a member of a group, with
 /// [`Store::assign`](crate::Store::assign).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "the caller has to give every field")]
 pub struct Assignment {
-    /// The [incarnation](crate::Replication::incarnation) for which it is meant.
+    /// The [incarnation](crate::report::Replication::incarnation) for which it is meant.
     pub incarnation: u64,
     /// A number from 1 to 2^53 - 1 that identifies the group.
     pub group_id: u64,
@@ -37,7 +38,7 @@ pub enum NodeRole {
     /// It does neither. A leader first waits up to a second for running appends. It may lead the
     /// same epoch again, unless it has followed since.
     Waiting {
-        /// The [problem](crate::Replication::problem) that it reports.
+        /// The [problem](crate::report::Replication::problem) that it reports.
         reason: String,
     },
 }

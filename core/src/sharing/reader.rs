@@ -109,11 +109,11 @@ impl RemoteReader {
         Ok(())
     }
 
-    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+    pub fn skip_damaged(&self) -> Result<Option<Range<Position>>> {
         let mut popped = self.handle.client.lock(&self.popped)?;
-        let skipped: Option<Range<u64>> = self.call(ReaderRequest::SkipDamaged)?;
+        let skipped: Option<Range<Position>> = self.call(ReaderRequest::SkipDamaged)?;
         if let Some(range) = &skipped {
-            popped.push_back((Position::new(range.end), None));
+            popped.push_back((range.end, None));
         }
         Ok(skipped)
     }

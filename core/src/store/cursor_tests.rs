@@ -369,7 +369,7 @@ fn rejected_messages_do_not_stop_new_ones() {
 fn hold_lasts_until_another_one_is_given() {
     let world = World::new();
     let hold =
-        |ms: Option<u64>| quick().hold_age(ms.map(Duration::from_millis));
+        |ms: Option<u64>| CursorOptions { hold_age: ms.map(Duration::from_millis), ..quick() };
     for (given, saved) in [(Some(5), Some(5)), (None, Some(5)), (Some(0), Some(0))] {
         drop(world.cursor(hold(given)));
         assert_eq!(world.store.cursors().unwrap()[0].hold_age_ms, saved, "{given:?}");
@@ -428,7 +428,7 @@ fn cursor_delivers_only_matching_messages() {
         let tags = if number % 1000 == 7 { "new" } else { "old" };
         world.store.append(&Message::new("orders", 0, b"x").tags(tags)).unwrap();
     }
-    let tags = crate::TagFilter::parse("new").unwrap();
+    let tags = crate::read::TagFilter::parse("new").unwrap();
     let options = quick().tags(tags).max_pending(2);
     let cursor = world.cursor(options);
     // Skipped messages between them do not count as pending.

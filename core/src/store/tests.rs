@@ -92,7 +92,7 @@ fn filtered_read_finds_messages_just_appended() {
         let message = Message::new("orders", 0, b"tea");
         store.append(&if number == 299 { message.tags("late") } else { message }).unwrap();
     }
-    let filter = crate::TagFilter::parse("late").unwrap();
+    let filter = crate::read::TagFilter::parse("late").unwrap();
     let start = QueueOffset::ZERO;
     let found = store.read_filtered("orders", 0, start, &filter, ReadLimits::new()).unwrap();
     assert_eq!(found.get(0).unwrap().queue_offset(), QueueOffset::new(299));

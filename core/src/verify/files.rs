@@ -219,7 +219,7 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
     let wrote_last = has_last_records(survey, end);
     let offset_table = survey.offset_table.as_ref().and_then(|offset_table| offset_table.last);
     // If the last record was lost with its directory, only the offset table contains its position.
-    let is_lost = |last: Position| survey.is_lost(&(last.get()..last.get() + 1));
+    let is_lost = |last: Position| survey.is_lost(&(last..last + 1));
     let lost = offset_table.filter(|(last, _)| is_lost(*last));
     let (begin, time) = lost.or(last).or(offset_table).unwrap_or((Position::ZERO, 0));
     for (at, limit) in [(0, Some(time)), (8, Some(time)), (32, None), (40, None)] {

@@ -53,21 +53,21 @@ pub enum RepairAction {
     /// positions and queue offsets are not assigned again, and the log continues after them.
     Abandon {
         /// The range, in positions of the log.
-        range: Range<u64>,
+        range: Range<Position>,
     },
     /// Saves corrupt bytes and overwrites them with padding that readers skip.
     Pad {
         /// The file in which the range begins.
         path: PathBuf,
         /// The range, in positions of the log.
-        range: Range<u64>,
+        range: Range<Position>,
     },
     /// Saves the bytes that a crash left after the end of the log, and truncates the log there.
     TruncateTail {
         /// The file in which the range begins.
         path: PathBuf,
         /// The range, in positions of the log.
-        range: Range<u64>,
+        range: Range<Position>,
     },
     /// Rebuilds the consume queues from the log.
     RebuildQueues,
@@ -106,7 +106,7 @@ impl RepairAction {
 
     /// Returns the affected file and the affected range of the log, where there are any.
     #[must_use]
-    pub fn location(&self) -> (Option<&Path>, Option<Range<u64>>) {
+    pub fn location(&self) -> (Option<&Path>, Option<Range<Position>>) {
         match self {
             Self::Resize { path, .. }
             | Self::SetAside { path }
@@ -123,7 +123,7 @@ impl RepairAction {
 
 impl fmt::Display for RepairAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = |range: &Range<u64>| range.end - range.start;
+        let bytes = |range: &Range<Position>| range.end - range.start;
         match self {
             Self::Resize { path, len_bytes } => {
                 let path = path.display();
@@ -247,9 +247,9 @@ impl RepairPlan {
 
     /// Handles segments that are missing although all directories are online. Either an interrupted
     /// repair has set them aside, or they are lost.
-    fn add_missing(&mut self, range: Range<u64>, aside: &[(Position, PathBuf)]) {
+    fn add_missing(&mut self, range: Range<Position>, aside: &[(Position, PathBuf)]) {
         let len_bytes = self.survey.snapshot.last().map_or(0, |last| last.len_bytes());
-        let aside = aside.iter().filter(|(base, _)| range.contains(&base.get()));
+        let aside = aside.iter().filter(|(base, _)| range.contains(base));
         let restored =
             aside.map(|(_, path)| RepairAction::Resize { path: path.clone(), len_bytes });
         let before = self.actions.len();
@@ -259,7 +259,7 @@ impl RepairPlan {
         }
     }
 
-    fn can_pad(&self, range: &Range<u64>) -> bool {
+    fn can_pad(&self, range: &Range<Position>) -> bool {
         let mut parts = parts(&self.survey.snapshot, range);
         parts.all(|(segment, part)| can_fill(&segment, &part))
     }
@@ -387,10 +387,9 @@ impl RepairPlan {
         Ok(())
     }
 
-    fn save(&self, range: &Range<u64>) -> Result<PathBuf> {
-        let range = Position::new(range.start)..Position::new(range.end);
+    fn save(&self, range: &Range<Position>) -> Result<PathBuf> {
         let survey = &self.survey;
-        save_bytes(survey.disk.as_ref(), &survey.snapshot, range, &survey.saved_dir())
+        save_bytes(survey.disk.as_ref(), &survey.snapshot, range.clone(), &survey.saved_dir())
     }
 
     /// Removes the catalogue, so that the next open rebuilds the key index.
@@ -422,9 +421,9 @@ fn order(action: &RepairAction) -> (u8, u64) {
     match action {
         RepairAction::Resize { .. } | RepairAction::SetAside { .. } => (0, 0),
         RepairAction::Discard { .. } => (0, 1),
-        RepairAction::Pad { range, .. } => (1, range.start),
-        RepairAction::TruncateTail { range, .. } => (2, range.start),
-        RepairAction::Abandon { range } => (3, range.start),
+        RepairAction::Pad { range, .. } => (1, range.start.get()),
+        RepairAction::TruncateTail { range, .. } => (2, range.start.get()),
+        RepairAction::Abandon { range } => (3, range.start.get()),
         RepairAction::RebuildQueues => (4, 0),
         RepairAction::RebuildKeys => (5, 0),
         RepairAction::RepairJournal { .. } => (6, 0),
@@ -447,12 +446,11 @@ fn fault_action(finding: &Finding, survey: &Survey) -> Option<RepairAction> {
 /// Splits a range of the log into the ranges within its segments.
 fn parts<'a>(
     snapshot: &'a SegmentList,
-    range: &'a Range<u64>,
+    range: &'a Range<Position>,
 ) -> impl Iterator<Item = (Arc<Segment>, Range<u64>)> + 'a {
     snapshot.segments().iter().filter_map(move |segment| {
-        let base = segment.base().get();
-        let end = segment.end().get();
-        let part = range.start.max(base)..range.end.min(end);
+        let base = segment.base();
+        let part = range.start.max(base)..range.end.min(segment.end());
         (part.start < part.end).then(|| (Arc::clone(segment), part.start - base..part.end - base))
     })
 }

@@ -43,7 +43,8 @@ const STEP_BYTES: u64 = 4 << 20;
 /// and is no longer a copy.
 ///
 /// ```
-/// use spanlog::{Message, Options, Store, StoreCopy};
+/// use spanlog::repair::StoreCopy;
+/// use spanlog::{Message, Options, Store};
 /// let dir = tempfile::tempdir().unwrap();
 /// let options = |len| Options::new().segment_size(len);
 /// let source = Store::open(dir.path().join("a"), options(1 << 20))?;
@@ -274,12 +275,13 @@ fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
 /// could add them.
 fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<()> {
     let offline = source.local()?.engine.offline_positions();
-    let skipped = offline.into_iter().find(|range| start.get() < range.end);
+    let skipped = offline.into_iter().find(|range| start < range.end);
     let Some(range) = skipped.filter(|_| target.queues().is_ok_and(|all| !all.is_empty())) else {
         return Ok(());
     };
     let text = "cannot update the copy while new messages are offline: bring their directory \
                 back, or remove it";
+    let range = range.start.get()..range.end.get();
     Err(Error::new(ErrorKind::Offline, text).at(source.root()).with_range(range))
 }
 

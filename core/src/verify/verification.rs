@@ -49,7 +49,8 @@ pub struct Progress {
 /// verification began. Changes in progress are not reported as damage.
 ///
 /// ```
-/// use spanlog::{Message, Options, Store, Verification};
+/// use spanlog::repair::Verification;
+/// use spanlog::{Message, Options, Store};
 /// let dir = tempfile::tempdir().unwrap();
 /// let store = Store::open(dir.path(), Options::new())?;
 /// store.append(&Message::new("orders", 0, b"tea"))?;
@@ -272,8 +273,7 @@ impl Verification {
         self.report.add_unreadable(gap.clone());
         let mut faults = self.survey.inventory.faults.iter();
         if !faults.any(|fault| gap.contains(&fault.found.base)) {
-            let range = gap.start.get()..gap.end.get();
-            let is_lost = self.survey.is_lost(&range);
+            let is_lost = self.survey.is_lost(&gap);
             let text = if is_lost {
                 "segments were abandoned with their directory"
             } else {
@@ -281,7 +281,7 @@ impl Verification {
             };
             let finding = Finding::new(FindingKind::Missing, &self.survey.root, text);
             let is_damage = !is_lost && !self.survey.options.allow_offline;
-            self.report.add(finding.damage_if(is_damage).with_range(range));
+            self.report.add(finding.damage_if(is_damage).with_range(gap));
         }
     }
 
@@ -331,7 +331,7 @@ impl Verification {
         let base = self.base_of(at);
         let finding = Finding::new(FindingKind::Record, damage.path, damage.reason);
         let finding = finding.with_bytes(at.since(base)..end.since(base));
-        self.report.add(finding.with_range(at.get()..end.get()));
+        self.report.add(finding.with_range(at..end));
         if next.is_none() { self.finish_log(end) } else { Ok(()) }
     }
 
@@ -357,7 +357,7 @@ impl Verification {
         let base = segment.base();
         let finding = Finding::new(kind, segment.path(), text).damage_if(false);
         let finding = finding.with_bytes(at.since(base)..end.min(segment.end()).since(base));
-        self.report.add(finding.with_range(at.get()..end.get()));
+        self.report.add(finding.with_range(at..end));
         Ok(())
     }
 
@@ -371,7 +371,7 @@ impl Verification {
         if end < should_reach {
             self.report_gap(end..should_reach);
             // The log continues after an abandoned range, even if it has no segment there yet.
-            if self.survey.is_lost(&(end.get()..should_reach.get())) {
+            if self.survey.is_lost(&(end..should_reach)) {
                 self.end = Some(should_reach);
             }
         }
@@ -385,15 +385,14 @@ impl Verification {
         let known = self.survey.inventory.faults.first().map(|fault| fault.found.base);
         let is_reported = known.is_some_and(|base| base < self.start);
         // Cleaning can move the saved start to where an abandoned range begins.
-        let is_missing = |start: Position| {
-            start < self.start && !self.survey.is_lost(&(start.get()..self.start.get()))
-        };
+        let is_missing =
+            |start: Position| start < self.start && !self.survey.is_lost(&(start..self.start));
         if let Some(watermarks) = watermarks.filter(|saved| is_missing(saved.start) && !is_reported)
         {
             let text = "segments are missing at the start of the log";
             let is_damage = watermarks.flushed == end && !self.survey.options.allow_offline;
             let finding = Finding::new(FindingKind::Missing, &self.survey.root, text);
-            let range = watermarks.start.get()..self.start.get();
+            let range = watermarks.start..self.start;
             self.report.add(finding.damage_if(is_damage).with_range(range));
         }
         Ok(())
@@ -410,7 +409,7 @@ impl Verification {
             let from = at.max(segment.base());
             let finding = Finding::new(kind, segment.path(), text);
             let finding = finding.with_bytes(from.since(segment.base())..segment.len_bytes());
-            self.report.add(finding.with_range(from.get()..segment.end().get()));
+            self.report.add(finding.with_range(from..segment.end()));
         }
         self.report.add_unreadable(at..segment.end());
         self.scan.continue_at(segment.end());
@@ -440,7 +439,8 @@ fn segment_finding(fault: &Fault) -> Finding {
     let base = fault.found.base.get();
     let file_len = fault.found.len;
     let len = fault.error.limit().filter(|_| file_len > 0).unwrap_or(file_len);
-    finding.with_bytes(file_len..file_len.max(len)).with_range(base..base.saturating_add(len))
+    let range = Position::new(base)..Position::new(base.saturating_add(len));
+    finding.with_bytes(file_len..file_len.max(len)).with_range(range)
 }
 
 /// Returns the position below which all records must have index entries.

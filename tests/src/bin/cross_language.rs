@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use spanlog::{Message, MessageView, Options, QueueOffset, ReadLimits, Result, Store};
+use spanlog::record::MessageView;
+use spanlog::{Message, Options, QueueOffset, ReadLimits, Result, Store};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use spanlog::{ErrorKind, Message, Position, QueueOffset, ReadLimits, ReadStatus, Store, Stored};
+use spanlog::read::ReadStatus;
+use spanlog::{ErrorKind, Message, Position, QueueOffset, ReadLimits, Store, Stored};
 use spanlog_tests::multiprocess::{END, QUEUES, SEGMENT_BYTES, TOPIC, body, options};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;

@@ -1,6 +1,7 @@
 //! The operations of a record queue's simulation.
 
-use spanlog::{Error, ErrorKind, Position, QueueBatch, QueueDurability};
+use spanlog::config::QueueDurability;
+use spanlog::{Error, ErrorKind, Position, QueueBatch};
 
 use super::{Checked, Entry, NO_WAIT, Progress, QueueWorld, READERS, ensure};
 use crate::fault_disk::Operation;

@@ -1,6 +1,7 @@
 //! An operator who counts, lists and purges jobs, and sends dead letters back.
 
-use spanlog::{JobReport, JobState};
+use spanlog::jobs::JobState;
+use spanlog::report::JobReport;
 
 use super::Guarantee::Jobs;
 use super::guarantees::{Checked, ensure};

@@ -5,7 +5,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::{Disk, ErrorKind, MemDisk, Options, SegmentReport, Task};
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::report::SegmentReport;
+use spanlog::{ErrorKind, Options};
 
 use super::Guarantee::{BadFile, Damage, Liveness};
 use super::guarantees::{Checked, Stop, ensure};
@@ -194,7 +197,8 @@ fn corrupt_record(world: &mut World, segments: &[SegmentReport]) -> Checked {
     let verification =
         Damage.require("verify", verify(&world.healthy_disk(), &world.root, None))?;
     let findings = verification.findings();
-    let covers = |range: &std::ops::Range<u64>| range.contains(&at);
+    let covers =
+        |range: &std::ops::Range<spanlog::Position>| range.contains(&spanlog::Position::new(at));
     let mut located =
         findings.iter().filter(|finding| finding.is_damage && finding.path == segment.path);
     let is_found = located.any(|finding| finding.range.as_ref().is_some_and(covers));

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use spanlog::Disk;
+use spanlog::disk::Disk;
 
 use super::guarantees::Checked;
 use super::world::{HOUR_MS, UNLIMITED_BYTES, World};

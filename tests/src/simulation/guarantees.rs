@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use spanlog::{Error, ErrorKind, KeyQuery, Position, Store};
+use spanlog::read::KeyQuery;
+use spanlog::{Error, ErrorKind, Position, Store};
 
 use self::Guarantee::{
     Answers, Deletion, FailingDisk, Held, Jobs, Looking, Offsets, Reopening, State as HostState,
@@ -279,7 +280,8 @@ impl Model {
             self.messages.iter().zip(&view.messages).filter_map(stored).chain(redriven).collect();
         for &(message, position) in &all {
             let record = store.get(Position::new(position))?;
-            let body = spanlog::MessageView::parse(&record).map(|record| record.stored_body());
+            let body =
+                spanlog::record::MessageView::parse(&record).map(|record| record.stored_body());
             ensure!(Answers, body.is_ok_and(|own| own == message.body), "get {position}");
         }
         if self.messages.iter().any(|message| message.is_abandoned) {

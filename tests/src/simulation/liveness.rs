@@ -3,7 +3,9 @@
 //! Nobody helps it, with two exceptions that its errors name: a poisoned store is reopened, and a
 //! store without a writable directory gets one.
 
-use spanlog::{ErrorKind, Role, Task};
+use spanlog::ErrorKind;
+use spanlog::config::Role;
+use spanlog::embedding::Task;
 
 use super::Guarantee::Liveness;
 use super::guarantees::{Checked, Stop, ensure};

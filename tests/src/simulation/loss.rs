@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{CursorOptions, DirectoryOptions, Disk, Role, Store};
+use spanlog::config::{DirectoryOptions, Role};
+use spanlog::disk::Disk;
+use spanlog::{CursorOptions, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, ensure};

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::{
-    DirectoryOptions, Error, ErrorKind, MemDisk, Options, RepairPlan, Role, Store, StoreCopy,
-    Verification,
-};
+use spanlog::config::{DirectoryOptions, Role};
+use spanlog::disk::MemDisk;
+use spanlog::repair::{RepairPlan, StoreCopy, Verification};
+use spanlog::{Error, ErrorKind, Options, Store};
 
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking};
 use super::guarantees::{Checked, Stop, ensure};

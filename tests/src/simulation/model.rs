@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use spanlog::MessageView;
+use spanlog::record::MessageView;
 
 use super::Guarantee;
 use super::guarantees::{Checked, ensure};

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 
-use spanlog::{ErrorKind, Role, Task};
+use spanlog::ErrorKind;
+use spanlog::config::Role;
+use spanlog::embedding::Task;
 
 use super::Fault;
 use super::Guarantee::Survival;

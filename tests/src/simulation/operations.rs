@@ -1,7 +1,8 @@
 //! What programs do with a store. Each operation first tells the model what a failed call may
 //! change, and after the call what must have changed.
 
-use spanlog::{Durability, Error, ErrorKind, Message, Next, Position, Receipt, Store, Task};
+use spanlog::embedding::{Next, Task};
+use spanlog::{Durability, Error, ErrorKind, Message, Position, Receipt, Store};
 
 use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};

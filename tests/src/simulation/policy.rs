@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use spanlog::{Durability, Options, Placement, Store};
+use spanlog::config::Placement;
+use spanlog::{Durability, Options, Store};
 
 use super::Guarantee::Deletion;
 use super::guarantees::{Checked, ensure};

@@ -1,6 +1,7 @@
 //! A store that runs out of space, and the jobs that it must keep.
 
-use spanlog::{ErrorKind, Options, Thresholds};
+use spanlog::config::Thresholds;
+use spanlog::{ErrorKind, Options};
 
 use super::Guarantee::{FullDisk, Jobs, Liveness};
 use super::guarantees::{Checked, Stop, ensure};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use spanlog::{StateUpdate, Store};
+use spanlog::Store;
+use spanlog::state::StateUpdate;
 
 use super::Guarantee::State;
 use super::guarantees::{Checked, ensure};

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use spanlog::{Bounds, ReadLimits, ReadStatus, Store, Stored};
+use spanlog::read::{Bounds, ReadStatus};
+use spanlog::{ReadLimits, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
 use super::guarantees::{Checked, ensure};

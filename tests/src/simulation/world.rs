@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::{
-    Batch, Clock, CursorOptions, DirectoryOptions, Disk, Durability, Error, ErrorKind, MemDisk,
-    Options, Placement, Role, Store,
-};
+use spanlog::config::{DirectoryOptions, Placement, Role};
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::{Batch, CursorOptions, Durability, Error, ErrorKind, Options, Store};
 use tempfile::TempDir;
 
 use super::Guarantee::{Answers, FailingDisk, Jobs, Liveness, Survival};

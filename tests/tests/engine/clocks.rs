@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
-use spanlog::retention::Usage;
-use spanlog::{CursorOptions, Position, Store, Task};
+use spanlog::embedding::Task;
+use spanlog::report::Usage;
+use spanlog::{CursorOptions, Position, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, open_at, options};
 
 const DAY_MS: i64 = 86_400_000;

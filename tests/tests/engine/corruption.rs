@@ -6,8 +6,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use spanlog::config::OnDamage;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{Error, ErrorKind, OnDamage, Store, Task};
+use spanlog::embedding::Task;
+use spanlog::{Error, ErrorKind, Store};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, append, bare_options, files, open, options, survivors, try_append,

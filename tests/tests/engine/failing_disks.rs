@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use spanlog::config::Role;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{
-    DirectoryReport, Durability, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Role,
-    Store, Task,
-};
+use spanlog::embedding::Task;
+use spanlog::report::DirectoryReport;
+use spanlog::{Durability, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{
     self, QUEUES, ROOT, TOPIC, append, bare_options, check, open, try_append,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{ErrorKind, Message, Position, QueueOffset, ReadLimits, Store, Task, Verification};
+use spanlog::embedding::Task;
+use spanlog::repair::Verification;
+use spanlog::{ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{ROOT, TOPIC, append, check, open, options, try_append};
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::MemDisk;
-use spanlog::{Boundary, KeyQuery, QueueOffset, ReadLimits, Result, Store, Verification};
+use spanlog::read::{Boundary, KeyQuery};
+use spanlog::repair::Verification;
+use spanlog::{QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{TOPIC, append, open, options};
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use spanlog::config::OnDamage;
 use spanlog::disk::{Clock, Disk, MemDisk};
-use spanlog::record::offset_id;
-use spanlog::{
-    Batch, Boundary, Error, ErrorKind, KeyKind, KeyQuery, Message, MessageView, OnDamage, Options,
-    PropertyFilter, QueueOffset, ReadLimits, ReadStatus, Store, TagFilter, Task,
-};
+use spanlog::embedding::Task;
+use spanlog::read::{Boundary, KeyKind, KeyQuery, PropertyFilter, ReadStatus, TagFilter};
+use spanlog::record::{MessageView, offset_id};
+use spanlog::{Batch, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -203,7 +203,7 @@ fn a_rebuilt_index_equals_the_original() {
         check(&machine.reader(), 0..200);
         let store = machine.open();
         check(&store, 0..200);
-        while store.run(Task::Index).unwrap() == spanlog::Next::Again {}
+        while store.run(Task::Index).unwrap() == spanlog::embedding::Next::Again {}
         check(&store, 0..200);
         store.close().unwrap();
         let after: Vec<_> =
@@ -222,7 +222,7 @@ fn the_saved_state_of_lost_index_files_is_discarded() {
     store.close().unwrap();
     machine.disk.lose(Path::new("/store/index"));
     let store = machine.open();
-    while store.run(Task::Index).unwrap() == spanlog::Next::Again {}
+    while store.run(Task::Index).unwrap() == spanlog::embedding::Next::Again {}
     assert!(!machine.index_files().is_empty());
     machine.disk.sync_dir(Path::new("/store/index")).unwrap();
     let next = machine.after(true);
@@ -417,7 +417,7 @@ fn lookups_are_correct_with_a_corrupt_index() {
         let store = machine.try_open(options().read_only(read_only)).unwrap();
         check(&store, 0..60);
         if !read_only {
-            while store.run(Task::Index).unwrap() == spanlog::Next::Again {}
+            while store.run(Task::Index).unwrap() == spanlog::embedding::Next::Again {}
             check(&store, 0..60);
             store.close().unwrap();
             check(&machine.reader(), 0..60);

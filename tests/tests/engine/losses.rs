@@ -6,12 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::{Role, Thresholds};
 use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::read::{KeyQuery, ReadStatus};
 use spanlog::record::sys_flag;
+use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};
+use spanlog::report::Usage;
 use spanlog::{
-    Cursor, CursorOptions, ErrorKind, FindingKind, KeyQuery, Message, Options, Position,
-    QueueOffset, ReadLimits, ReadStatus, RepairPlan, Role, Store, StoreCopy, Task, Thresholds,
-    Usage, Verification,
+    Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, Disk, MemDisk};
-use spanlog::{
-    CursorOptions, Message, Options, QueueOffset, ReadLimits, Store, Task, Verification,
-};
+use spanlog::embedding::Task;
+use spanlog::repair::Verification;
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{self, ROOT};
 

@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use spanlog::config::Role;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{
-    ErrorKind, FindingKind, Position, RepairAction, RepairPlan, Role, Store, Task, Verification,
-};
+use spanlog::embedding::Task;
+use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
+use spanlog::{ErrorKind, Position, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{
     NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, check, files, open, open_at, options,
@@ -123,7 +124,7 @@ fn a_missing_last_segment_is_detected_and_can_be_abandoned() {
     verification.run().unwrap();
     let missing = verification.findings().iter().find(|found| found.kind == FindingKind::Missing);
     let range = missing.unwrap().range.clone().unwrap();
-    assert_eq!(range.end, original.end.get());
+    assert_eq!(range.end, original.end);
     let plan = RepairPlan::of(&verification).unwrap();
     assert!(plan.actions().contains(&RepairAction::Abandon { range }), "{:?}", plan.actions());
     plan.apply().unwrap();
@@ -183,7 +184,7 @@ fn a_missing_end_is_reported_in_a_killed_store_that_has_another_gap() {
     let mut verification = Verification::on(killed, ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     let mut ranges = verification.findings().iter().filter_map(|found| found.range.clone());
-    assert!(ranges.any(|range| range.start == last.base.get()), "{:?}", verification.findings());
+    assert!(ranges.any(|range| range.start == last.base), "{:?}", verification.findings());
 }
 
 #[test]

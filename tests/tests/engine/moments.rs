@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use spanlog::disk::Disk;
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::jobs::Seek;
+use spanlog::repair::StoreCopy;
 use spanlog::{
-    CursorOptions, Durability, ErrorKind, MemDisk, Message, Options, Position, QueueOffset, Seek,
-    Store, StoreCopy,
+    CursorOptions, Durability, ErrorKind, Message, Options, Position, QueueOffset, Store,
 };
 use spanlog_tests::small_store::{TOPIC, bare_options, open};
 

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, Disk};
-use spanlog::{
-    DirectoryOptions, ErrorKind, MemDisk, Next, Options, Role, Store, StoreCopy, Task, Usage,
-    Verification,
-};
+use spanlog::config::{DirectoryOptions, Role};
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::repair::{StoreCopy, Verification};
+use spanlog::report::Usage;
+use spanlog::{ErrorKind, Options, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, append, bare_options, check, files, open, open_at, options,

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{ErrorKind, Message, Options, Store, Task};
+use spanlog::embedding::Task;
+use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::rounds::rounds;
 use spanlog_tests::small_store::{self, ROOT};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{
-    CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, ReadStatus, Store, Task,
-};
+use spanlog::embedding::Task;
+use spanlog::read::ReadStatus;
+use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::small_store::{TOPIC, append, check, open, options, try_append};
 
 /// Returns the number of messages that a read from the first offset returns.

@@ -6,10 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use spanlog::config::{OnDamage, Placement};
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::{Next, Task};
 use spanlog::record::{MAX_DELAY_MS, MAX_PROPERTIES_BYTES};
+use spanlog::repair::StoreCopy;
+use spanlog::report::Usage;
 use spanlog::{
-    Clock, Disk, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, Placement,
-    QueueOffset, ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
+    Durability, ErrorKind, Message, Options, QueueOffset, ReadLimits, Receipt, Result, Store,
 };
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options};
 

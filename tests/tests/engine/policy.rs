@@ -4,10 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::{DirectoryOptions, OnFull};
 use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::report::Usage;
 use spanlog::{
-    CursorOptions, DirectoryOptions, Durability, ErrorKind, Message, OnFull, Options, Queue,
-    QueueOptions, ReadLimits, Store, Task, Usage,
+    CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOptions, ReadLimits, Store,
 };
 use spanlog_tests::small_store::{
     NOW_MS, QUEUES, TOPIC, append, bare_options, check, open, open_at, options,

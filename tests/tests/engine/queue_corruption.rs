@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, Disk, MemDisk};
-use spanlog::{Error, ErrorKind, Queue, QueueOptions};
+use spanlog::{Error, ErrorKind, Position, Queue, QueueOptions};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
 
@@ -121,7 +121,7 @@ fn records_before_a_skipped_one_can_be_acknowledged() {
     let reader = queue.reader("reader").unwrap();
     let first = reader.pop(NO_WAIT).unwrap().unwrap();
     assert_eq!(reader.pop(NO_WAIT).unwrap_err().kind(), ErrorKind::Corrupt);
-    assert_eq!(reader.skip_damaged().unwrap().map(|range| range.start), Some(first.end.get()));
+    assert_eq!(reader.skip_damaged().unwrap().map(|range| range.start), Some(first.end));
     let third = reader.pop(NO_WAIT).unwrap().unwrap();
     assert_eq!(third.number, 2);
     let inside = reader.ack_up_to(first.end + 8).unwrap_err();
@@ -308,7 +308,7 @@ fn a_record_pushed_during_a_skip_stays_in_the_queue() {
         map.wait();
         queue.push(b"new").unwrap();
         map.wait();
-        assert_eq!(skipping.join().unwrap().unwrap(), Some(0..4096));
+        assert_eq!(skipping.join().unwrap().unwrap(), Some(Position::ZERO..Position::new(4096)));
     });
     assert_eq!(&*reader.pop(NO_WAIT).unwrap().unwrap().body, b"new");
 }
@@ -362,7 +362,7 @@ fn a_queue_of_the_first_format_version_can_be_used() {
     let mut registry = "spanlog 1\nstore 00000000000000ab\nsegment_len 4096\nqueue_file_len 0\n\
                         directory 0 read-write /a\n"
         .to_owned();
-    let sum = spanlog::record::checksum(registry.as_bytes());
+    let sum = spanlog::internal::record::checksum(registry.as_bytes());
     registry.push_str(&format!("checksum {sum:08x}\n"));
     disk.write(Path::new("/queue/.spanlog/store"), registry.as_bytes());
     let mut segment = [0; 4096];
@@ -377,8 +377,12 @@ fn a_queue_of_the_first_format_version_can_be_used() {
     let head = disk.read(Path::new("/a/00000000000000000000")).unwrap().unwrap();
     let sum = u32::from_be_bytes(head[36..40].try_into().unwrap());
     let mut second = head[32..56].to_vec();
-    second[4..8].copy_from_slice(&spanlog::record::checksum(b"tea").to_be_bytes());
-    assert_eq!(sum, spanlog::record::checksum(&second), "expected a checksum of the first version");
+    second[4..8].copy_from_slice(&spanlog::internal::record::checksum(b"tea").to_be_bytes());
+    assert_eq!(
+        sum,
+        spanlog::internal::record::checksum(&second),
+        "expected a checksum of the first version"
+    );
     assert_eq!(open(&disk).unwrap().stat().unwrap().end.get(), 64);
 }
 

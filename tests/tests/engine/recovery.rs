@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{ErrorKind, Store, Task, Usage};
+use spanlog::embedding::Task;
+use spanlog::report::Usage;
+use spanlog::{ErrorKind, Store};
 use spanlog_tests::small_store::{append, bare_options, check, open, options, try_append};
 
 const SEGMENT: usize = 4096;

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::Role;
 use spanlog::disk::MemDisk;
-use spanlog::retention::Usage;
-use spanlog::{
-    Boundary, CursorOptions, ErrorKind, KeyQuery, QueueOffset, ReadLimits, Role, Store, TagFilter,
-    Task,
-};
+use spanlog::embedding::Task;
+use spanlog::read::{Boundary, KeyQuery, TagFilter};
+use spanlog::report::Usage;
+use spanlog::{CursorOptions, ErrorKind, QueueOffset, ReadLimits, Store};
 use spanlog_tests::small_store::{TOPIC, append, bare_options, open, options};
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use spanlog::config::{DirectoryOptions, OnDamage, OnFull};
 use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::read::Boundary;
 use spanlog::{
-    Boundary, CursorOptions, DirectoryOptions, Durability, Error, ErrorKind, Message, Next,
-    OnDamage, OnFull, Queue, QueueOffset, QueueOptions, ReadLimits, Task,
+    CursorOptions, Durability, Error, ErrorKind, Message, Queue, QueueOffset, QueueOptions,
+    ReadLimits,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::Message;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{Message, Task};
+use spanlog::embedding::Task;
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{ROOT, TOPIC, append, files, numbers, open, options};
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
+use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{
-    CursorOptions, Error, ErrorKind, FindingKind, Message, Options, Position, QueueOffset,
-    ReadLimits, RepairAction, RepairPlan, Store, Verification,
+    CursorOptions, Error, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
@@ -180,6 +180,7 @@ fn a_corrupt_range_across_segments_becomes_padding() {
     let (verification, plan) = plan(&disk).unwrap();
     let [finding] = verification.findings() else { panic!("{:?}", verification.findings()) };
     let range = finding.range.clone().unwrap();
+    let range = range.start.get()..range.end.get();
     assert!(range.start <= 2000 && range.end >= 4796, "{range:?}");
     let pads = |action: &&RepairAction| matches!(action, RepairAction::Pad { .. });
     assert_eq!(plan.actions().iter().filter(pads).count(), 1);
@@ -236,7 +237,7 @@ fn a_torn_tail_is_saved_and_truncated() {
     let (verification, plan) = plan(&disk).unwrap();
     assert!(verification.is_sound());
     let [RepairAction::TruncateTail { range, .. }] = plan.actions() else { panic!("{plan:?}") };
-    let range = range.clone();
+    let range = range.start.get()..range.end.get();
     let done = repair(&disk, "torn");
     let saved = saved_bytes(&disk, &done);
     let torn = &before[(range.start - base) as usize..(range.end - base) as usize];
@@ -257,7 +258,7 @@ fn an_open_store_is_not_repaired() {
     let (_, plan) = plan(&disk).unwrap();
     let after: Vec<_> = original.files().iter().map(|(path, _)| disk.read(path).unwrap()).collect();
     assert!(before == after);
-    let store = open(&disk, bare_options().on_damage(spanlog::OnDamage::Skip)).unwrap();
+    let store = open(&disk, bare_options().on_damage(spanlog::config::OnDamage::Skip)).unwrap();
     assert_eq!(plan.apply().unwrap_err().kind(), ErrorKind::Locked);
     drop(store);
     let mut unfinished = Verification::on(disk as Arc<_>, ROOT, &Options::new()).unwrap();
@@ -272,7 +273,7 @@ fn missing_segments_are_unrepairable() {
     disk.lose(Path::new("/d1"));
     let (verification, plan) = plan(&disk).unwrap();
     assert!(!verification.is_sound() && plan.is_empty(), "{:?}", plan.actions());
-    let is_missing = |finding: &&spanlog::Finding| finding.kind == FindingKind::Missing;
+    let is_missing = |finding: &&spanlog::repair::Finding| finding.kind == FindingKind::Missing;
     assert!(plan.unrepairable().iter().filter(is_missing).count() > 1);
 }
 
@@ -349,7 +350,7 @@ fn a_key_index_and_cursors_are_repaired() {
     assert_eq!(acknowledged, [4, 4, 4]);
     store.append(&Message::new("orders", 0, b"x").keys(&["k"])).unwrap();
     store.wait_indexed().unwrap();
-    assert_eq!(store.query("orders", "k", &spanlog::KeyQuery::new()).unwrap().len(), 1);
+    assert_eq!(store.query("orders", "k", &spanlog::read::KeyQuery::new()).unwrap().len(), 1);
 }
 
 #[test]

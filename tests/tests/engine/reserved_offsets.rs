@@ -3,9 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use spanlog::config::OnDamage;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::record::checksum;
-use spanlog::{Message, OnDamage, RepairPlan, Store, StoreCopy, Verification};
+use spanlog::internal::record::checksum;
+use spanlog::repair::{RepairPlan, StoreCopy, Verification};
+use spanlog::{Message, Store};
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, files, open, options, survivors, try_append,
 };

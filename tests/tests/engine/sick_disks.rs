@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk};
-use spanlog::{
-    Clock, DirectoryReport, Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store,
-    Task,
-};
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::report::DirectoryReport;
+use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open};
 

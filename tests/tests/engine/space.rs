@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::report::Usage;
 use spanlog::{
-    Cursor, CursorOptions, Error, ErrorKind, Message, Next, Options, Queue, QueueOffset,
-    QueueOptions, ReadLimits, Store, Task, Usage,
+    Cursor, CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
+    ReadLimits, Store,
 };
 use spanlog_tests::small_store::{NOW_MS, ROOT, files, open};
 

@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::disk::slots::Slots;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{CursorOptions, Error, ErrorKind, QueueOffset, ReadLimits, Store, Task};
+use spanlog::embedding::Task;
+use spanlog::internal::slots::Slots;
+use spanlog::{CursorOptions, Error, ErrorKind, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, body, check, files, open, open_at, options,
@@ -126,7 +127,7 @@ fn a_missing_segment_is_refused_or_reported_as_offline() {
     let error = open_error(&disk);
     assert_eq!((error.kind(), error.range()), (ErrorKind::Offline, Some(4096..8192)));
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();
-    assert_eq!(store.recovery().offline, vec![4096..8192]);
+    assert_eq!(store.recovery().offline, vec![Position::new(4096)..Position::new(8192)]);
     let mut offline = 0;
     for number in 0..MESSAGES {
         let offset = QueueOffset::new(u64::from(number / 3));

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::MemDisk;
-use spanlog::{
-    CursorOptions, Error, ErrorKind, FindingKind, Message, Next, Options, Progress, ReadLimits,
-    Store, Task, Verification,
-};
+use spanlog::embedding::{Next, Task};
+use spanlog::repair::{FindingKind, Progress, Verification};
+use spanlog::{CursorOptions, Error, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
@@ -116,7 +115,7 @@ fn is_after_first_frame(disk: &MemDisk, path: &Path, at: u64) -> bool {
 fn is_after_padding(disk: &MemDisk, path: &Path, at: u64) -> bool {
     use spanlog::disk::Disk;
     let bytes = disk.read(path).unwrap().unwrap();
-    let magic = spanlog::record::MAGIC_PADDING.to_be_bytes();
+    let magic = spanlog::internal::record::MAGIC_PADDING.to_be_bytes();
     let padding = bytes.windows(4).rposition(|window| window == magic);
     padding.is_some_and(|start| at >= start as u64 + 4)
 }
@@ -146,7 +145,7 @@ fn flipped_bytes_of_a_closed_store_are_detected() {
                     irrelevant += 1;
                 }
                 Ok(verification) => {
-                    let is_expected = |f: &spanlog::Finding| f.path == path;
+                    let is_expected = |f: &spanlog::repair::Finding| f.path == path;
                     assert!(
                         verification.findings().iter().any(is_expected),
                         "{context}: {:?}",
@@ -176,7 +175,7 @@ fn a_corrupt_record_is_located() {
     assert_eq!((finding.kind, finding.is_damage), (FindingKind::Record, true));
     assert_eq!((&*finding.path, finding.offset), (segment, 0));
     let range = finding.range.clone().unwrap();
-    assert_eq!((range.start, range.end - range.start), (4096, finding.len_bytes));
+    assert_eq!((range.start.get(), range.end - range.start), (4096, finding.len_bytes));
     assert_eq!(verification.report().records, u64::from(MESSAGES) - 1);
 }
 
@@ -351,7 +350,7 @@ fn missing_stores_and_directories_are_reported() {
     let options = Options::new().allow_offline(true);
     let mut partial = Verification::on(disk as Arc<_>, ROOT, &options).unwrap();
     partial.run().unwrap();
-    let is_missing = |finding: &&spanlog::Finding| finding.kind == FindingKind::Missing;
+    let is_missing = |finding: &&spanlog::repair::Finding| finding.kind == FindingKind::Missing;
     assert!(partial.findings().iter().filter(is_missing).all(|finding| !finding.is_damage));
 }
 
@@ -375,7 +374,7 @@ fn the_key_index_is_compared_with_the_log() {
         let disk = Arc::new(original.kill());
         disk.corrupt(&path, at as u64, &bytes_written).unwrap();
         let verification = verify(&disk).unwrap();
-        let is_expected = |finding: &spanlog::Finding| {
+        let is_expected = |finding: &spanlog::repair::Finding| {
             finding.kind == FindingKind::Key && finding.is_damage && finding.path == path
         };
         assert!(

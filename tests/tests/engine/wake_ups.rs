@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
-use spanlog::{CursorOptions, Message, Next, ReadLimits, Store, Task};
+use spanlog::embedding::{Next, Task};
+use spanlog::{CursorOptions, Message, ReadLimits, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, options};
 
 fn open(clock: &Arc<Clock>, key_index: bool) -> Store {

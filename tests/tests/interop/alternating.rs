@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use spanlog::{Message, Placement, Task};
+use spanlog::Message;
+use spanlog::config::Placement;
+use spanlog::embedding::Task;
 use spanlog_tests::oracle::{End, Oracle, Version};
 
 use crate::contents::{bodies, check_same, read_contents, sha256};

@@ -6,8 +6,10 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use spanlog::record::property;
-use spanlog::{MessageView, QueueOffset, QueueReport, ReadLimits, ReadStatus, Store};
+use spanlog::read::ReadStatus;
+use spanlog::record::{MessageView, property};
+use spanlog::report::QueueReport;
+use spanlog::{QueueOffset, ReadLimits, Store};
 
 /// Returns the contents as read by spanlog: the bounds of the log, and for each queue its bounds,
 /// index entries and messages.

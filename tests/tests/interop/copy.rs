@@ -1,6 +1,7 @@
 //! A copy of a store whose first messages have expired.
 
-use spanlog::{Options, Store, StoreCopy};
+use spanlog::repair::StoreCopy;
+use spanlog::{Options, Store};
 use spanlog_tests::golden::{Golden, number, rows};
 use spanlog_tests::oracle::{Layout, Oracle, Version};
 

@@ -3,7 +3,10 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use spanlog::{Boundary, KeyKind, KeyQuery, Message, Placement, Store, Task};
+use spanlog::config::Placement;
+use spanlog::embedding::Task;
+use spanlog::read::{Boundary, KeyKind, KeyQuery};
+use spanlog::{Message, Store};
 use spanlog_tests::oracle::{End, Oracle, Version};
 
 use crate::rocketmq_writes::ENDS;

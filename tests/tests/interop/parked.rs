@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{Clock, Message, Next, OsDisk, Placement, QueueOffset, ReadLimits, Store, Task};
+use spanlog::config::Placement;
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::{Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::oracle::Oracle;
 
 use crate::world::World;

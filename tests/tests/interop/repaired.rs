@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use spanlog::{Placement, RepairPlan, Verification};
+use spanlog::config::Placement;
+use spanlog::repair::{RepairPlan, Verification};
 use spanlog_tests::oracle::{Oracle, Version};
 
 use crate::contents::{bodies, check_same, comparable, count, read_contents};
@@ -104,7 +105,7 @@ fn locate_message(world: &World, offset: u64) -> (PathBuf, u64) {
     let batch = store.read("Orders", 1, from, spanlog::ReadLimits::new()).expect("read failed");
     let position = batch.iter().next().expect("no such message").position().get();
     let segments = store.segments().unwrap();
-    let covers = |segment: &&spanlog::SegmentReport| {
+    let covers = |segment: &&spanlog::report::SegmentReport| {
         (segment.base.get()..segment.base.get() + segment.len_bytes).contains(&position)
     };
     let segment = segments.iter().find(covers).expect("no segment with that position");

@@ -2,7 +2,8 @@
 //! RocketMQ reads them again.
 
 use serde_json::{Value, json};
-use spanlog::{Options, Placement, Store};
+use spanlog::config::Placement;
+use spanlog::{Options, Store};
 use spanlog_tests::oracle::{End, Oracle, Version};
 
 use crate::contents::{check_same, count, read_contents};

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use spanlog::{Message, Options, Placement, Role, Store, Task};
+use spanlog::config::{Placement, Role};
+use spanlog::embedding::Task;
+use spanlog::{Message, Options, Store};
 use spanlog_tests::oracle::{Layout, Oracle, Version};
 
 use crate::contents::{check_same, comparable, count, read_contents};

@@ -5,8 +5,9 @@ use std::fs;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
+use spanlog::config::Placement;
 use spanlog::record::sys_flag;
-use spanlog::{Message, Options, Placement, Store};
+use spanlog::{Message, Options, Store};
 use spanlog_tests::oracle::{Layout, Oracle, Version};
 use tempfile::TempDir;
 

@@ -8,10 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::OnDamage;
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::embedding::Task;
+use spanlog::repair::{FileKind, IfBad, RepairPlan, StoreCopy, StoreFile, Verification};
 use spanlog::{
-    Clock, CursorOptions, Error, ErrorKind, FileKind, IfBad, Message, OnDamage, Options, OsDisk,
-    Queue, QueueOffset, QueueOptions, ReadLimits, RepairPlan, Result, Store, StoreCopy, StoreFile,
-    Task, Verification,
+    CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
+    ReadLimits, Result, Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
 use tempfile::TempDir;

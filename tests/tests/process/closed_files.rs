@@ -5,9 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use spanlog::read::KeyQuery;
 use spanlog::{
-    CursorOptions, Durability, KeyQuery, Message, Options, Queue, QueueOffset, QueueOptions,
-    ReadLimits, Store,
+    CursorOptions, Durability, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits,
+    Store,
 };
 
 const MESSAGES: u64 = 300;

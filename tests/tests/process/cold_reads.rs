@@ -6,7 +6,8 @@ use std::fs;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-use spanlog::{Batch, KeyQuery, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::read::KeyQuery;
+use spanlog::{Batch, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 
 const PAGE_BYTES: u64 = 4096;

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use spanlog::{ErrorKind, Placement, Store};
+use spanlog::config::Placement;
+use spanlog::{ErrorKind, Store};
 use spanlog_tests::appender::{Acknowledged, Appender, Plan, stored_batches};
 use spanlog_tests::rounds::rounds;
 

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::OsDisk;
-use spanlog::{
-    Clock, CursorOptions, KeyQuery, Message, Next, Options, Queue, QueueOptions, ReadLimits,
-    StateUpdate, Store, Task,
-};
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::read::KeyQuery;
+use spanlog::state::StateUpdate;
+use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::NOW_MS;
 use tempfile::TempDir;

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use rusty_fork::rusty_fork_test;
+use spanlog::embedding::Task;
 use spanlog::{
     Durability, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits,
-    Store, Task,
+    Store,
 };
 use spanlog_tests::shortage::{SEGMENT_BYTES, Shortage, check_all, limit};
 
@@ -69,7 +70,7 @@ fn check_opening(home: &Path, durability: Durability) {
 /// limit.
 fn check_dropping(home: &Path) {
     let options = QueueOptions::new().segment_size(SEGMENT_BYTES).capacity(64 * SEGMENT_BYTES);
-    let options = options.on_full(spanlog::OnFull::DropOldest);
+    let options = options.on_full(spanlog::config::OnFull::DropOldest);
     let queue = Queue::open(home, options).unwrap();
     for number in 0..100_u8 {
         queue.push(&[number; 5000]).unwrap();
@@ -119,7 +120,8 @@ rusty_fork_test! {
     #[test]
     fn exceeding_the_file_size_limit_is_an_error() {
         let home = || tempfile::tempdir().unwrap();
-        for durability in [Durability::Group, Durability::Async { interval: Duration::from_millis(1), bytes: 4096 }] {
+        let frequent = Durability::Async { interval: Duration::from_millis(1), bytes: 4096 };
+        for durability in [Durability::Group, frequent] {
             check_opening(home().path(), durability);
         }
         check_dropping(home().path());

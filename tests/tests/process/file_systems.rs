@@ -6,10 +6,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{
-    DirectoryOptions, Durability, Error, ErrorKind, Message, OnDamage, Options, Placement,
-    QueueOffset, ReadLimits, ReadStatus, Role, Store, Task,
-};
+use spanlog::config::{DirectoryOptions, OnDamage, Placement, Role};
+use spanlog::embedding::Task;
+use spanlog::read::ReadStatus;
+use spanlog::{Durability, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 
 const MIB: u64 = 1 << 20;

@@ -6,7 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use rusty_fork::rusty_fork_test;
-use spanlog::{Clock, MemDisk, Message, Queue, QueueOptions, Store};
+use spanlog::disk::{Clock, MemDisk};
+use spanlog::{Message, Queue, QueueOptions, Store};
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options};
 
 use crate::shared::wait_until;

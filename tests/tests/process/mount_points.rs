@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use spanlog::{
-    ErrorKind, Message, Options, Placement, QueueOffset, ReadLimits, ReadStatus, Store, Task,
-};
+use spanlog::config::Placement;
+use spanlog::embedding::Task;
+use spanlog::read::ReadStatus;
+use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::appender::{self, Plan};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 

@@ -6,10 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::OnDamage;
 use spanlog::disk::{Clock, Disk, MemDisk, OsDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::repair::Verification;
 use spanlog::{
-    CursorOptions, Durability, ErrorKind, Message, Next, OnDamage, Options, Queue, QueueOffset,
-    QueueOptions, ReadLimits, Receipt, Result, Store, Task, Verification,
+    CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
+    ReadLimits, Receipt, Result, Store,
 };
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::mounts::{Kind, Mount, mounted};

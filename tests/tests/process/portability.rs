@@ -6,7 +6,8 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{Disk, ErrorKind, Message, Options, OsDisk, QueueOffset, ReadLimits, Result, Store};
+use spanlog::disk::{Disk, OsDisk};
+use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::fork::succeeds_in_child;
 
 const MIB: u64 = 1 << 20;

@@ -6,7 +6,8 @@
 //! every write that the device had accepted. `simulation.rs` simulates devices that lose or reorder
 //! writes since the last flush.
 
-use spanlog::{Placement, Store};
+use spanlog::Store;
+use spanlog::config::Placement;
 use spanlog_tests::appender::{Acknowledged, Appender, Plan, stored_batches};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::rounds::rounds;

@@ -9,7 +9,8 @@ use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use rusty_fork::rusty_fork_test;
-use spanlog::{ErrorKind, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions, QueueReader};
+use spanlog::config::{OnFull, QueueDurability};
+use spanlog::{ErrorKind, Queue, QueueBatch, QueueOptions, QueueReader};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::pusher::{body, options, push_len};
 use spanlog_tests::rounds::rounds;

@@ -5,9 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use spanlog::{
-    DirectoryOptions, DirectoryReport, Durability, Options, Position, Role, Store, Task,
-};
+use spanlog::config::{DirectoryOptions, Role};
+use spanlog::embedding::Task;
+use spanlog::report::DirectoryReport;
+use spanlog::{Durability, Options, Position, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::{append, bare_options, check};
 

@@ -6,7 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use spanlog::{CursorOptions, Message, Options, Store, Verification};
+use spanlog::repair::Verification;
+use spanlog::{CursorOptions, Message, Options, Store};
 
 const SECRET: &[u8] = b"my only copy";
 

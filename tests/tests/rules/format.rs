@@ -10,7 +10,7 @@ fn documented(format: &str, name: &str) -> Option<String> {
 
 /// Returns the constants whose value in the code differs from `FORMAT.md`.
 fn wrong_constants(format: &str) -> Vec<String> {
-    use spanlog::record as r;
+    use spanlog::internal::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES, record as r};
     let magic = |value: i32| format!("{value:08X}");
     let code = [
         ("MAGIC_V1", magic(r::MAGIC_V1)),
@@ -20,11 +20,11 @@ fn wrong_constants(format: &str) -> Vec<String> {
         ("MIN_RECORD_BYTES", r::MIN_RECORD_BYTES.to_string()),
         ("MAX_TOPIC_BYTES", r::MAX_TOPIC_BYTES.to_string()),
         ("MAX_PROPERTIES_BYTES", r::MAX_PROPERTIES_BYTES.to_string()),
-        ("SLOTS_BYTES", spanlog::disk::slots::Slots::LEN.to_string()),
-        ("FRAME_HEAD_BYTES", r::FRAME_HEAD_BYTES.to_string()),
-        ("FRAME_ALIGN_BYTES", r::FRAME_ALIGN_BYTES.to_string()),
-        ("MAX_READERS", spanlog::MAX_READERS.to_string()),
-        ("MAX_READER_NAME_BYTES", spanlog::MAX_READER_NAME_BYTES.to_string()),
+        ("SLOTS_BYTES", spanlog::internal::slots::Slots::LEN.to_string()),
+        ("FRAME_HEAD_BYTES", FRAME_HEAD_BYTES.to_string()),
+        ("FRAME_ALIGN_BYTES", FRAME_ALIGN_BYTES.to_string()),
+        ("MAX_READERS", spanlog::config::MAX_READERS.to_string()),
+        ("MAX_READER_NAME_BYTES", spanlog::config::MAX_READER_NAME_BYTES.to_string()),
     ];
     let differs = |(name, value): &(&str, String)| documented(format, name).as_ref() != Some(value);
     code.into_iter().filter(differs).map(|(name, value)| format!("{name} is {value}")).collect()

@@ -95,10 +95,10 @@ fn abi_version(major: &str, minor: &str) -> String {
 }
 
 /// Returns a line for each option, with its default and range.
-fn options(list: &[spanlog::OptionInfo]) -> String {
-    let line = |option: &spanlog::OptionInfo| {
+fn options(list: &[spanlog::config::OptionInfo]) -> String {
+    let line = |option: &spanlog::config::OptionInfo| {
         let values = match (option.kind, option.range) {
-            (spanlog::OptionKind::Choice(names), _) => format!(" ({})", names.join(", ")),
+            (spanlog::config::OptionKind::Choice(names), _) => format!(" ({})", names.join(", ")),
             (_, Some([low, high])) => format!(" ({low} to {high})"),
             _ => String::new(),
         };

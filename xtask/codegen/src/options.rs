@@ -1,7 +1,8 @@
 //! Generates the descriptions and types of options in all languages from the tables in the core.
 
+use spanlog::config::{OptionInfo, OptionKind, OptionScope};
 use spanlog::quantity::parse_duration_ms;
-use spanlog::{OptionInfo, OptionKind, OptionScope, Options, QueueOptions};
+use spanlog::{Options, QueueOptions};
 
 use crate::generated::{camel, with_camel_names, wrapped};
 

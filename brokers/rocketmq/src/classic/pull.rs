@@ -8,7 +8,8 @@ use rocketmq_protocol::code::response_code::ResponseCode;
 use rocketmq_proxy::v2::Code;
 use serde::Deserialize;
 use serde_json::json;
-use spanlog::{Batch, QueueOffset, ReadStatus};
+use spanlog::read::ReadStatus;
+use spanlog::{Batch, QueueOffset};
 
 use crate::acl::SUB;
 use crate::broker::Broker;

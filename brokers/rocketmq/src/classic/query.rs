@@ -2,7 +2,8 @@
 
 use rocketmq_protocol::RequestCode;
 use rocketmq_protocol::code::response_code::ResponseCode;
-use spanlog::{KeyKind, KeyQuery, Position, QueueOffset};
+use spanlog::read::{KeyKind, KeyQuery};
+use spanlog::{Position, QueueOffset};
 
 use crate::acl::{ANY, SUB};
 use crate::broker::Broker;

@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering::Acquire;
 use rocketmq_protocol::code::response_code::ResponseCode;
 use rocketmq_proxy::v2::Code;
 use serde_json::{Value, json};
-use spanlog::{MessageView, QueueOffset};
+use spanlog::QueueOffset;
+use spanlog::record::MessageView;
 
 use crate::acl::authorize_admin;
 use crate::broker::TOOLS_GROUP;

@@ -2,8 +2,8 @@
 //! copied to the retry topic of its group, which the consumers also read.
 
 use rocketmq_proxy::v2::Code;
-use spanlog::record::{is_system_topic, offset_id};
-use spanlog::{Message, MessageView, Position, QueueOffset, Receipt};
+use spanlog::record::{MessageView, is_system_topic, offset_id};
+use spanlog::{Message, Position, QueueOffset, Receipt};
 
 use crate::acl::{SUB, authorize_admin, authorize_topic};
 use crate::broker::Broker;

@@ -6,9 +6,11 @@ use bytes::{Buf, BufMut};
 use rocketmq_protocol::RequestCode;
 use rocketmq_protocol::version::RocketMqVersion;
 use rocketmq_proxy::v2::Code;
+use spanlog::internal::record::split_properties;
 use spanlog::record::property::UNIQ_KEY;
-use spanlog::record::{offset_id, split_properties, sys_flag};
-use spanlog::{Message, MessageView, ParkedMessage, Receipt};
+use spanlog::record::{MessageView, offset_id, sys_flag};
+use spanlog::report::ParkedMessage;
+use spanlog::{Message, Receipt};
 
 use crate::acl::{ACCOUNT, PUB};
 use crate::broker::Broker;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ProxyMessageExt, ReceiveMessageRequest, ReceivedMessage};
-use spanlog::{Cursor, Delivery, Lease, MissedRange};
+use spanlog::jobs::MissedRange;
+use spanlog::{Cursor, Delivery, Lease};
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;

@@ -5,8 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::bufread::MultiGzDecoder;
 use rocketmq_proxy::{ProxyMessage, ProxyMessageExt, v2};
-use spanlog::record::offset_id;
-use spanlog::{MessageView, Result, Stored};
+use spanlog::record::{MessageView, offset_id};
+use spanlog::{Result, Stored};
 
 use crate::connection::Connection;
 use crate::produce::TIMER_MS;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use parking_lot::Mutex;
 use rocketmq_proxy::ResourceIdentity;
-use spanlog::ParkedMessage;
+use spanlog::report::ParkedMessage;
 use tokio::sync::mpsc;
 
 /// Takes open transactions, each with the producer's name for its topic.

@@ -7,7 +7,7 @@ use rocketmq_model::result::SendResult;
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{RecallMessageRequest, SendMessageEntry};
 use spanlog::Message;
-use spanlog::record::java_hash;
+use spanlog::internal::record::java_hash;
 
 use crate::acl::PUB;
 use crate::broker::Broker;

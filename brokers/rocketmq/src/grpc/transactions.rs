@@ -10,7 +10,8 @@ use rocketmq_proxy::v2::settings::PubSub;
 use rocketmq_proxy::v2::telemetry_command::Command;
 use rocketmq_proxy::v2::{self, TelemetryCommand};
 use rocketmq_proxy::{PullMessagePlan, ResourceIdentity};
-use spanlog::{MessageView, ParkedMessage};
+use spanlog::record::MessageView;
+use spanlog::report::ParkedMessage;
 use tokio::sync::mpsc;
 
 use crate::acl::{ACCOUNT, PUB};

@@ -7,10 +7,10 @@
 use std::collections::{BTreeSet, HashSet};
 
 use serde::Deserialize;
-use spanlog::{
-    CursorOffsets, Error, ErrorKind, MessageView, ParkedMessage, QueueOffset, QueueReport,
-    ReadLimits, Result, Store,
-};
+use spanlog::jobs::CursorOffsets;
+use spanlog::record::MessageView;
+use spanlog::report::{ParkedMessage, QueueReport};
+use spanlog::{Error, ErrorKind, QueueOffset, ReadLimits, Result, Store};
 
 use crate::catalog::RETRY_PREFIX;
 use crate::subscription::Address;

@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// Selects messages by their tags.
 ///
 /// ```
-/// use spanlog::TagFilter;
+/// use spanlog::read::TagFilter;
 /// let filter = TagFilter::parse("tea || coffee")?;
 /// assert!(filter.matches(Some("tea")) && !filter.matches(Some("tea || coffee")));
 /// assert!(!filter.matches(None) && TagFilter::parse("*")?.matches(None));

@@ -10,7 +10,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// and simulations.
 ///
 /// ```
-/// use spanlog::Clock;
+/// use spanlog::disk::Clock;
 /// let clock = Clock::system();
 /// assert!(clock.local_hour(clock.now_ms()) < 24);
 ///

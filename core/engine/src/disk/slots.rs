@@ -66,7 +66,7 @@ pub fn decode_slots(page: &[u8]) -> [Result<Option<WrittenValue>>; 2] {
 /// ```
 /// use std::path::Path;
 /// use spanlog::disk::MemDisk;
-/// use spanlog::disk::slots::Slots;
+/// use spanlog::internal::slots::Slots;
 /// # fn main() -> spanlog::Result<()> {
 /// let disk = MemDisk::new();
 /// let (mut slots, before) = Slots::open_or_create(&disk, Path::new("/state"))?;

@@ -9,7 +9,7 @@ use crate::record::{Message, MessageView, UniqueId, property, split_keys, sys_fl
 /// The kind of key to look up a message by.
 ///
 /// ```
-/// use spanlog::KeyKind;
+/// use spanlog::read::KeyKind;
 /// assert_eq!(KeyKind::default(), KeyKind::Key);
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

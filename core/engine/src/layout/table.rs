@@ -79,7 +79,7 @@ pub enum IfBad {
 ///
 /// ```
 /// use std::path::Path;
-/// use spanlog::{FileKind, IfBad, StoreFile};
+/// use spanlog::repair::{FileKind, IfBad, StoreFile};
 /// let file = StoreFile::of(Path::new("/data/log/.spanlog/marks")).unwrap();
 /// assert_eq!((file.kind, file.if_bad), (FileKind::Watermarks, IfBad::Rebuilt));
 /// ```

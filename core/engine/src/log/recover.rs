@@ -40,7 +40,7 @@ pub enum StopReason {
 #[non_exhaustive]
 pub struct Damaged {
     /// The range, in positions of the log.
-    pub range: Range<u64>,
+    pub range: Range<Position>,
     /// The file in which it begins.
     #[serde(serialize_with = "path_text")]
     pub path: PathBuf,
@@ -186,7 +186,7 @@ impl Scan {
             StopReason::Damaged(damage) => damage.to_string(),
             _ => "no data where records were expected".to_owned(),
         };
-        Damaged { range: self.position.get()..end.get(), path: self.path(), reason }
+        Damaged { range: self.position..end, path: self.path(), reason }
     }
 
     /// Continues the scan at `position`, after the current one.

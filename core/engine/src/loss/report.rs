@@ -46,10 +46,10 @@ impl Engine {
 
     /// Returns the ranges of the log that are offline, in order.
     #[must_use]
-    pub fn offline_positions(&self) -> Vec<Range<u64>> {
+    pub fn offline_positions(&self) -> Vec<Range<Position>> {
         let snapshot = self.log.snapshot();
         let ranges = self.offline_ranges(&snapshot, &self.lost_gaps(&snapshot)).into_iter();
-        ranges.map(|(_, range)| range.start.get()..range.end.get()).collect()
+        ranges.map(|(_, range)| range).collect()
     }
 
     /// Returns the offline ranges in order, each with its directory if that is known.

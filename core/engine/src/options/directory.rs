@@ -22,7 +22,7 @@ const PARTIAL: &str = "partial";
 /// A directory for segment files, with its own options.
 ///
 /// ```
-/// use spanlog::{DirectoryOptions, Role};
+/// use spanlog::config::{DirectoryOptions, Role};
 /// let old = DirectoryOptions::new("/mnt/old").role(Role::Draining);
 /// assert_eq!(old.role, Some(Role::Draining));
 /// ```
@@ -88,7 +88,7 @@ impl DirectoryOptions {
     /// [`ErrorKind::Invalid`] for an empty path or an unknown setting.
     ///
     /// ```
-    /// use spanlog::{DirectoryOptions, Role, Thresholds};
+    /// use spanlog::config::{DirectoryOptions, Role, Thresholds};
     /// let old = DirectoryOptions::parse("/mnt/old=draining", Thresholds::default())?;
     /// assert_eq!(old, DirectoryOptions::new("/mnt/old").role(Role::Draining));
     /// # Ok::<(), spanlog::Error>(())
@@ -147,7 +147,7 @@ impl DirectoryOptions {
     /// name. Stores and queues do this with every directory that they are given.
     ///
     /// ```
-    /// use spanlog::DirectoryOptions;
+    /// use spanlog::config::DirectoryOptions;
     /// let list = DirectoryOptions::new("/mnt/a:/mnt/b").split(&|path| path.is_dir())?;
     /// assert_eq!(list, ["/mnt/a", "/mnt/b"].map(DirectoryOptions::new));
     /// # Ok::<(), spanlog::Error>(())

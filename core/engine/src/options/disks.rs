@@ -12,7 +12,7 @@ use crate::quantity::{parse_ratio, parse_size_bytes};
 /// How a directory is used.
 ///
 /// ```
-/// use spanlog::Role;
+/// use spanlog::config::Role;
 /// assert_eq!("draining".parse::<Role>()?, Role::Draining);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
@@ -42,7 +42,7 @@ choices!(
 /// counted.
 ///
 /// ```
-/// use spanlog::Quantifier;
+/// use spanlog::config::Quantifier;
 /// assert_eq!("any".parse::<Quantifier>()?, Quantifier::Any);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
@@ -71,7 +71,7 @@ impl Quantifier {
 /// Strategy that selects the directory of each new segment.
 ///
 /// ```
-/// use spanlog::Placement;
+/// use spanlog::config::Placement;
 /// assert_eq!("free-space".parse::<Placement>()?, Placement::FreeSpace);
 /// assert_eq!(Placement::default().to_string(), "rocketmq");
 /// # Ok::<(), spanlog::Error>(())
@@ -109,7 +109,7 @@ choices!(
 /// close to a threshold.
 ///
 /// ```
-/// use spanlog::Thresholds;
+/// use spanlog::config::Thresholds;
 /// let thresholds = Thresholds::new().refuse_free_bytes(2 << 30);
 /// assert!(thresholds.validate().is_ok());
 /// assert!(thresholds.force(85.0).validate().is_err());

@@ -87,7 +87,7 @@ impl fmt::Display for Durability {
 /// read.
 ///
 /// ```
-/// use spanlog::OnDamage;
+/// use spanlog::config::OnDamage;
 /// assert_eq!("skip".parse::<OnDamage>()?, OnDamage::Skip);
 /// # Ok::<(), spanlog::Error>(())
 /// ```

@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// The text format is RocketMQ's: hours separated by `;`. An empty set is written as `never`.
 ///
 /// ```
-/// use spanlog::DeleteHours;
+/// use spanlog::config::DeleteHours;
 /// let hours: DeleteHours = "4;16".parse()?;
 /// assert!(hours.contains(16) && !hours.contains(5));
 /// assert_eq!(hours.to_string(), "04;16");

@@ -14,7 +14,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// by name.
 ///
 /// ```
-/// use spanlog::{OptionKind, Options};
+/// use spanlog::config::OptionKind;
+/// use spanlog::Options;
 /// let option = Options::LIST.iter().find(|option| option.name == "max_body").unwrap();
 /// assert_eq!((option.kind, option.default), (OptionKind::Size, "4MiB"));
 /// ```

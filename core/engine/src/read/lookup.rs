@@ -19,7 +19,7 @@ use crate::record::{MessageView, parse_offset_id};
 /// Options for a lookup by key.
 ///
 /// ```
-/// use spanlog::{KeyKind, KeyQuery};
+/// use spanlog::read::{KeyKind, KeyQuery};
 /// let by_tag = KeyQuery::new().kind(KeyKind::Tag);
 /// assert_eq!(by_tag.max_messages, 32);
 /// ```

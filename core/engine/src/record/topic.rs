@@ -74,9 +74,9 @@ pub fn is_directory_name(topic: &[u8]) -> bool {
 /// `rmq_sys_*`, `RMQ_SYS_*`), so that no name refers to one.
 ///
 /// ```
-/// let topic = spanlog::escape_topic("home/kitchen.lamp")?;
+/// let topic = spanlog::record::escape_topic("home/kitchen.lamp")?;
 /// assert_eq!(topic, "home%2Fkitchen%2Elamp");
-/// assert_eq!(spanlog::unescape_topic(&topic)?, "home/kitchen.lamp");
+/// assert_eq!(spanlog::record::unescape_topic(&topic)?, "home/kitchen.lamp");
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 ///

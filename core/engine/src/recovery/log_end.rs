@@ -41,7 +41,7 @@ impl Survey {
                 if queued > slack { queued } else { end }
             }
         };
-        let missing = last_end.get()..expected.get();
+        let missing = last_end..expected;
         if expected <= end || self.options.allow_offline || self.is_lost(&missing) {
             return Ok(expected.max(end));
         }
@@ -66,7 +66,7 @@ impl Survey {
         let is_end = |watermarks: &SavedWatermarks| {
             self.clean && watermarks.clean && watermarks.flushed == end && !is_copied(watermarks)
         };
-        let ends_here = report.offline.last().is_none_or(|gap| gap.end < end.get());
+        let ends_here = report.offline.last().is_none_or(|gap| gap.end < end);
         // Only a store with all its directories continues after an abandoned range.
         let ends_here = ends_here && self.lost.last().is_none_or(|lost| lost.end <= end.get());
         let is_whole = ends_here && self.watermarks.as_ref().is_some_and(is_end);

@@ -281,16 +281,16 @@ impl Survey {
     /// it deletes a segment, so RocketMQ cleaned the store in the meantime, or files were lost.
     fn warn_if_removed(&self, start: Position) {
         let before = self.watermarks.as_ref().map_or(start, |saved| saved.start);
-        let removed = before.get()..start.get();
+        let removed = before..start;
         if !removed.is_empty() && !self.is_lost(&removed) {
             log::warn!("another program deleted the first segments of the log: {removed:?}");
         }
     }
 
     /// Returns the parts of `range` that no directory holds and that were not abandoned.
-    fn offline_in(&self, range: Range<Position>) -> Vec<Range<u64>> {
+    fn offline_in(&self, range: Range<Position>) -> Vec<Range<Position>> {
         let gaps = self.snapshot.gaps_in(range).into_iter();
-        gaps.map(|gap| gap.start.get()..gap.end.get()).filter(|gap| !self.is_lost(gap)).collect()
+        gaps.filter(|gap| !self.is_lost(gap)).collect()
     }
 
     /// Creates the log, which ends where recovery ended. `is_whole` is true if it was closed

@@ -55,7 +55,7 @@ pub struct Recovery {
     /// Corrupt ranges that were skipped, with `on_damage=skip`.
     pub skipped: Vec<Damaged>,
     /// Ranges of the log that are in offline directories, as positions.
-    pub offline: Vec<Range<u64>>,
+    pub offline: Vec<Range<Position>>,
     /// Files in the segment directories that do not belong to the store. They were not changed.
     #[serde(serialize_with = "path_texts")]
     pub ignored: Vec<PathBuf>,
@@ -95,7 +95,7 @@ impl Survey {
         let may_fit = self.partial || start < offset_table.position;
         let Some((last, _)) = offset_table.last.filter(|_| may_fit) else { return Ok(false) };
         let Some(segment) = self.snapshot.find(last) else {
-            return Ok(self.partial || self.is_lost(&(last.get()..last.get() + 1)));
+            return Ok(self.partial || self.is_lost(&(last..last + 1)));
         };
         let map = segment.map()?;
         let mut position = last;
@@ -106,7 +106,7 @@ impl Survey {
                 Content::Padding => segment.end(),
                 _ => return Ok(false),
             };
-            let between = position.get()..offset_table.position.get();
+            let between = position..offset_table.position;
             if position == offset_table.position || self.is_lost(&between) {
                 return Ok(true);
             }
@@ -265,6 +265,6 @@ fn refusal(damage: Damaged) -> Error {
     let text = format!("the log is corrupt before its end: {}", damage.reason);
     Error::new(ErrorKind::Corrupt, text)
         .at(&damage.path)
-        .with_offset(damage.range.start)
-        .with_range(damage.range)
+        .with_offset(damage.range.start.get())
+        .with_range(damage.range.start.get()..damage.range.end.get())
 }

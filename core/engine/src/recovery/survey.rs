@@ -229,7 +229,7 @@ impl Survey {
     /// missing.
     fn lacks_segments(&self) -> bool {
         let end = self.snapshot.last().map_or(Position::ZERO, |last| last.end());
-        let missing = end.get()..self.flushed().get();
+        let missing = end..self.flushed();
         !missing.is_empty() && !self.is_lost(&missing)
             || !self.inventory.gaps.is_empty()
             || !self.directories.offline().is_empty()
@@ -244,9 +244,8 @@ impl Survey {
     /// offline or were lost. A log without segments starts at its `end`.
     pub fn start(&self, end: Position) -> Position {
         let first = self.snapshot.segments().first().map_or(end, |first| first.base());
-        let is_missing = |saved: &&SavedWatermarks| {
-            self.partial || self.is_lost(&(saved.start.get()..first.get()))
-        };
+        let is_missing =
+            |saved: &&SavedWatermarks| self.partial || self.is_lost(&(saved.start..first));
         let saved = self.watermarks.as_ref().filter(is_missing);
         saved.map_or(first, |saved| saved.start.min(first))
     }
@@ -268,8 +267,8 @@ impl Survey {
     }
 
     /// Returns true if the range was abandoned with its directory.
-    pub fn is_lost(&self, range: &Range<u64>) -> bool {
-        is_lost(&self.lost, range)
+    pub fn is_lost(&self, range: &Range<Position>) -> bool {
+        is_lost(&self.lost, &(range.start.get()..range.end.get()))
     }
 
     /// Returns the end of the last record that any queue on disk refers to.

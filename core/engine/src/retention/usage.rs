@@ -9,7 +9,7 @@ use crate::options::Thresholds;
 /// used nor as available.
 ///
 /// ```
-/// use spanlog::retention::Usage;
+/// use spanlog::report::Usage;
 /// let usage = Usage::new(220, 20).unwrap();
 /// assert_eq!(format!("{:.3}", usage.used_ratio()), "0.917");
 /// assert_eq!(Usage::new(0, 0), None);

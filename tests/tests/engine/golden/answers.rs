@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use spanlog::record::{MAGIC_V1, MAGIC_V2};
-use spanlog::{
-    ErrorKind, MessageView, Position, QueueOffset, ReadLimits, ReadStatus, Store, Stored,
-};
+use spanlog::internal::record::{MAGIC_V1, MAGIC_V2};
+use spanlog::read::ReadStatus;
+use spanlog::record::MessageView;
+use spanlog::{ErrorKind, Position, QueueOffset, ReadLimits, Store, Stored};
 use spanlog_tests::golden::{Golden, expect_error, hex, number, rows, sha256, text};
 
 /// Compares every record in the log, and every field that RocketMQ decoded.

@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use spanlog::{ErrorKind, Message, OnDamage, Options, Position, Store};
+use spanlog::config::OnDamage;
+use spanlog::{ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::golden::{Golden, expect_error, files_below, number, rows, sha256};
 
 use super::answers::{check, check_existing, read};
@@ -34,7 +35,7 @@ fn a_torn_tail_is_truncated_and_zeroed() {
         let recovery = store.recovery();
         assert_eq!(recovery.end.get(), end);
         let tail = recovery.torn_tail.as_ref().expect("no torn tail was reported");
-        assert_eq!(tail.range.start, end);
+        assert_eq!(tail.range.start.get(), end);
         assert!(golden.paths.iter().any(|dir| tail.path.starts_with(dir)), "{tail:?}");
         assert_eq!(recovery.salvaged_records, 0, "there was no complete record after it");
         assert_eq!((&recovery.skipped, &recovery.offline), (&vec![], &vec![]));
@@ -89,7 +90,7 @@ fn a_corrupt_record_is_skipped() {
     let store = golden.try_open(options).expect("open failed");
     let skipped = &store.recovery().skipped;
     assert_eq!(skipped.len(), 1, "{skipped:?}");
-    assert_eq!(skipped[0].range, CORRUPT_RANGE);
+    assert_eq!(skipped[0].range.start.get()..skipped[0].range.end.get(), CORRUPT_RANGE);
     assert_eq!(store.recovery().salvaged_records, 0);
     check_valid_records(&golden, &store);
     let receipt = store.append(&Message::new("Crash", 1, b"another")).expect("append failed");

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
-use spanlog::{
-    ErrorKind, Message, MessageView, Options, Position, QueueOffset, ReadLimits, ReadStatus, Store,
-};
+use spanlog::read::ReadStatus;
+use spanlog::record::MessageView;
+use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::golden::{Golden, expect_error, files_below, golden_dir, number, rows, text};
 
 use super::answers::{check, check_existing, read};

@@ -2,7 +2,8 @@
 //! rebuilt ones, and without an index.
 
 use serde_json::Value;
-use spanlog::{Boundary, KeyKind, KeyQuery, Options, QueueOffset, Store};
+use spanlog::read::{Boundary, KeyKind, KeyQuery};
+use spanlog::{Options, QueueOffset, Store};
 use spanlog_tests::golden::{Golden, number, rows, text};
 
 use super::intact::COMPATIBLE;

@@ -77,7 +77,8 @@ fn check_rest(offline: &OfflineDirectory, store: &Store) {
     assert_eq!(store.watermarks().unwrap().appended.get(), end);
     let mut bases = offline.bases.clone();
     bases.sort_unstable();
-    let missing_ranges: Vec<_> = bases.iter().map(|&base| base..end.min(base + 4096)).collect();
+    let segment = |&base: &u64| Position::new(base)..Position::new(end.min(base + 4096));
+let missing_ranges: Vec<_> = bases.iter().map(segment).collect();
     assert_eq!(store.recovery().offline, missing_ranges);
     for row in offline.golden.records().iter().filter(|row| row["blank"].is_null()) {
         let position = number(&row["offset"]);

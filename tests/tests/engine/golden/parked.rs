@@ -4,7 +4,9 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{Clock, Next, OsDisk, QueueOffset, ReadLimits, Store, Task};
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::embedding::{Next, Task};
+use spanlog::{QueueOffset, ReadLimits, Store};
 use spanlog_tests::golden::Golden;
 
 /// A time at which all messages of the stores are due.

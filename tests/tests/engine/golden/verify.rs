@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use spanlog::{FindingKind, OnDamage, Options, Verification};
+use spanlog::Options;
+use spanlog::config::OnDamage;
+use spanlog::repair::{FindingKind, Verification};
 use spanlog_tests::golden::{Golden, files_below, golden_dir};
 
 fn names() -> Vec<String> {
@@ -40,7 +42,7 @@ fn verification_has_the_expected_findings() {
         let verification = verify(&golden, &golden.options());
         let found = verification.findings().iter().map(|found| {
             let range = found.range.clone().unwrap_or_default();
-            (&*name, found.kind, range.start, found.is_damage)
+            (&*name, found.kind, range.start.get(), found.is_damage)
         });
         let expected: Vec<_> = FINDINGS.into_iter().filter(|row| row.0 == name).collect();
         assert_eq!(found.collect::<Vec<_>>(), expected);
@@ -95,7 +97,8 @@ fn a_flipped_byte_in_rocketmqs_index_is_detected() {
             damaged[at] ^= 1;
             fs::write(&path, &damaged).expect("cannot write the file");
             let verification = verify(&golden, &golden.options());
-            let is_expected = |found: &spanlog::Finding| found.is_damage && found.path == path;
+            let is_expected =
+                |found: &spanlog::repair::Finding| found.is_damage && found.path == path;
             assert!(verification.findings().iter().any(is_expected), "{name}: byte {at}");
             flipped += 1;
         }

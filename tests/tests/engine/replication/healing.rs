@@ -4,10 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{
-    Assignment, CursorOptions, Disk, ErrorKind, KeyQuery, MemDisk, Message, NodeRole, Position,
-    QueueOffset, ReadLimits, RepairPlan, Replication, ReplicationState, Seek, Store, Verification,
-};
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::jobs::Seek;
+use spanlog::read::KeyQuery;
+use spanlog::repair::{RepairPlan, Verification};
+use spanlog::report::{Replication, ReplicationState};
+use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, survivors, try_append};

@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Seek};
+use spanlog::jobs::Seek;
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits};
 use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::{TOPIC, append};
 

@@ -4,7 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{Clock, Disk, ErrorKind, KeyQuery, Message, ReplicationState, Store};
+use spanlog::disk::{Clock, Disk};
+use spanlog::read::KeyQuery;
+use spanlog::report::ReplicationState;
+use spanlog::{ErrorKind, Message, Store};
 
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::rounds::stride;

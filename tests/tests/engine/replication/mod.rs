@@ -18,10 +18,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use spanlog::{
-    Assignment, Clock, Disk, MemDisk, NodeRole, Options, Position, Replication, ReplicationState,
-    Result, Store, Verification,
-};
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::repair::Verification;
+use spanlog::report::{Replication, ReplicationState};
+use spanlog::{Options, Position, Result, Store};
 use spanlog_tests::small_store::{ROOT, bare_options};
 
 use link::Link;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use spanlog::disk::Clock;
 use spanlog::{
-    Clock, Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, ReadLimits, Result,
-    Store,
+    Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, ReadLimits, Result, Store,
 };
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append};
 

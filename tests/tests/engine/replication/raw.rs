@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use spanlog::disk::Disk;
-use spanlog::{CursorOptions, ErrorKind, MemDisk, Message, Position, Seek, Store};
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::jobs::Seek;
+use spanlog::{CursorOptions, ErrorKind, Message, Position, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, files, open, survivors, try_append,

@@ -3,10 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use spanlog::{
-    Assignment, ErrorKind, Message, NodeRole, Position, Promotion, QueueOffset, ReplicationState,
-    Store,
-};
+use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::report::{Promotion, ReplicationState};
+use spanlog::{ErrorKind, Message, Position, QueueOffset, Store};
 use spanlog_tests::small_store::{TOPIC, append, check, survivors, try_append};
 
 use super::{

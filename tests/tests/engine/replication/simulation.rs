@@ -11,9 +11,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use fastrand::Rng;
+use spanlog::disk::MemDisk;
+use spanlog::embedding::NodeRole;
+use spanlog::report::ReplicationState;
 use spanlog::{
-    Cursor, CursorOptions, ErrorKind, MemDisk, Message, NodeRole, Position, QueueOffset,
-    ReadLimits, ReplicationState, Result, Store,
+    Cursor, CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Result, Store,
 };
 use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::TOPIC;

@@ -6,9 +6,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use spanlog::disk::Disk;
+use spanlog::jobs::Seek;
+use spanlog::read::{Boundary, KeyQuery};
+use spanlog::repair::StoreCopy;
+use spanlog::report::ReplicationState;
 use spanlog::{
-    Boundary, CursorOptions, Disk, ErrorKind, KeyQuery, Message, Position, QueueOffset, ReadLimits,
-    ReplicationState, Result, Seek, Store, StoreCopy,
+    CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Result, Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, check, try_append};

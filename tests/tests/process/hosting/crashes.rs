@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use spanlog::{CursorOptions, MemDisk, Position, Result, StateUpdate, Store};
+use spanlog::disk::MemDisk;
+use spanlog::state::StateUpdate;
+use spanlog::{CursorOptions, Position, Result, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::small_store::{TOPIC, append, open, options, survivors, try_append};
 

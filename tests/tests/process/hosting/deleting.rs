@@ -4,11 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::record::offset_id;
-use spanlog::{
-    Boundary, CursorOptions, Disk, ErrorKind, FindingKind, KeyQuery, Message, OnDamage, Position,
-    Seek, Store, StoreCopy, Task, escape_topic, unescape_topic,
-};
+use spanlog::config::OnDamage;
+use spanlog::disk::Disk;
+use spanlog::embedding::Task;
+use spanlog::jobs::Seek;
+use spanlog::read::{Boundary, KeyQuery};
+use spanlog::record::{escape_topic, offset_id, unescape_topic};
+use spanlog::repair::{FindingKind, StoreCopy};
+use spanlog::{CursorOptions, ErrorKind, Message, Position, Store};
 use spanlog_tests::small_store::{TOPIC, append, check, files, open, options, try_append};
 
 use super::{close_and_verify, filled, verified};

@@ -8,7 +8,9 @@ mod waiting;
 
 use std::sync::Arc;
 
-use spanlog::{MemDisk, Store, Verification};
+use spanlog::Store;
+use spanlog::disk::MemDisk;
+use spanlog::repair::Verification;
 use spanlog_tests::small_store::{ROOT, append, open, options};
 
 /// Returns a new store with `count` messages, and its disk.

@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{ErrorKind, FindingKind, Next, RepairPlan, StateUpdate, Store, Task};
+use spanlog::embedding::{Next, Task};
+use spanlog::repair::{FindingKind, RepairPlan};
+use spanlog::state::StateUpdate;
+use spanlog::{ErrorKind, Store};
 use spanlog_tests::small_store::{NOW_MS, append, bare_options, open, open_at, options};
 
 use super::{close_and_verify, filled, verified};

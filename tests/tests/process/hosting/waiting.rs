@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::thread::scope;
 use std::time::Duration;
 
-use spanlog::{Clock, ErrorKind, MemDisk, Message, Queue, QueueOptions, Store, Task, Usage};
+use spanlog::disk::{Clock, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::report::Usage;
+use spanlog::{ErrorKind, Message, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{TOPIC, append, bare_options, open, options, try_append};

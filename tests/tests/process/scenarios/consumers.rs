@@ -4,10 +4,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use spanlog::{
-    Cursor, CursorOptions, Delivered, Delivery, Error, Lease, MissedRange, PropertyFilter,
-    QueueOffset, Result, Seek, Store, TagFilter,
-};
+use spanlog::jobs::{Delivered, MissedRange, Seek};
+use spanlog::read::{PropertyFilter, TagFilter};
+use spanlog::{Cursor, CursorOptions, Delivery, Error, Lease, QueueOffset, Result, Store};
 
 use super::results::body;
 use super::values::{number, text};

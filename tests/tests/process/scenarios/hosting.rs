@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use spanlog::{Result, StateUpdate, Store, escape_topic, unescape_topic};
+use spanlog::record::{escape_topic, unescape_topic};
+use spanlog::state::StateUpdate;
+use spanlog::{Result, Store};
 
 use super::values::{bytes_of_body, hex, text};
 

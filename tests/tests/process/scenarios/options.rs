@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use serde_json::Value;
-use spanlog::{DirectoryOptions, Error, Options};
+use spanlog::config::DirectoryOptions;
+use spanlog::{Error, Options};
 
 use super::values::text;
 

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
-use spanlog::{Batch, Bounds, Error, MessageView, ReadStatus, Receipt, Result};
+use spanlog::read::{Bounds, ReadStatus};
+use spanlog::record::MessageView;
+use spanlog::{Batch, Error, Receipt, Result};
 
 use super::values::hex;
 

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use spanlog::embedding::Task;
+use spanlog::read::{Boundary, KeyQuery, PropertyFilter, TagFilter};
 use spanlog::record::sys_flag;
-use spanlog::{
-    Boundary, KeyQuery, Message, Position, PropertyFilter, QueueOffset, ReadLimits, Receipt,
-    Result, Store, TagFilter, Task, Usage, Verification,
-};
+use spanlog::repair::Verification;
+use spanlog::report::Usage;
+use spanlog::{Message, Position, QueueOffset, ReadLimits, Receipt, Result, Store};
 use tempfile::TempDir;
 
 use super::consumers::Cursors;
@@ -318,7 +319,8 @@ fn wait(store: &Store, step: &Value) -> Result<Value> {
 
 fn get(store: &Store, step: &Value) -> Result<Value> {
     let slice = store.get(Position::new(number(step, "position", 0)))?;
-    let view = spanlog::MessageView::parse(&slice).expect("the store returned an invalid record");
+    let view =
+        spanlog::record::MessageView::parse(&slice).expect("the store returned an invalid record");
     Ok(results::message(view))
 }
 

@@ -4,7 +4,8 @@ use std::os::unix::fs::MetadataExt;
 
 #[cfg(target_os = "linux")]
 use rusty_fork::rusty_fork_test;
-use spanlog::{Queue, QueueOptions, SegmentReport};
+use spanlog::report::SegmentReport;
+use spanlog::{Queue, QueueOptions};
 use spanlog_tests::fork::succeeds_in_child;
 use tempfile::tempdir;
 

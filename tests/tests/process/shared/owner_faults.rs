@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use spanlog::{DirectoryOptions, Queue, QueueOptions};
+use spanlog::config::DirectoryOptions;
+use spanlog::{Queue, QueueOptions};
 use tempfile::tempdir;
 
 use super::processes::{kill, start_owner};
@@ -112,7 +113,7 @@ fn a_wait_in_slices_gives_the_owner_the_whole_timeout() {
         drop(suspended);
     });
     let first_slice = |time| store.wait("jobs", 0, QueueOffset::ZERO, time).map(Some);
-    assert_eq!(spanlog::wait_in_slices(LONG, first_slice).unwrap(), Some(true));
+    assert_eq!(spanlog::internal::wait_in_slices(LONG, first_slice).unwrap(), Some(true));
     resume.join().unwrap();
     kill(owner);
 }
@@ -155,7 +156,10 @@ fn the_host_can_interrupt_a_call() {
     let forever = Duration::from_secs(86_400);
     let store = Store::open(dir.path().join("store"), options().owner_timeout(forever)).unwrap();
     let suspended = Suspended::new(&owner);
-    assert_eq!(kind(spanlog::interruptible(|| true, || store.flush())), ErrorKind::Unresponsive);
+    assert_eq!(
+        kind(spanlog::embedding::interruptible(|| true, || store.flush())),
+        ErrorKind::Unresponsive
+    );
     assert_eq!(kind(store.close()), ErrorKind::Unresponsive, "closing must not wait for a day");
     drop(suspended);
     kill(owner);

@@ -2,7 +2,8 @@
 
 use std::thread;
 
-use spanlog::{OnFull, Queue, QueueOptions};
+use spanlog::config::OnFull;
+use spanlog::{Queue, QueueOptions};
 use tempfile::tempdir;
 
 use super::*;

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use spanlog::{Clock, OsDisk, Queue, QueueOptions, Role, Verification};
+use spanlog::config::Role;
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::repair::Verification;
+use spanlog::{Queue, QueueOptions};
 use spanlog_tests::mounts::{Mount, mounted};
 use tempfile::tempdir;
 
@@ -303,7 +306,7 @@ fn a_client_waits_for_space() {
     let owner = open(&dir);
     let client = open(&dir);
     let log = dir.path().join("commitlog");
-    client.set_usage(&log, spanlog::Usage::new(99, 1)).unwrap();
+    client.set_usage(&log, spanlog::report::Usage::new(99, 1)).unwrap();
     assert_eq!(kind(client.append(&Message::new("jobs", 0, b"job"))), ErrorKind::Full);
     assert!(!is_readable(client.space_fd().unwrap(), NOW) && !client.wait_space(NOW).unwrap());
     owner.set_usage(&log, None).unwrap();

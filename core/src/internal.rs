@@ -1,0 +1,15 @@
+//! What the packages, the command and the tests of this repository need beyond the public API.
+//! Any release may change it.
+
+pub use spanlog_engine::base::bytes;
+pub use spanlog_engine::disk::{
+    Deadline, EventFd, is_out_of_resources, process_number, slots, start_thread, wait_readable,
+    without_signals,
+};
+pub use spanlog_engine::options::Options as EngineOptions;
+pub use spanlog_engine::{record, retention};
+
+pub use crate::handle::PerProcess;
+pub use crate::journal::write_file as write_journal;
+pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
+pub use crate::sharing::{is_interrupted, wait_in_slices};

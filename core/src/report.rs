@@ -1,0 +1,19 @@
+//! What a store or queue reports about itself.
+//!
+//! Reports are plain data that serde can serialize. Their fields are those of the command's JSON,
+//! so a time is a number whose name ends with its unit, such as `age_ms`.
+
+pub use spanlog_engine::cleaner::DeletedSegment;
+pub use spanlog_engine::log::Damaged;
+pub use spanlog_engine::losses::{Loss, LostMessages, Restoration};
+pub use spanlog_engine::mover::MoveReport;
+pub use spanlog_engine::recovery::Recovery;
+pub use spanlog_engine::retention::{CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage};
+
+pub use crate::cursor::{CursorQueue, CursorReport, JobCounts, JobReport, Lag};
+pub use crate::delay::ParkedMessage;
+pub use crate::handle::Observer;
+// With a wildcard, a new report is public without another edit.
+pub use crate::host::report::*;
+pub use crate::queue::{QueueRecovery, QueueStat, ReaderStat};
+pub use crate::replication::{FollowerReport, Promotion, Replication, ReplicationState};

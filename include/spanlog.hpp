@@ -415,7 +415,8 @@ inline std::vector<const char *> pointers(const Options &options) {
 }
 }  // namespace detail
 
-/// Waits for new messages. A watch is ready while there is anything newer than its last clear().
+/// Waits for new messages. A watch is ready while there is anything newer than its last
+/// clear_event().
 class Watch {
 public:
     /// Takes ownership of a watch.
@@ -436,9 +437,9 @@ public:
         return fd;
     }
     /// Marks everything up to now as seen.
-    void clear() const {
+    void clear_event() const {
         detail::called([&](auto error) {
-            return spanlog_watch_clear(watch_.get(), error);
+            return spanlog_watch_clear_event(watch_.get(), error);
         }).value();
     }
 

@@ -153,7 +153,7 @@ impl NativeCursor {
     pub fn watch(&self, notifier: &NativeNotifier, id: u32) -> Result<()> {
         notifier.add(id, || {
             let watch = self.opened()?.watch()?;
-            watch.clear()?;
+            watch.clear_event()?;
             Ok(Arc::new(watch))
         })
     }

@@ -258,7 +258,7 @@ impl NativeStore {
                 Some(topic) => store.watch(topic, queue),
                 None => store.watch_appended(),
             })?;
-            watch.clear()?;
+            watch.clear_event()?;
             Ok(Arc::new(watch))
         })
     }

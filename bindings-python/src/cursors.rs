@@ -148,7 +148,7 @@ impl Cursor {
     ) -> spanlog::Result<()> {
         let Some(watch) = watch else {
             // It covers only what happens after it was cleared, so a poll has to follow.
-            return watch.insert(cursor.watch()?).clear();
+            return watch.insert(cursor.watch()?).clear_event();
         };
         if let Some(due_ms) = cursor.next_due_ms()? {
             let left_ms = due_ms.saturating_sub(Clock::system().now_ms()).max(0);
@@ -156,7 +156,7 @@ impl Cursor {
         }
         let closed = EventFd::get_or_create(&self.closed_event)?;
         sleep_on([watch.event_fd()?, closed.descriptor()], end);
-        watch.clear()
+        watch.clear_event()
     }
 
     /// Takes one message. Returns nothing if the timeout elapsed.

@@ -186,8 +186,8 @@ impl QueueReader {
     /// Returns a file descriptor that is readable while there are records to pop, and after the
     /// queue was closed.
     ///
-    /// After a pop that returned nothing, call clear to wait for the next record. The descriptor
-    /// belongs to the reader: only poll it, do not read, write or close it.
+    /// After a pop that returned nothing, call clear_event to wait for the next record. The
+    /// descriptor belongs to the reader: only poll it, do not read, write or close it.
     ///
     /// Returns:
     ///     The number of the descriptor.
@@ -203,7 +203,7 @@ impl QueueReader {
     ///
     /// Raises:
     ///     ClosedError: The queue was closed or the reader was removed.
-    fn clear(&self) -> PyResult<()> {
+    fn clear_event(&self) -> PyResult<()> {
         self.queue.call_briefly(|_| self.reader.clear_event())
     }
 

@@ -62,9 +62,9 @@ pub fn sleep_on<const N: usize>(descriptors: [BorrowedFd<'_>; N], end: Deadline)
 
 /// Waits for new messages.
 ///
-/// A watch is ready while there is anything newer than its last clear; a new watch is ready if
-/// there is any message at all. To follow a queue, repeat: clear the watch, read until there are no
-/// more messages, wait. Messages that arrive between clearing and waiting are not missed.
+/// A watch is ready while there is anything newer than its last clear_event; a new watch is ready
+/// if there is any message at all. To follow a queue, repeat: clear the watch, read until there are
+/// no more messages, wait. Messages that arrive between clearing and waiting are not missed.
 ///
 /// A watch uses no thread of its own. It may be used from any thread and may outlive the store.
 #[pyclass(frozen, module = "spanlog")]
@@ -101,8 +101,8 @@ impl Watch {
     }
 
     /// Marks everything up to now as seen. The watch is ready again when there is more.
-    fn clear(&self, py: Python<'_>) -> PyResult<()> {
-        call(py, || self.0.clear())
+    fn clear_event(&self, py: Python<'_>) -> PyResult<()> {
+        call(py, || self.0.clear_event())
     }
 
     /// Returns a file descriptor that is readable while the watch is ready, and after the store was

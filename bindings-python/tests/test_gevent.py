@@ -31,7 +31,7 @@ queue = spanlog.Queue(sys.argv[1] + "/queue")
 reader = queue.reader()
 gevent.spawn_later(0.01, queue.push, b"tea")
 while (record := reader.pop(timeout=0)) is None:
-    reader.clear()
+    reader.clear_event()
     gevent.socket.wait_read(reader.fileno())
 print(record.text())
 """,

@@ -60,6 +60,22 @@ def test_last_messages_are_delivered_at_exit(root: Path) -> None:
     assert output("for _ in range(20): warn(store)", root) == "spanlog WARNING\n" * 20
 
 
+def test_swapped_arguments_of_a_cursor_cause_a_warning(root: Path) -> None:
+    program = """
+logging.basicConfig(stream=sys.stdout, format="%(message).45s")
+store.append("mails", "one")
+store.cursor("mails", "mailer")
+store.cursor("future", "planner")
+store.cursor("sender", "mails")
+store.cursor("planner", "future")
+store.cursor("planner", "future")
+"""
+    assert output(program, root).splitlines() == [
+        "creating the cursor mails of the empty topic ",
+        "creating the cursor future of the empty topic",
+    ]
+
+
 def test_interpreter_exits_while_the_core_logs(root: Path) -> None:
     # The queue's thread logs every millisecond that it cannot create a file.
     program = """

@@ -115,7 +115,7 @@ def test_help_describes_arguments_results_and_exceptions() -> None:
     missing = []
     for name, call in calls.items():
         titles = ["Raises"] if name in without_result else ["Returns", "Raises"]
-        missing += missing_in_help(name, call, [] if name == "Watch.clear" else titles)
+        missing += missing_in_help(name, call, [] if name == "Watch.clear_event" else titles)
     assert missing == []
 
 

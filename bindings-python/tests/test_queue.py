@@ -148,7 +148,7 @@ CALLS: dict[str, Callable[[spanlog.Queue], object]] = {
 }
 READER_CALLS: dict[str, Callable[[spanlog.QueueReader], object]] = {
     "stat": lambda reader: reader.stat(),
-    "clear": lambda reader: reader.clear(),
+    "clear_event": lambda reader: reader.clear_event(),
     "ack_up_to": lambda reader: reader.ack_up_to(0),
     "fileno": lambda reader: reader.fileno(),
     "peek": lambda reader: reader.peek(),

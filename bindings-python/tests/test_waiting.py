@@ -71,7 +71,7 @@ def test_watch_is_readable_until_cleared(store: spanlog.Store) -> None:
     # The indexing thread notifies watches shortly after the message becomes readable.
     assert readable(topic, HANG_TIMEOUT_S) and readable(tail, HANG_TIMEOUT_S)
     assert topic.wait(timeout=0) and not queue.wait(timeout=0) and not readable(queue)
-    topic.clear()
+    topic.clear_event()
     assert not readable(topic) and not topic.wait(timeout=0.01)
     with pytest.raises(ValueError, match="topic"):
         store.watch(None, 1)  # type: ignore[call-overload]

@@ -175,7 +175,7 @@ impl ReadArgs {
         let mut merge = Merge::new(store, &self.tags, self.skip_damaged);
         let mut to_skip = merge.begin(queues, self.begin())?;
         loop {
-            watch.clear()?;
+            watch.clear_event()?;
             merge.refresh(self.queues(store)?);
             while tally.messages < max_messages && !interrupt.is_set() {
                 let step = merge.next(|view| match to_skip {

@@ -103,8 +103,8 @@ pub struct Finding {
 
 impl VerificationReport {
     /// Returns the report for the `Corrupt` error of
-    /// [`Verification::new`](crate::repair::Verification::new). Without the registry, the directories are
-    /// unknown and nothing else can be verified.
+    /// [`Verification::new`](crate::repair::Verification::new). Without the registry, the
+    /// directories are unknown and nothing else can be verified.
     #[must_use]
     pub fn of_corrupt_registry(error: &Error) -> Self {
         let path = error.path().unwrap_or(Path::new(""));

@@ -27,8 +27,8 @@ store_options! {
     /// The options for opening a [`Store`](crate::Store). Opening fails if a value is out of range;
     /// values are never clamped.
     ///
-    /// Most options are [saved](crate::config::OptionScope) with the store. One that is not *given* has its
-    /// saved value, and one that is given changes it. An option is given if its setter or
+    /// Most options are [saved](crate::config::OptionScope) with the store. One that is not *given*
+    /// has its saved value, and one that is given changes it. An option is given if its setter or
     /// [`Options::set`] was called, or if its field does not have the default value.
     ///
     /// ```

@@ -51,7 +51,7 @@ int main(int argc, char **argv) {
             message.body_len = strcspn(line, "\n");
             check(spanlog_store_append(store, &message, NULL, &error));
         }
-        check(spanlog_watch_clear(watch, &error));
+        check(spanlog_watch_clear_event(watch, &error));
         next = print(store, argv[2], next);
     }
     spanlog_watch_free(watch);

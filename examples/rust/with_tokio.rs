@@ -66,7 +66,7 @@ async fn print(store: &Store) -> Result {
     let mut next = QueueOffset::ZERO;
     while next.get() < COUNT {
         ready.wait().await?;
-        watch.clear()?; // before reading, so that no message is missed
+        watch.clear_event()?; // before reading, so that no message is missed
         for message in store.messages("numbers", 0, next) {
             let message = message?;
             println!("{}", String::from_utf8_lossy(message.body()));

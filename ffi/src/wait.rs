@@ -73,10 +73,10 @@ pub extern "C" fn spanlog_store_wait_appended(
 
 /// Waits for new messages. Free it with spanlog_watch_free(). It may outlive the store.
 ///
-/// A watch is ready while there is anything newer than its last spanlog_watch_clear(); a new watch
-/// is ready if there is any message at all. To follow a queue, repeat: clear the watch, read until
-/// there are no more messages, wait. Messages that arrive between clearing and waiting are not
-/// missed. A watch uses no thread of its own.
+/// A watch is ready while there is anything newer than its last spanlog_watch_clear_event(); a new
+/// watch is ready if there is any message at all. To follow a queue, repeat: clear the watch, read
+/// until there are no more messages, wait. Messages that arrive between clearing and waiting are
+/// not missed. A watch uses no thread of its own.
 pub struct spanlog_watch {
     _opaque: [u8; 0],
 }
@@ -151,11 +151,11 @@ pub extern "C" fn spanlog_watch_event_fd(
 
 /// Marks everything up to now as seen. The watch is ready again when there is more.
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_watch_clear(
+pub extern "C" fn spanlog_watch_clear_event(
     watch: *const spanlog_watch,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || self::watch(watch)?.clear())
+    call(error, || self::watch(watch)?.clear_event())
 }
 
 /// Frees a watch and closes its descriptor. Does nothing if it is NULL or already freed.

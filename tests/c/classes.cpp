@@ -107,14 +107,14 @@ static void watch_wakes_threads_and_descriptors(const std::string &folder) {
     appender.join();
     pollfd ready = {watch.event_fd(), POLLIN, 0};
     CHECK(poll(&ready, 1, 0) == 1);
-    watch.clear();
+    watch.clear_event();
     CHECK(poll(&ready, 1, 0) == 0);
     CHECK(store.wait("orders", 3, 0, std::chrono::milliseconds(0)));
     CHECK(!store.wait("orders", 3, 1, std::chrono::milliseconds(0)));
     // Closing the store ends waiting calls.
     std::thread closer([&] { store.close(); });
     try {
-        while (watch.wait(HANG_TIMEOUT)) watch.clear();
+        while (watch.wait(HANG_TIMEOUT)) watch.clear_event();
         FAIL("expected an error");
     } catch (const spanlog::Error &error) {
         CHECK(error.status() == SPANLOG_STATUS_CLOSED);

@@ -291,7 +291,7 @@ static void waiting_poll_wakes(void) {
     spanlog_cursor *cursor = cursor_of(store, 0);
     spanlog_watch *watch = NULL;
     CHECK_OK(spanlog_cursor_watch(cursor, &watch, &error), error);
-    CHECK_OK(spanlog_watch_clear(watch, &error), error);
+    CHECK_OK(spanlog_watch_clear_event(watch, &error), error);
     struct pollfd ready = {-1, POLLIN, 0};
     CHECK_OK(spanlog_watch_event_fd(watch, &ready.fd, &error), error);
     CHECK(poll(&ready, 1, 0) == 0);

@@ -141,7 +141,7 @@ static void call_with_null(void) {
     check("spanlog_store_watch", spanlog_store_watch(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_watch_wait", spanlog_watch_wait(NULL, 0, &error), ANY_ERROR);
     check("spanlog_watch_event_fd", spanlog_watch_event_fd(NULL, NULL, &error), ANY_ERROR);
-    check("spanlog_watch_clear", spanlog_watch_clear(NULL, &error), ANY_ERROR);
+    check("spanlog_watch_clear_event", spanlog_watch_clear_event(NULL, &error), ANY_ERROR);
     spanlog_watch_free(NULL);
     check("spanlog_store_refresh", spanlog_store_refresh(NULL, &error), ANY_ERROR);
     check("spanlog_store_wait_space", spanlog_store_wait_space(NULL, 0, &error), ANY_ERROR);
@@ -264,7 +264,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_watch", spanlog_store_watch(freed.store, "t", 1, &spanlog_watch_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_watch_wait", spanlog_watch_wait(freed.watch, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_watch_event_fd", spanlog_watch_event_fd(freed.watch, &int32_t_1, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_watch_clear", spanlog_watch_clear(freed.watch, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_watch_clear_event", spanlog_watch_clear_event(freed.watch, &error), SPANLOG_STATUS_CLOSED);
     spanlog_watch_free(freed.watch);
     check("spanlog_store_refresh", spanlog_store_refresh(freed.store, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_wait_space", spanlog_store_wait_space(freed.store, 1, &error), SPANLOG_STATUS_CLOSED);
@@ -383,7 +383,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_watch", spanlog_store_watch((void *)handles.batch, "t", 1, &spanlog_watch_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_watch_wait", spanlog_watch_wait((void *)handles.store, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_watch_event_fd", spanlog_watch_event_fd((void *)handles.store, &int32_t_1, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_watch_clear", spanlog_watch_clear((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_watch_clear_event", spanlog_watch_clear_event((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
     spanlog_watch_free((void *)handles.store);
     check("spanlog_store_refresh", spanlog_store_refresh((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_wait_space", spanlog_store_wait_space((void *)handles.batch, 1, &error), SPANLOG_STATUS_INVALID);
@@ -494,7 +494,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_watch", spanlog_store_watch(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_watch_wait", spanlog_watch_wait(handles.watch, 0, &error), ANY_STATUS);
     check("spanlog_watch_event_fd", spanlog_watch_event_fd(handles.watch, NULL, &error), ANY_STATUS);
-    check("spanlog_watch_clear", spanlog_watch_clear(handles.watch, &error), ANY_STATUS);
+    check("spanlog_watch_clear_event", spanlog_watch_clear_event(handles.watch, &error), ANY_STATUS);
     check("spanlog_store_refresh", spanlog_store_refresh(handles.store, &error), ANY_STATUS);
     check("spanlog_store_wait_space", spanlog_store_wait_space(handles.store, 0, &error), ANY_STATUS);
     check("spanlog_store_space_fd", spanlog_store_space_fd(handles.store, NULL, &error), ANY_STATUS);

@@ -44,9 +44,9 @@ static void *create_and_free(void *nothing) {
         spanlog_watch *watch = NULL;
         spanlog_error *error = NULL;
         CHECK(spanlog_store_watch(store, NULL, 0, &watch, NULL) == SPANLOG_STATUS_OK);
-        CHECK(spanlog_watch_clear(shared_watch, NULL) == SPANLOG_STATUS_OK);
+        CHECK(spanlog_watch_clear_event(shared_watch, NULL) == SPANLOG_STATUS_OK);
         spanlog_watch_free(watch);
-        CHECK(spanlog_watch_clear(watch, &error) == SPANLOG_STATUS_CLOSED);
+        CHECK(spanlog_watch_clear_event(watch, &error) == SPANLOG_STATUS_CLOSED);
         spanlog_error_free(error);
         CHECK_OK(spanlog_verification_step(shared_verification, NULL, &error), error);
     }
@@ -58,7 +58,7 @@ static int is_closed(spanlog_status status) { return status == SPANLOG_STATUS_CL
 /* Frees the inherited handles, then uses a new store. Returns 0 if everything worked. */
 static int child(const char *root) {
     int is_correct = is_closed(spanlog_store_flush(store, NULL)) &&
-                  is_closed(spanlog_watch_clear(shared_watch, NULL)) &&
+                  is_closed(spanlog_watch_clear_event(shared_watch, NULL)) &&
                   is_closed(spanlog_verification_step(shared_verification, NULL, NULL)) &&
                   spanlog_store_close(store, NULL) == SPANLOG_STATUS_OK &&
                   is_closed(spanlog_store_close(store, NULL));

@@ -267,7 +267,7 @@ class Dispatcher:
             self._watch = self._cursor.watch()
         # In a shared store, this is a call to the owner. A busy worker can do without it.
         if self._has_waited:
-            self._watch.clear()
+            self._watch.clear_event()
             self._has_waited = False
         while self._has_room():
             delivery = self._cursor.poll(max_messages=1, timeout=0)

@@ -149,7 +149,7 @@ async def messages(
         unread = store.messages(topic, queue, offset, tags=tags, where=where, verify=verify)
         turn = _Turn()
         while True:
-            watch.clear()
+            watch.clear_event()
             for message in unread:
                 yield message
                 if turn.is_over():
@@ -178,7 +178,7 @@ async def jobs(cursor: Cursor) -> AsyncIterator[Message]:
         watch = cursor.watch()
         turn = _Turn()
         while True:
-            watch.clear()
+            watch.clear_event()
             while (job := cursor.get(timeout=0)) is not None:
                 yield job
                 if turn.is_over():
@@ -206,7 +206,7 @@ async def deliveries(
         watch = cursor.watch()
         turn = _Turn()
         while True:
-            watch.clear()
+            watch.clear_event()
             delivery = cursor.poll(max_messages=max_messages, max_bytes=max_bytes, timeout=0)
             if delivery or delivery.missed:
                 yield delivery
@@ -235,5 +235,5 @@ async def records(reader: QueueReader) -> AsyncIterator[QueueRecord]:
                 yield record
                 if turn.is_over():
                     await turn.wait_for_next()
-            reader.clear()
+            reader.clear_event()
             await wait_readable(reader)

@@ -160,7 +160,7 @@ impl Subscription {
                 () = cleared => {}
                 Ok(mut ready) = self.watch.readable() => {
                     ready.clear_ready();
-                    if let Err(error) = self.watch.get_ref().clear() {
+                    if let Err(error) = self.watch.get_ref().clear_event() {
                         log::warn!("cannot wait for messages: {error}");
                     }
                     self.cleared.notify_waiters();

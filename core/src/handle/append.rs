@@ -142,7 +142,8 @@ impl Store {
     /// `timeout` elapsed, and true at once if no append has failed.
     ///
     /// The space is not reserved, so the next append may fail again. It is found by
-    /// [`Task::Probe`](crate::embedding::Task::Probe), which a background thread runs at least every second.
+    /// [`Task::Probe`](crate::embedding::Task::Probe), which a background thread runs at least
+    /// every second.
     ///
     /// # Errors
     /// `Invalid` if the store was opened read-only; `Closed` if the store was closed, or is closed

@@ -213,8 +213,8 @@ impl Queue {
     /// Pushes one record and returns the position of its end, in bytes.
     ///
     /// With [`QueueDurability::Group`](crate::config::QueueDurability::Group) and
-    /// [`QueueDurability::Each`](crate::config::QueueDurability::Each) it returns once the record is
-    /// durable.
+    /// [`QueueDurability::Each`](crate::config::QueueDurability::Each) it returns once the record
+    /// is durable.
     ///
     /// # Errors
     /// A failed push stores nothing, with one exception: if the flush of a `Group` or `Each` push

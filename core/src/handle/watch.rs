@@ -15,8 +15,8 @@ use crate::sharing::{Client, Handle, WatchRequest};
 
 /// Waits for new messages.
 ///
-/// A watch is ready while there is anything newer than its last [`Watch::clear`]; a new watch is
-/// ready if there is any message at all. To follow a queue, repeat: clear the watch, read until
+/// A watch is ready while there is anything newer than its last [`Watch::clear_event`]; a new watch
+/// is ready if there is any message at all. To follow a queue, repeat: clear the watch, read until
 /// there are no more messages, wait. Messages that arrive between clearing and waiting are not
 /// missed.
 ///
@@ -32,7 +32,7 @@ use crate::sharing::{Client, Handle, WatchRequest};
 /// assert!(!watch.wait(Duration::ZERO)?);
 /// store.append(&Message::new("orders", 3, b"tea"))?;
 /// assert!(watch.wait(Duration::from_secs(10))?);
-/// watch.clear()?;
+/// watch.clear_event()?;
 /// assert!(!watch.wait(Duration::ZERO)?);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
@@ -64,8 +64,9 @@ impl Watch {
     /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout
     /// of zero checks without waiting.
     ///
-    /// In a store without background threads, running [`Task::Index`](crate::embedding::Task::Index) wakes the
-    /// waiting threads. A store opened read-only polls the writer every few milliseconds: see
+    /// In a store without background threads, running
+    /// [`Task::Index`](crate::embedding::Task::Index) wakes the waiting threads. A store opened
+    /// read-only polls the writer every few milliseconds: see
     /// [`Store::refresh`](crate::Store::refresh).
     ///
     /// # Errors
@@ -104,7 +105,7 @@ impl Watch {
     ///
     /// # Errors
     /// In a shared store, the errors of a call to the owner: see [`Store`](crate::Store).
-    pub fn clear(&self) -> Result<()> {
+    pub fn clear_event(&self) -> Result<()> {
         match self.0.get()? {
             Local((watch, _)) => {
                 watch.clear();

@@ -39,7 +39,8 @@ pub enum OnFull {
     /// takes longer than this duration.
     Block(Duration),
     /// Drops the oldest segment with all its records. Readers that have not acknowledged these
-    /// records get `Gone` once, and [`QueueStat::dropped`](crate::report::QueueStat::dropped) counts them.
+    /// records get `Gone` once, and [`QueueStat::dropped`](crate::report::QueueStat::dropped)
+    /// counts them.
     DropOldest,
 }
 

@@ -89,7 +89,7 @@ fn any_handle_that_unblocks_an_ordered_queue_wakes_the_watch() {
         for &(_, offset, _) in &poll(&cursor, count)[1..] {
             cursor.nack(lease(&cursor, 0, offset), Duration::ZERO, None).unwrap();
         }
-        watch.clear().unwrap();
+        watch.clear_event().unwrap();
         assert!(poll(&cursor, 9).is_empty() && !watch.wait(Duration::ZERO).unwrap());
         call(&other).unwrap();
         assert!(watch.wait(Duration::ZERO).unwrap() && !poll(&cursor, 9).is_empty());

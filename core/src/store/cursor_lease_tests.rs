@@ -130,7 +130,7 @@ fn endless_lease_lasts_as_long_as_its_handle() {
         let two = world.cursor(quick());
         take(&one);
         let watch = two.watch().unwrap();
-        watch.clear().unwrap();
+        watch.clear_event().unwrap();
         world.clock.advance(1 << 50);
         assert_eq!((poll(&two, 9), two.next_due_ms().unwrap()), (vec![], None));
         drop(one);

@@ -259,14 +259,14 @@ fn reader_descriptor_becomes_readable_without_refresh() {
         assert!(polls_readable(fd, 600_000) && polls_readable(tail_fd, 600_000));
         assert!(reader.bounds("orders", 0).unwrap().unwrap().max.get() > round);
         reader.refresh().unwrap();
-        watch.clear().unwrap();
-        tail.clear().unwrap();
+        watch.clear_event().unwrap();
+        tail.clear_event().unwrap();
     }
     reader.close().unwrap();
     assert!(polls_readable(fd, 600_000), "readable after the store was closed");
     // Without background threads, a refresh makes it readable.
     let watch = both.reader.watch_appended().unwrap();
-    watch.clear().unwrap();
+    watch.clear_event().unwrap();
     let fd = watch.event_fd().unwrap();
     both.append(15, 3);
     both.reader.refresh().unwrap();

@@ -114,7 +114,7 @@ fn watch_is_ready_until_it_is_cleared() {
     store.run(Task::Index).unwrap();
     assert_eq!(readiness(&watches), [false, true, true]);
     append(&store, 7);
-    watches.iter().for_each(|watch| watch.clear().unwrap());
+    watches.iter().for_each(|watch| watch.clear_event().unwrap());
     assert_eq!(readiness(&watches), [false; 3]);
     store.wait_indexed().unwrap();
     assert_eq!(readiness(&watches), [true, true, false]);
@@ -136,7 +136,7 @@ fn only_an_append_to_an_awaited_queue_hurries_the_index_step() {
     store.wait_indexed().unwrap();
     let _other_topic = store.watch("invoices", None).unwrap();
     let watch = store.watch("orders", Some(7)).unwrap();
-    watch.clear().unwrap();
+    watch.clear_event().unwrap();
     assert!(!hurries(0) && !hurries(0));
     assert!(hurries(7) && watch.wait(Duration::ZERO).unwrap());
     assert!(!hurries(7), "the waiter was notified already");
@@ -160,7 +160,7 @@ fn closing_wakes_all_waiters() {
         }
     });
     assert!(polls_readable(fd, 0), "readable after the store was closed");
-    watches[0].clear().unwrap();
+    watches[0].clear_event().unwrap();
     assert_eq!(watches[0].wait(LONG).unwrap_err().kind(), ErrorKind::Closed);
     let late = store.watch_appended().unwrap_err();
     assert_eq!(late.kind(), ErrorKind::Closed);
@@ -180,7 +180,7 @@ fn descriptor_is_readable_until_watch_is_cleared() {
             "readable until the watch is cleared"
         );
         store.wait_indexed().unwrap();
-        watch.clear().unwrap();
+        watch.clear_event().unwrap();
     }
     append(&store, 0);
     store.wait_indexed().unwrap();

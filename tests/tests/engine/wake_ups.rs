@@ -45,7 +45,7 @@ fn a_poll_that_times_out_while_it_skips_messages_wakes_the_watch() {
     let one = ReadLimits::new().max_messages(1);
     let mut timeouts = 0;
     loop {
-        watch.clear().unwrap();
+        watch.clear_event().unwrap();
         if !cursor.poll(one, Duration::from_nanos(1)).unwrap().is_empty() {
             break;
         }

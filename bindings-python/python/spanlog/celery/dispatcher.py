@@ -90,7 +90,7 @@ class Dispatcher:
         for source, due in list(self._idle.items()):
             if source in fired or due <= now:
                 self.forget(source)
-                source.watch.clear()
+                source.watch.clear_event()
 
     def forget(self, source: Source) -> None:
         """Stops waiting for a source."""

@@ -78,7 +78,7 @@ fn check_rest(offline: &OfflineDirectory, store: &Store) {
     let mut bases = offline.bases.clone();
     bases.sort_unstable();
     let segment = |&base: &u64| Position::new(base)..Position::new(end.min(base + 4096));
-let missing_ranges: Vec<_> = bases.iter().map(segment).collect();
+    let missing_ranges: Vec<_> = bases.iter().map(segment).collect();
     assert_eq!(store.recovery().offline, missing_ranges);
     for row in offline.golden.records().iter().filter(|row| row["blank"].is_null()) {
         let position = number(&row["offset"]);

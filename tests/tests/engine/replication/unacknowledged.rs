@@ -74,7 +74,7 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
         let position = report(&leader).flushed;
         let earlier = [machines[0].open_read_only(), machines[1].open_read_only()];
         let watches = [leader.watch("keyed", None).unwrap(), second.watch_appended().unwrap()];
-        watches.iter().for_each(|watch| watch.clear().unwrap());
+        watches.iter().for_each(|watch| watch.clear_event().unwrap());
 
         link.set_stalled(true);
         let waiting = start_write(&leader, |leader| keyed(leader, "secret"));
@@ -175,7 +175,7 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     let batch = old.read("keyed", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     let reader = machines[0].open_read_only();
     let watch = old.watch("keyed", None).unwrap();
-    watch.clear().unwrap();
+    watch.clear_event().unwrap();
     link.set_stalled(true);
     let writes = write_everything(&old, transaction.clone());
     let end = report(&old).flushed;

@@ -130,7 +130,7 @@ fn a_watch_is_a_descriptor() {
     let watch = store.watch(TOPIC, None).unwrap();
     let late = store.watch("none", None).unwrap();
     assert!(is_readable(&watch));
-    watch.clear().unwrap();
+    watch.clear_event().unwrap();
     assert!(!is_readable(&watch));
     store.close().unwrap();
     assert!(is_readable(&watch) && is_readable(&late));

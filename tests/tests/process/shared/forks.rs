@@ -19,7 +19,7 @@ fn children_use_an_inherited_store_as_clients() {
     let watch = cursor.watch().unwrap();
     put(&store, "parent");
     assert_eq!(take(&cursor, NOW), Some((0, 1)));
-    watch.clear().unwrap();
+    watch.clear_event().unwrap();
     for offset in [1, 3] {
         assert!(succeeds_in_child(|| {
             assert_eq!(put(&store, "child"), offset);

@@ -185,7 +185,7 @@ fn every_report_fails_after_a_failed_takeover() {
         kind(client.segments()),
         kind(client.deleted_segments()),
         kind(cursor.next_due_ms()),
-        kind(watch.clear()),
+        kind(watch.clear_event()),
     ];
     assert_eq!(kinds, [ErrorKind::Offline; 7]);
 }

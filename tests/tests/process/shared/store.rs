@@ -341,7 +341,7 @@ fn the_descriptor_of_a_watch_outlives_the_owner() {
     let watch = workers(&client).watch().unwrap();
     let descriptor = watch.event_fd().unwrap();
     let is_quiet = || {
-        watch.clear().unwrap();
+        watch.clear_event().unwrap();
         !is_readable(descriptor, NOW)
     };
     assert!(is_quiet());
@@ -353,7 +353,7 @@ fn the_descriptor_of_a_watch_outlives_the_owner() {
     put(&open(&dir), "second");
     assert!(is_readable(descriptor, LONG));
     client.close().unwrap();
-    assert_eq!(kind(watch.clear()), ErrorKind::Closed);
+    assert_eq!(kind(watch.clear_event()), ErrorKind::Closed);
     assert!(is_readable(descriptor, NOW));
     assert_eq!(kind(watch.wait(LONG)), ErrorKind::Closed);
 }

@@ -2765,7 +2765,7 @@ export type Promotion =
   /** The store is to lead even if acknowledged messages are lost. */
   | 'forced';
 
-/** The result of recovery by `Queue.open`. */
+/** The result of recovery when a queue was opened. */
 export interface QueueRecovery {
   /** True if the queue had been closed cleanly. */
   wasClean: boolean;

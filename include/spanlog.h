@@ -1712,10 +1712,10 @@ SPANLOG_API spanlog_status spanlog_store_wait_appended(
 /**
  * Waits for new messages. Free it with spanlog_watch_free(). It may outlive the store.
  *
- * A watch is ready while there is anything newer than its last spanlog_watch_clear_event(); a new watch
- * is ready if there is any message at all. To follow a queue, repeat: clear the watch, read until
- * there are no more messages, wait. Messages that arrive between clearing and waiting are not
- * missed. A watch uses no thread of its own.
+ * A watch is ready while there is anything newer than its last spanlog_watch_clear_event(); a new
+ * watch is ready if there is any message at all. To follow a queue, repeat: clear the watch, read
+ * until there are no more messages, wait. Messages that arrive between clearing and waiting are
+ * not missed. A watch uses no thread of its own.
  */
 struct spanlog_watch;
 
@@ -1749,7 +1749,8 @@ SPANLOG_API spanlog_status spanlog_watch_event_fd(
     const spanlog_watch *watch, int32_t *fd, spanlog_error **error);
 
 /** Marks everything up to now as seen. The watch is ready again when there is more. */
-SPANLOG_API spanlog_status spanlog_watch_clear_event(const spanlog_watch *watch, spanlog_error **error);
+SPANLOG_API spanlog_status spanlog_watch_clear_event(
+    const spanlog_watch *watch, spanlog_error **error);
 
 /**
  * Frees a watch and closes its descriptor. Does nothing if it is NULL or already freed.

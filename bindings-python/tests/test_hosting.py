@@ -62,7 +62,7 @@ def test_last_messages_are_delivered_at_exit(root: Path) -> None:
 
 def test_swapped_arguments_of_a_cursor_cause_a_warning(root: Path) -> None:
     program = """
-logging.basicConfig(stream=sys.stdout, format="%(message).45s")
+logging.basicConfig(stream=sys.stdout, format="%(message).45s", force=True)
 store.append("mails", "one")
 store.cursor("mails", "mailer")
 store.cursor("future", "planner")

@@ -686,7 +686,7 @@ Promotion = Literal[
 
 @dataclass(frozen=True, slots=True)
 class QueueRecovery:
-    """The result of recovery by `Queue.open`.
+    """The result of recovery when a queue was opened.
 
     Attributes:
         was_clean: True if the queue had been closed cleanly.

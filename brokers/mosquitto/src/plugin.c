@@ -90,6 +90,8 @@ static bool set_expiry(struct plugin *plugin, uint32_t interval) {
     session.username = username ? mosquitto_strdup(username) : NULL;
     if (username && !session.username) return false;
     session.session_expiry_interval = interval;
+    // With a port, Mosquitto would move the client to the first listener that has it.
+    session.listener_port = 0;
     mosquitto_persist_client_update(&session);
     return true;
 }

@@ -34,11 +34,13 @@ class Broker:
         self.port = 7100 + next(NUMBERS)
         self.persistence = [f"persistence_location {directory}", f"global_plugin {PLUGIN}"]
         # Further lines of the configuration.
+        self.first_settings = []
         self.settings = []
         self.process = None
 
     def launch(self):
         lines = [
+            *self.first_settings,
             f"user {getpass.getuser()}",
             f"listener {self.port} {self.host}",
             "allow_anonymous true",

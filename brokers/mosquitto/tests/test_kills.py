@@ -1,5 +1,6 @@
 """What clients find after `kill -9`."""
 
+import copy
 import os
 import random
 import signal
@@ -296,3 +297,14 @@ def test_a_message_that_matches_two_subscriptions_is_restored_twice(broker):
     assert Client(broker).publish("jobs", "job")
     broker.crash_and_restart()
     assert drain(broker, "worker") == [b"job", b"job"]
+
+
+def test_a_resumed_session_keeps_the_settings_of_its_listener(broker):
+    guests = copy.copy(broker)
+    guests.host = f"127.{int(broker.host.split('.')[1]) - 64}.{broker.host.split('.', 2)[2]}"
+    broker.first_settings.append("per_listener_settings true")
+    listener = f"listener {broker.port} {guests.host}"
+    broker.start(listener, "allow_anonymous true", "mount_point guests/")
+    Client(guests, "guest", version=V3, expiry=NEVER).disconnect()
+    assert Client(guests, "guest", version=V3, expiry=NEVER).publish("lamp", "on", retain=True)
+    assert retained(broker) == {"guests/lamp": b"on"}

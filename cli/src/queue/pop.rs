@@ -113,7 +113,7 @@ fn pop_batch(
             Ok(0) => {}
             Err(error) if args.skip_damaged && error.kind() == ErrorKind::Corrupt => {
                 if let Some(range) = reader.skip_damaged()? {
-                    log::warn!("skipped corrupt bytes {range:?}: {error}");
+                    log::warn!("skipped corrupt bytes {}..{}: {error}", range.start, range.end);
                 }
                 continue;
             }

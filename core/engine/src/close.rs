@@ -74,6 +74,10 @@ impl Engine {
             // The log must be recovered once its end is back online.
             return Ok(());
         }
+        if self.log.has_torn_write() {
+            // Recovery has to erase it. After later records, it would look like corruption.
+            return Ok(());
+        }
         if self.queues.has_failures() || self.queues.has_lost_file() {
             // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
             return Ok(());

@@ -34,7 +34,7 @@ use crate::queue::record_queue::RecordQueue;
 use crate::queue::ring::Ring;
 use crate::queue::tail::QueueTail;
 
-/// The result of recovery by [`Queue::open`](crate::Queue::open).
+/// The result of recovery when a queue was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueueRecovery {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use spanlog::config::OnDamage;
 use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
-use spanlog::{Error, ErrorKind, Store};
+use spanlog::{Error, ErrorKind, Message, Store};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, append, bare_options, files, open, options, survivors, try_append,
@@ -217,6 +217,24 @@ fn check_truncation(disk: &Arc<MemDisk>, message: Option<u32>, context: &str) {
     append(&store, message..message + 6);
     store.wait_indexed().unwrap();
     assert_eq!(survivors(&store).numbers.len(), message as usize + 6, "{context}");
+}
+
+/// The next record stays valid if only the zeros at the start of its size are in the lost sector.
+#[test]
+fn a_lost_sector_is_no_corruption_wherever_the_next_record_begins() {
+    let mut ends = Vec::new();
+    for len in 700..950 {
+        let disk = Arc::new(MemDisk::new());
+        let store = open(&disk, options()).unwrap();
+        ends.push(store.append(&Message::new("orders", 0, &vec![7; len])).unwrap().end.get());
+        store.append(&Message::new("orders", 0, b"next")).unwrap();
+        let path = store.segments().unwrap().remove(0).path;
+        let crashed = Arc::new(disk.kill());
+        crashed.corrupt(&path, 512, &[0; 512]).unwrap();
+        let reopened = open(&crashed, options()).unwrap_or_else(|error| panic!("{len}: {error}"));
+        assert_eq!(reopened.recovery().end.get(), 0, "{len}");
+    }
+    assert!(ends.contains(&1021) && ends.contains(&1024), "{ends:?}");
 }
 
 #[test]

@@ -134,3 +134,22 @@ fn a_partial_write_is_erased_before_the_next_append() {
     check(&store, 0..2);
     check(&open(&Arc::new(mem.kill()), options()).unwrap(), 0..2);
 }
+
+#[test]
+fn a_partial_write_that_closing_cannot_erase_is_erased_by_the_next_open() {
+    let (mem, faults) = disks();
+    faults.set_sparse(true);
+    let store = open(&faults, options()).unwrap();
+    append(&store, 0..1);
+    fail_with_full_disk(&faults, Operation::WriteAt);
+    let batch: Vec<_> = (0..16).map(|_| Message::new(TOPIC, 0, b"of a batch")).collect();
+    assert_eq!(store.append_many(&batch).unwrap_err().kind(), ErrorKind::Full);
+    faults.heal();
+    faults.fail_nth(Operation::WriteAt, 1, Failure::Full);
+    store.close().unwrap();
+    drop(store);
+    let store = open(&faults, options()).unwrap();
+    assert!(!store.recovery().was_clean);
+    append(&store, 1..2);
+    check(&open(&Arc::new(mem.kill()), options()).unwrap(), 0..2);
+}

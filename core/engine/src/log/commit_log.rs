@@ -260,6 +260,11 @@ impl Log {
         tail.try_erase_torn_write();
     }
 
+    /// Returns true if bytes of a failed write may remain after the end.
+    pub(crate) fn has_torn_write(&self) -> bool {
+        self.tail.lock().torn_len > 0
+    }
+
     /// Closes the files. Requires: appends were stopped, and no flush follows.
     pub(crate) fn close_files(&self) {
         *self.watermarks_file.lock() = None;

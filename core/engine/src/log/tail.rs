@@ -38,7 +38,7 @@ pub(super) struct Tail {
     /// began.
     pub(super) is_size_checked: bool,
     /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
-    torn_len: usize,
+    pub(super) torn_len: usize,
 }
 
 /// Writes to the open segment.

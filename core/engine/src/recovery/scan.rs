@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::{Ordering, fence};
 
 use serde::{Deserialize, Serialize};
 
@@ -243,16 +244,18 @@ impl Survey {
         let map = segment.map()?;
         let start = range.start - segment.base();
         let rest = resident_from(&map, start)?;
-        // Another process may have completed the record since the scan.
-        let is_damaged = matches!(classify(rest, range.start.get()), Content::Damaged(_));
-        if !is_damaged || rest[HEAD_BYTES - 1] == 0 {
+        // Another process may be writing the record, so its head is read before the rest.
+        let has_head = rest[HEAD_BYTES - 1] != 0;
+        fence(Ordering::Acquire);
+        if !has_head || !matches!(classify(rest, range.start.get()), Content::Damaged(_)) {
             return Ok(true);
         }
         let len = range.end - range.start;
         // The first bytes of a correct size are zero too.
         let has_size = read_i32(rest, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
         let first = (start + if has_size { 4 } else { 1 }).next_multiple_of(SECTOR_BYTES);
-        let ends = (first..=start + len).step_by(SECTOR_BYTES as usize);
+        // So the next record is valid even if it begins in the last 3 bytes of a lost sector.
+        let ends = (first..=start + len + 3).step_by(SECTOR_BYTES as usize);
         Ok(ends.map(|end| start.max(end - MIN_HOLE_BYTES)..end).any(|last| {
             let bytes = &rest[(last.start - start) as usize..(last.end - start) as usize];
             // A full tmpfs cannot map a part that was never written.

@@ -176,7 +176,7 @@ fn filter(peer: &Peer, request: &Request, flags: i32) -> Reply<Option<Arc<Filter
 /// The body of the response is the records as they are in the log.
 fn respond(broker: &Broker, group: &str, asked: QueueOffset, batch: &Batch) -> Reply<Response> {
     let mut records = Vec::with_capacity(batch.len_bytes() as usize);
-    for stored in &batch {
+    for stored in batch {
         let Err(error) = stored.decode_verified() else {
             records.extend_from_slice(stored.bytes());
             continue;

@@ -3,7 +3,7 @@
 
 use rocketmq_proxy::v2::Code;
 use spanlog::record::{MessageView, is_system_topic, offset_id};
-use spanlog::{Message, Position, QueueOffset, Receipt};
+use spanlog::{Message, Position, Receipt};
 
 use crate::acl::{SUB, authorize_admin, authorize_topic};
 use crate::broker::Broker;
@@ -121,11 +121,11 @@ pub fn copy_failed(
 pub fn retry_or_give_up(
     broker: &Broker,
     group: &str,
-    mut message: Message<'_>,
+    message: Message<'_>,
     is_dead: bool,
 ) -> spanlog::Result<Receipt> {
     let topic = [if is_dead { DEAD_LETTER_PREFIX } else { RETRY_PREFIX }, group].concat();
-    message.deliver_at_ms = 0;
+    let mut message = message.deliver_at_ms(0);
     if is_dead {
         message.delay_ms = 0;
     }

@@ -111,7 +111,7 @@ fn copy_valid(
 ) -> Vec<(ProxyMessageExt, Lease)> {
     let mut copies = Vec::new();
     let mut blocked = None;
-    for stored in &delivery {
+    for stored in delivery {
         if blocked == Some(stored.queue()) {
             continue;
         }

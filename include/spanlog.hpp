@@ -143,6 +143,14 @@ Result<spanlog_status> called(Call call) {
     return status;
 }
 
+/// Closes a handle, unless it was closed before. Its owner keeps it, so that later calls, also in
+/// other threads, fail with SPANLOG_STATUS_CLOSED.
+template <typename Handle>
+void close(spanlog_status (*function)(Handle *, spanlog_error **), Handle *handle) {
+    auto closed = called([&](auto error) { return function(handle, error); });
+    if (!closed && closed.error().status() != SPANLOG_STATUS_CLOSED) closed.value();
+}
+
 /// Returns the JSON text of a report.
 template <typename Call>
 std::string report(Call call) {
@@ -237,7 +245,7 @@ inline std::string unescape_topic(const std::string &topic) {
 struct BorrowedText {
     BorrowedText(const char *given) noexcept : text(given) {}
     BorrowedText(const std::string &given) noexcept : text(given.c_str()) {}
-    BorrowedText(const std::string &&temporary) = delete;
+    BorrowedText(const std::string &&temporary) = delete;  // name the value first
 
     const char *text;
 };
@@ -256,7 +264,7 @@ struct BorrowedBytes {
     BorrowedBytes(const Given &given) : bytes(given) {}
     template <typename Given, typename = IfBytes<Given>,
               typename = std::enable_if_t<!std::is_same_v<Given, std::string_view>>>
-    BorrowedBytes(const Given &&temporary) = delete;
+    BorrowedBytes(const Given &&temporary) = delete;  // name the value first
 
     std::string_view bytes;
 };
@@ -321,7 +329,7 @@ private:
 class MessageView {
 public:
     explicit MessageView(const spanlog_message_view &raw) noexcept : raw_(&raw) {}
-    explicit MessageView(const spanlog_message_view &&temporary) = delete;
+    explicit MessageView(const spanlog_message_view &&temporary) = delete;  // name the value first
 
     std::string_view topic() const noexcept { return detail::view(raw_->topic); }
     std::uint32_t queue() const noexcept { return raw_->queue; }
@@ -673,8 +681,7 @@ public:
     /// Flushes and closes the cursor. Messages that it delivered and that are not acknowledged are
     /// delivered again at once.
     void close() {
-        spanlog_cursor *cursor = cursor_.release();
-        detail::called([&](auto error) { return spanlog_cursor_close(cursor, error); }).value();
+        detail::close(spanlog_cursor_close, cursor_.get());
     }
     /// Returns the C handle, for functions that this class does not have.
     spanlog_cursor *raw() const noexcept { return cursor_.get(); }
@@ -725,8 +732,7 @@ public:
 
     /// Closes the store. Throws if it could not be closed cleanly.
     void close() {
-        spanlog_store *store = store_.release();
-        detail::called([&](auto error) { return spanlog_store_close(store, error); }).value();
+        detail::close(spanlog_store_close, store_.get());
     }
 
     /// Appends a message.
@@ -1310,7 +1316,7 @@ private:
 class Record {
 public:
     explicit Record(const spanlog_record &raw) noexcept : raw_(&raw) {}
-    explicit Record(const spanlog_record &&temporary) = delete;
+    explicit Record(const spanlog_record &&temporary) = delete;  // name the value first
     std::string_view body() const noexcept { return detail::view(raw_->body); }
     std::uint64_t position() const noexcept { return raw_->position; }
     /// Returns the position of its end. Pass it to ack_up_to() to acknowledge all records up to
@@ -1530,8 +1536,7 @@ public:
     }
     /// Flushes and closes the queue. Throws if it could not be closed cleanly.
     void close() {
-        spanlog_queue *queue = queue_.release();
-        detail::called([&](auto error) { return spanlog_queue_close(queue, error); }).value();
+        detail::close(spanlog_queue_close, queue_.get());
     }
     /// Returns the C handle, for functions that this class does not have.
     spanlog_queue *raw() const noexcept { return queue_.get(); }

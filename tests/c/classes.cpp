@@ -51,6 +51,8 @@ static void errors_are_thrown_or_returned(const std::string &folder) {
     auto closed = store.try_append({"orders", 0, "x"});
     CHECK(!closed && closed.error().status() == SPANLOG_STATUS_INVALID);
     moved.close();
+    CHECK(moved.try_append({"orders", 0, "x"}).error().status() == SPANLOG_STATUS_CLOSED);
+    moved.close();
     CHECK(moved.try_append({"orders", 0, "x"}).error().status() == SPANLOG_STATUS_INVALID);
     spanlog::Store::destroy(folder + "/errors");
 }

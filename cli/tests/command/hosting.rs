@@ -1,4 +1,4 @@
-//! Tests of `metrics`, `trim`, `delete-topic` and `state`.
+//! Tests of `inspect metrics`, `clean --before`, `delete-topic` and `state`.
 
 use crate::run::{Cli, run_with};
 
@@ -34,6 +34,17 @@ fn a_deleted_topic_is_not_read() {
     assert!(cli.run("delete-topic --apply --topic old").text().starts_with("deleted topic old "));
     assert_eq!(cli.run("read --json").object()["topic"], "kept");
     cli.run("verify").text();
+}
+
+#[test]
+fn deleting_a_topic_reports_a_wrong_name_and_delayed_messages() {
+    let cli = Cli::new();
+    cli.run("append --topic later --delay 1d one").text();
+    assert_eq!(cli.run("delete-topic --apply --topic latter --json").error(3)["kind"], "invalid");
+    let plan = cli.run("delete-topic --topic later").text();
+    assert!(plan.contains("1 delayed message will create it again"), "{plan}");
+    assert_eq!(cli.run("delete-topic --apply --force --topic later --json").object()["delayed"], 1);
+    assert_eq!(cli.run("delete-topic --topic later").code, 3);
 }
 
 #[test]

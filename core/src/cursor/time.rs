@@ -8,7 +8,7 @@ use spanlog_engine::disk::Clock;
 /// The end of a lease that lasts as long as its handle.
 pub const NEVER: i64 = i64::MAX;
 
-/// A smaller change of the wall clock is not a step, in milliseconds. Clocks are read by the tick.
+/// A smaller change of the wall clock is not a step, in milliseconds.
 pub const MIN_STEP_MS: u64 = 100;
 
 /// How often the time is saved while deliveries change, in milliseconds.
@@ -51,8 +51,8 @@ impl CursorTime {
     /// Returns the end of a time span that starts now. Requires: the time was updated.
     pub fn after(&self, clock: &Clock, span_ms: u64) -> i64 {
         let base_ms = self.base_ms.expect("the time was updated");
-        let precise_ms = || base_ms.saturating_add(clock.precise_steady_ms());
-        let start_ms = if span_ms == 0 { self.now_ms } else { precise_ms() };
+        let later_ms = || base_ms.saturating_add(clock.steady_ms_rounded_up());
+        let start_ms = if span_ms == 0 { self.now_ms } else { later_ms() };
         start_ms.saturating_add_unsigned(span_ms)
     }
 

@@ -24,7 +24,7 @@ pub fn write_delayed<T>(
     // First, because a message that is parked claims the spelling of its topic.
     engine.check_appendable()?;
     check_batch(messages)?;
-    let now_ms = engine.clock.precise_now_ms();
+    let now_ms = engine.clock.now_ms_rounded_up();
     let times = messages.iter().map(|message| due_ms(message, now_ms));
     let times = times.collect::<Result<Vec<_>>>()?;
     if times.iter().all(|&due_ms| due_ms == now_ms) {

@@ -174,7 +174,7 @@ fn with_properties<T>(
         return write(messages);
     }
     let id_ms = clock.now_ms().to_string();
-    let now_ms = clock.precise_now_ms();
+    let now_ms = clock.now_ms_rounded_up();
     let mut expiries = Vec::new();
     for message in messages {
         let expires_ms = due_ms(message, now_ms)?.saturating_add_unsigned(message.ttl_ms);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::os::{coarse_ms, coarse_steady_ms, local_hour, precise_ms, precise_steady_ms};
+use super::os::{local_hour, steady_ms, wall_ms};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -30,8 +30,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Returns the operating system's clock, read at tick resolution: up to a few milliseconds
-    /// late, but cheap.
+    /// Returns the operating system's clock.
     #[must_use]
     pub fn system() -> Self {
         Self { manual_ms: None, advanced_ms: AtomicI64::new(0), skipped_ms: AtomicI64::new(0) }
@@ -48,14 +47,17 @@ impl Clock {
     #[must_use]
     #[inline]
     pub fn now_ms(&self) -> i64 {
-        let skipped_ms = self.skipped_ms();
-        let now_ms = match &self.manual_ms {
-            None if skipped_ms == 0 => coarse_ms(),
-            // Otherwise, skipping exactly a delay would not be enough to end it.
-            None => precise_ms(),
+        let source_ms = match &self.manual_ms {
+            None => wall_ms() + self.rounding_ms(),
             Some(time) => time.load(Ordering::Relaxed),
         };
-        now_ms.saturating_add(skipped_ms)
+        source_ms.saturating_add(self.skipped_ms())
+    }
+
+    /// Rounds up once time was skipped. Otherwise, skipping exactly a delay would not end it.
+    #[inline]
+    fn rounding_ms(&self) -> i64 {
+        i64::from(self.skipped_ms() > 0)
     }
 
     /// Puts the clock ahead of its source, which keeps running.
@@ -77,25 +79,27 @@ impl Clock {
         self.manual_ms.is_some()
     }
 
-    /// Like [`Clock::now_ms`], but never late: a time span that starts now cannot end early.
+    /// Like [`Clock::now_ms`], but rounded up: a time span that starts now cannot end early.
     #[doc(hidden)]
-    pub fn precise_now_ms(&self) -> i64 {
-        if self.is_manual() { self.now_ms() } else { precise_ms() + self.skipped_ms() }
+    pub fn now_ms_rounded_up(&self) -> i64 {
+        if self.is_manual() { self.now_ms() } else { wall_ms() + 1 + self.skipped_ms() }
     }
 
     /// Returns the milliseconds since an arbitrary moment. The value never decreases, and does not
     /// jump if the time of day is set.
     #[doc(hidden)]
     pub fn steady_ms(&self) -> i64 {
-        let is_coarse = !self.is_manual() && self.skipped_ms() == 0;
-        if is_coarse { coarse_steady_ms() } else { self.precise_steady_ms() }
+        if self.is_manual() {
+            return self.steady_ms_rounded_up();
+        }
+        (steady_ms() + self.rounding_ms()).saturating_add(self.skipped_ms())
     }
 
-    /// Like [`Clock::steady_ms`], but never late: a time span that starts now cannot end early.
+    /// Like [`Clock::steady_ms`], but rounded up: a time span that starts now cannot end early.
     #[doc(hidden)]
-    pub fn precise_steady_ms(&self) -> i64 {
+    pub fn steady_ms_rounded_up(&self) -> i64 {
         let advanced_ms = self.advanced_ms.load(Ordering::Relaxed);
-        let source_ms = if self.is_manual() { advanced_ms } else { precise_steady_ms() };
+        let source_ms = if self.is_manual() { advanced_ms } else { steady_ms() + 1 };
         source_ms.saturating_add(self.skipped_ms())
     }
 
@@ -134,6 +138,16 @@ impl Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Otherwise a search by time misses messages that were appended after that time.
+    #[test]
+    fn the_time_is_never_earlier_than_the_one_that_the_host_has_seen() {
+        let clock = Clock::system();
+        for _ in 0..1000 {
+            let seen_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+            assert!(u128::try_from(clock.now_ms()).unwrap() >= seen_ms);
+        }
+    }
 
     #[test]
     fn local_hour_is_correct_before_1970() {

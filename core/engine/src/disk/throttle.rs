@@ -128,7 +128,7 @@ impl Throttle {
 
     /// Returns the time without what a test has skipped, which would pass for a slow flush.
     fn now_ms(&self) -> i64 {
-        self.clock.precise_now_ms() - self.clock.skipped_ms()
+        self.clock.now_ms_rounded_up() - self.clock.skipped_ms()
     }
 
     /// Returns the backlog above which writers are slowed down. They settle at about twice as much,

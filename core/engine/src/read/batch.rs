@@ -217,7 +217,7 @@ impl Batch {
         let is_expired = |(_, span): &mut (QueueOffset, Span)| {
             let Ok(view) = MessageView::parse(reader.bytes(*span)) else { return false };
             // A corrupt time must not hide a message.
-            view.expires_ms().is_some_and(|ms| ms <= clock.precise_now_ms())
+            view.expires_ms().is_some_and(|ms| ms <= clock.now_ms_rounded_up())
                 && view.verify().is_ok()
         };
         let mut offsets = Vec::new();

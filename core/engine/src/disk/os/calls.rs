@@ -14,10 +14,10 @@ use libc::c_int;
 use rustix::fs::{self, CWD, FlockOperation, RenameFlags, Timestamps, XattrFlags};
 use rustix::io::Errno;
 use rustix::process::{Resource, geteuid, getrlimit};
-use rustix::time::{Timespec, clock_gettime};
+use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use super::fork::without_forks;
-use super::system::{COARSE_CLOCK, COARSE_STEADY_CLOCK, fill_random};
+use super::system::{COARSE_STEADY_CLOCK, fill_random};
 
 /// The extended attribute that contains a directory's label.
 const LABEL: &CStr = c"user.spanlog";
@@ -175,16 +175,12 @@ pub fn file_size_limit() -> u64 {
     getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX)
 }
 
-/// Returns the milliseconds since 1970 as of the last kernel tick.
+/// Returns the milliseconds since 1970. The clock of the last kernel tick would be 17 ns cheaper,
+/// but a message would then seem older than a time that the host has read before appending it.
 #[inline]
-pub fn coarse_ms() -> i64 {
-    let now = clock_gettime(COARSE_CLOCK);
+pub fn wall_ms() -> i64 {
+    let now = clock_gettime(ClockId::Realtime);
     now.tv_sec * 1000 + now.tv_nsec / 1_000_000
-}
-
-/// Returns the milliseconds since 1970, rounded up.
-pub fn precise_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64 + 1)
 }
 
 /// Returns the milliseconds of the monotonic clock as of the last kernel tick.
@@ -193,10 +189,10 @@ pub fn coarse_steady_ms() -> i64 {
     now.tv_sec * 1000 + now.tv_nsec / 1_000_000
 }
 
-/// Returns the milliseconds of the monotonic clock, rounded up.
-pub fn precise_steady_ms() -> i64 {
-    let now = clock_gettime(rustix::time::ClockId::Monotonic);
-    now.tv_sec * 1000 + now.tv_nsec / 1_000_000 + 1
+/// Returns the milliseconds of the monotonic clock.
+pub fn steady_ms() -> i64 {
+    let now = clock_gettime(ClockId::Monotonic);
+    now.tv_sec * 1000 + now.tv_nsec / 1_000_000
 }
 
 /// Returns the hour of the day in the local time zone, or `None` if the year is out of range.

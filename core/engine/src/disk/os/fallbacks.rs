@@ -16,9 +16,6 @@ use rustix::time::ClockId;
 
 use crate::disk::Access;
 
-pub const COARSE_CLOCK: ClockId = ClockId::Realtime;
-
-/// The monotonic clock with the same resolution.
 pub const COARSE_STEADY_CLOCK: ClockId = ClockId::Monotonic;
 pub const OPEN_NO_ACCESS_TIME: c_int = 0;
 pub const OPEN_INERT: OFlags = OFlags::RDONLY;

@@ -24,10 +24,7 @@ use rustix::time::ClockId;
 
 use crate::disk::Access;
 
-/// The cheapest clock for the time of day.
-pub const COARSE_CLOCK: ClockId = ClockId::RealtimeCoarse;
-
-/// The monotonic clock with the same resolution.
+/// The cheapest monotonic clock.
 pub const COARSE_STEADY_CLOCK: ClockId = ClockId::MonotonicCoarse;
 
 /// Flag of `open`: reads do not change the file's access time.

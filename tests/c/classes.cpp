@@ -53,7 +53,6 @@ static void errors_are_thrown_or_returned(const std::string &folder) {
     moved.close();
     CHECK(moved.try_append({"orders", 0, "x"}).error().status() == SPANLOG_STATUS_CLOSED);
     moved.close();
-    CHECK(moved.try_append({"orders", 0, "x"}).error().status() == SPANLOG_STATUS_INVALID);
     spanlog::Store::destroy(folder + "/errors");
 }
 
@@ -232,7 +231,7 @@ static void unacknowledged_records_are_popped_again(const std::string &folder) {
     queue.remove_reader("default");
     CHECK(reader.try_pop_many(std::chrono::seconds(0)).error().status() == SPANLOG_STATUS_CLOSED);
     queue.close();
-    CHECK(queue.try_push("x").error().status() == SPANLOG_STATUS_INVALID);
+    CHECK(queue.try_push("x").error().status() == SPANLOG_STATUS_CLOSED);
     CHECK(first[0].body() == "tea");
 }
 

@@ -96,11 +96,12 @@ test('several workers share the jobs', async () => {
 test('a fraction of a millisecond is rounded up, as in a random backoff', async () => {
   const store = open(folder(), { ...SMALL, testClock: true });
   const jobs = await store.cursor('jobs', 'workers', PATIENT);
-  jobs.put('wash', { delayMs: 3_600_000.25 });
-  const [{ timeMs }] = store.delayed('jobs');
+  // An absolute time, because a delay counts from a moment that the test cannot observe.
+  const dueMs = Date.now() + 3_600_000;
+  jobs.put('wash', { deliverAtMs: dueMs + 0.25 });
+  assert.equal(store.delayed('jobs')[0].timeMs, dueMs + 1);
   await store.advanceClock({ timeMs: 3_601_000 });
   const job = await jobs.get({ timeoutMs: HANG_TIMEOUT_MS + 0.5 });
-  assert.ok(timeMs - job.bornMs >= 3_600_001, `due after ${timeMs - job.bornMs} ms`);
   jobs.nack(job, { delayMs: 3_600_000.25 });
   assert.equal(jobs.pollNow().length, 0);
   assert.throws(() => jobs.put('dry', { delayMs: -0.5 }), RangeError);

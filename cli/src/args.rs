@@ -44,7 +44,7 @@ given. In JSON its output has the fields `root` and `applied`.
 Values:
   SIZE      a number with B, kB, MB, GB, TB (powers of 1000) or KiB, MiB, GiB, TiB (powers of 1024)
   DURATION  a number with ms, s, m, h or d
-  TIME      UTC as in 2026-11-30T08:00:00Z or 2026-11-30, or milliseconds since 1970 as in JSON
+  TIME      2026-11-30T08:00:00Z (or +01:00), 2026-11-30 (UTC), or milliseconds since 1970
   ratios    0.75 or 75%
 
 Exit codes:
@@ -192,7 +192,7 @@ fn with_tip(mut error: clap::Error, is_queue: bool) -> clap::Error {
         let command = if is_queue { "spanlog queue" } else { "spanlog" };
         format!("this option is saved: set it with `{command} init` or `{command} config`")
     } else if name == "apply" {
-        "this command prints no plan: it acts at once, without `--apply`".to_owned()
+        "`--apply` goes after a command that prints a plan; other commands act at once".to_owned()
     } else {
         return error;
     };

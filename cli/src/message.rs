@@ -168,27 +168,52 @@ pub fn time_text(time_ms: i64) -> String {
     }
 }
 
-/// Parses the value of any flag that takes a time: RFC 3339 in UTC, also with a space instead of
-/// the T or without a time of day, or milliseconds since 1970.
+/// Parses the value of any flag that takes a time: RFC 3339, also with a space instead of the T,
+/// without a zone (UTC) or without a time of day, or milliseconds since 1970.
 ///
 /// # Errors
 /// A description of the expected format.
 pub fn time_ms(text: &str) -> Result<i64, String> {
+    // As milliseconds, the refused numbers are in early 1970: a cursor would deliver all messages
+    // again, and a delayed message would appear at once.
     match text.parse() {
-        // As milliseconds, these are in early 1970: a cursor would deliver all messages again.
-        Ok(seconds @ 1_000_000_000..10_000_000_000) => {
-            return Err(format!("this looks like seconds; in milliseconds it is {seconds}000"));
+        Ok(10_000_000..100_000_000) => {
+            Err("this looks like a date; write it as in 2026-11-30".to_owned())
         }
-        Ok(time) => return Ok(time),
-        Err(_) => {}
+        Ok(seconds @ 1_000_000_000..10_000_000_000) => {
+            Err(format!("this looks like seconds; in milliseconds it is {seconds}000"))
+        }
+        Ok(time) => Ok(time),
+        Err(_) => rfc3339_ms(text).ok_or_else(|| {
+            "expected a time such as 2026-11-30T08:00:00Z, a date, or milliseconds since 1970"
+                .to_owned()
+        }),
     }
-    let parse = |text: &str| humantime::parse_rfc3339_weak(text).ok();
-    let time = parse(text).or_else(|| parse(&format!("{text}T00:00:00")));
-    let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    since.and_then(|since| i64::try_from(since.as_millis()).ok()).ok_or_else(|| {
-        "expected a time such as 2026-11-30T08:00:00Z, a date, or milliseconds since 1970"
-            .to_owned()
-    })
+}
+
+fn rfc3339_ms(text: &str) -> Option<i64> {
+    // humantime ignores some zones instead of refusing them, so it never gets to see one.
+    let time_of_day = text.get("2026-11-30".len()..)?;
+    let zone_start = time_of_day.find(['Z', '+', '-']).unwrap_or(time_of_day.len());
+    let zone = &time_of_day[zone_start..];
+    let local = text.strip_suffix(zone)?;
+    let midnight = if time_of_day.is_empty() { "T00:00:00" } else { "" };
+    let time = humantime::parse_rfc3339_weak(&format!("{local}{midnight}")).ok()?;
+    let local_ms = i64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
+    Some(local_ms - zone_ms(zone)?)
+}
+
+/// Returns how far a zone such as `+01:00` is ahead of UTC.
+fn zone_ms(zone: &str) -> Option<i64> {
+    let sign = match zone.as_bytes() {
+        [] | [b'Z'] => return Some(0),
+        [b'+', b'0'..=b'2', _, b':', b'0'..=b'5', _] => 1,
+        [b'-', b'0'..=b'2', _, b':', b'0'..=b'5', _] => -1,
+        _ => return None,
+    };
+    let hours: i64 = zone[1..3].parse().ok()?;
+    let minutes: i64 = zone[4..].parse().ok()?;
+    (hours < 24).then_some(sign * (hours * 60 + minutes) * 60_000)
 }
 
 #[cfg(test)]
@@ -217,9 +242,24 @@ mod tests {
         assert!(time_ms("yesterday").is_err() && time_ms("").is_err());
     }
 
-    /// `date +%s` prints seconds.
+    /// `date -Is` and Python's `isoformat` print a zone, the latter after a fraction.
     #[test]
-    fn time_ms_refuses_seconds() {
+    fn time_ms_applies_the_zone() {
+        assert_eq!(time_ms("2023-11-15T00:13:20+02:00"), Ok(1_700_000_000_000));
+        assert_eq!(time_ms("2023-11-15T07:13:20.123456+09:00"), Ok(1_700_000_000_123));
+        assert_eq!(time_ms("2023-11-14 18:43:20.5-03:30"), Ok(1_700_000_000_500));
+        for zone in ["+02", "+0200", "+24:00", "+02:60", "+0x:00", "+\u{e9}:00", "Z+02:00", " CET"]
+        {
+            assert!(time_ms(&format!("2023-11-14T22:13:20{zone}")).is_err(), "{zone}");
+            assert!(time_ms(&format!("2023-11-14T22:13:20.5{zone}")).is_err(), "{zone}");
+        }
+        assert!(time_ms("2023-11-14+02:00").is_err());
+    }
+
+    /// `date +%s` prints seconds, and `date +%Y%m%d` a date without hyphens.
+    #[test]
+    fn time_ms_refuses_numbers_in_another_unit() {
+        assert!(time_ms("20231114").unwrap_err().contains("a date"));
         let error = time_ms("1700000000").unwrap_err();
         assert!(error.ends_with(" 1700000000000"), "{error}");
     }

@@ -16,12 +16,14 @@ fn run_with_variable(cli: &Cli, line: &str) -> Output {
 
 /// clap would suggest to pass the flag as the name of the directory.
 #[test]
-fn a_command_without_a_plan_explains_why_it_refuses_the_flag() {
+fn the_error_about_a_misplaced_flag_says_where_it_belongs() {
     let cli = Cli::filled(1);
-    let refusal = run_with_variable(&cli, "disks drain @/a --apply");
-    let text = String::from_utf8(refusal.stderr).unwrap();
-    assert_eq!(refusal.status.code(), Some(2));
-    assert!(text.contains("tip: this command prints no plan"), "{text}");
+    for line in ["disks drain @/a --apply", "disks --apply remove @/a"] {
+        let refusal = run_with_variable(&cli, line);
+        let text = String::from_utf8(refusal.stderr).unwrap();
+        assert_eq!(refusal.status.code(), Some(2));
+        assert!(text.contains("tip: `--apply` goes after a command that prints a plan"), "{text}");
+    }
 }
 
 #[test]

@@ -5,7 +5,9 @@ const binding = require('../binding');
 const { Message, createDelivery } = require('./batch');
 const { SpanlogError, closed, endIfClosed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
-const { MAX_U32, MAX_U64, parseReport, toInteger, toJson, toMs, toOffset } = require('./numbers');
+const {
+  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
+} = require('./numbers');
 const { CloseOnce, ITEMS_PER_TURN, yieldToEventLoop } = require('./waiting');
 
 /** Checks the target of a seek and converts it for the native module. */
@@ -15,7 +17,7 @@ function toSeek(call, to) {
     throw wrongType(`${call} expects 'start', 'end', { queue, offset } or { timeMs }`);
   }
   checkFields(call, to, FIELDS.Seek);
-  if (to.timeMs !== undefined) return { timeMs: toMs('timeMs', to.timeMs) };
+  if (to.timeMs !== undefined) return { timeMs: toTime('timeMs', to.timeMs) };
   return {
     queue: toInteger('queue', to.queue, 0, MAX_U32), offset: toOffset('offset', to.offset),
   };
@@ -164,7 +166,7 @@ class Cursor {
     const lease = leaseOf('nack', message);
     this.#call('nack', {
       lease,
-      delayMs: toMs('delayMs', delayMs, 0),
+      delayMs: toDuration('delayMs', delayMs, 0),
       reason: toReason(reason),
     });
     countSettlement(lease);
@@ -178,7 +180,7 @@ class Cursor {
 
   extend(message, options) {
     const { timeMs } = checkOptions('extend', options, FIELDS.ExtendOptions);
-    const time = timeMs === Infinity ? MAX_U64 : toMs('timeMs', timeMs);
+    const time = timeMs === Infinity ? MAX_U64 : toDuration('timeMs', timeMs);
     this.#call('extend', { lease: leaseOf('extend', message), timeMs: time });
   }
 

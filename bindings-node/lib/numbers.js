@@ -27,10 +27,16 @@ function toInteger(name, value, preset, max = Number.MAX_SAFE_INTEGER, min = 0) 
   throw outOfRange(`${name} is ${value}: it must be an integer from ${min} to ${max}`);
 }
 
-/** Checks a time or duration. A fraction is rounded up, as a random backoff has one. */
-function toMs(name, value, preset, max, min) {
+/** Checks a duration in milliseconds. A fraction is rounded up, so that only 0 becomes 0. */
+function toDuration(name, value, preset, max, min) {
   const isPositive = typeof value === 'number' && value > 0;
   return toInteger(name, isPositive ? Math.ceil(value) : value, preset, max, min);
+}
+
+/** Checks a time in milliseconds since 1970. A fraction is rounded down, like the store's clock. */
+function toTime(name, value) {
+  const whole = typeof value === 'number' ? Math.floor(value) : value;
+  return toInteger(name, whole);
 }
 
 /** Fields of results that are bigints. */
@@ -82,5 +88,5 @@ const MAX_I32 = 2 ** 31 - 1;
 const MIN_I32 = -(2 ** 31);
 
 module.exports = {
-  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, toInteger, toJson, toMs, toOffset,
+  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
 };

@@ -3,7 +3,7 @@
 // message as separate arguments takes longer than appending it.
 
 const { isArrayBuffer, isUint8Array } = require('node:util').types;
-const { MAX_I32, MAX_U32, MIN_I32, toInteger, toMs, toOffset } = require('./numbers');
+const { MAX_I32, MAX_U32, MIN_I32, toDuration, toInteger, toOffset, toTime } = require('./numbers');
 const { outOfRange, wrongType } = require('./errors');
 const { FIELDS, checkAppendOptions, checkOptions } = require('./fields');
 
@@ -282,10 +282,12 @@ class Packer extends Writer {
       words[head + 3] = toInteger('reconsumeTimes', reconsumeTimes, 0, MAX_I32, MIN_I32);
     }
     const { delayMs, deliverAtMs, ttlMs } = message;
-    if (bornMs !== undefined) this.#time(head + 4, 'bornMs', bornMs);
-    if (delayMs !== undefined) this.#time(head + 14, 'delayMs', delayMs);
-    if (deliverAtMs !== undefined) this.#time(head + 16, 'deliverAtMs', deliverAtMs);
-    if (ttlMs !== undefined && ttlMs !== Infinity) this.#time(head + 18, 'ttlMs', ttlMs, 1);
+    if (bornMs !== undefined) this.#wide(head + 4, toTime('bornMs', bornMs));
+    if (delayMs !== undefined) this.#wide(head + 14, toDuration('delayMs', delayMs));
+    if (deliverAtMs !== undefined) this.#wide(head + 16, toTime('deliverAtMs', deliverAtMs));
+    if (ttlMs !== undefined && ttlMs !== Infinity) {
+      this.#wide(head + 18, toDuration('ttlMs', ttlMs, 0, Number.MAX_SAFE_INTEGER, 1));
+    }
     if (preparedPosition !== undefined) {
       const position = toOffset('preparedPosition', preparedPosition);
       words[head + 6] = Number(position & 0xffff_ffffn);
@@ -294,9 +296,8 @@ class Packer extends Writer {
   }
 
   /** Writes a number of milliseconds as two words. */
-  #time(word, name, value, min = 0) {
+  #wide(word, ms) {
     const { words } = this.block;
-    const ms = toMs(name, value, 0, Number.MAX_SAFE_INTEGER, min);
     words[word] = ms;
     words[word + 1] = ms / WORD;
   }

@@ -9,7 +9,9 @@ const { Cursor } = require('./cursor');
 const { endIfClosed, native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
 const { Receipt } = require('./json');
-const { MAX_U32, MAX_U64, parseReport, toInteger, toJson, toMs, toOffset } = require('./numbers');
+const {
+  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
+} = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer, toBody } = require('./packing');
 const { checkName } = require('./topics');
@@ -168,6 +170,8 @@ class Store {
     checkString('topic', topic);
     checkString('key', key);
     const args = { ...checkOptions('query', options, FIELDS.QueryOptions), topic, key };
+    args.fromMs = toTime('fromMs', args.fromMs);
+    args.toMs = toTime('toMs', args.toMs);
     return this.#find('query', args, createBatch);
   }
 
@@ -179,7 +183,7 @@ class Store {
   offsetAt(topic, queue, options) {
     const checked = checkOptions('offsetAt', options, FIELDS.OffsetAtOptions);
     const number = toInteger('queue', queue, 0, MAX_U32);
-    const timeMs = toMs('timeMs', checked.timeMs);
+    const timeMs = toTime('timeMs', checked.timeMs);
     return this.#call('offsetAt', { ...checked, timeMs, topic, queue: number }).offset;
   }
 
@@ -202,7 +206,7 @@ class Store {
     const { expected = {}, ttlMs, durable = false } =
       checkOptions('updateState', options, FIELDS.UpdateStateOptions);
     checkBoolean('durable', durable);
-    const ttl = ttlMs === undefined || ttlMs === Infinity ? undefined : toMs('ttlMs', ttlMs);
+    const ttl = ttlMs === Infinity ? undefined : toDuration('ttlMs', ttlMs);
     const update = [toEntries('changes', changes), toEntries('expected', expected, null), ttl];
     // Not in the thread pool, which could reorder changes and appends.
     const isApplied = native(() => this.#native.updateState(...update));
@@ -297,7 +301,7 @@ class Store {
     checkString('name', name);
     const checked = { ...checkOptions('cursor', options, FIELDS.CursorOptions) };
     for (const time of ['visibilityMs', 'holdAgeMs']) {
-      if (checked[time] === Infinity) checked[time] = MAX_U64;
+      checked[time] = checked[time] === Infinity ? MAX_U64 : toDuration(time, checked[time]);
     }
     const json = toJson(checked);
     const handle = await nativeAsync(() => this.#native.cursor(topic, name, json));
@@ -369,12 +373,15 @@ class Store {
   transactions(options) {
     const { minAgeMs, maxMessages } =
       checkOptions('transactions', options, fields('minAgeMs maxMessages'));
-    return this.#call('transactions', { minAgeMs, maxMessages });
+    return this.#call('transactions', {
+      minAgeMs: minAgeMs === undefined ? null : toDuration('minAgeMs', minAgeMs),
+      maxMessages,
+    });
   }
 
   advanceClock(options) {
     const { timeMs } = checkOptions('advanceClock', options, fields('timeMs'));
-    this.#call('advanceClock', { timeMs });
+    this.#call('advanceClock', { timeMs: toDuration('timeMs', timeMs) });
   }
 
   cursors() {

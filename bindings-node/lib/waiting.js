@@ -8,7 +8,7 @@ const { clearInterval, clearTimeout, setInterval, setTimeout } = require('node:t
 const { setImmediate: nextTurn } = require('node:timers/promises');
 const binding = require('../binding');
 const { closed, native, wrongType } = require('./errors');
-const { toMs } = require('./numbers');
+const { toDuration } = require('./numbers');
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 /** Ids of waits are 32-bit numbers. */
@@ -21,7 +21,7 @@ function checkWaitOptions({ timeoutMs, signal, persistent = true } = {}) {
   }
   const limit = timeoutMs === Infinity ? undefined : timeoutMs;
   return {
-    timeoutMs: toMs('timeoutMs', limit, undefined, MAX_TIMEOUT_MS), signal, persistent,
+    timeoutMs: toDuration('timeoutMs', limit, undefined, MAX_TIMEOUT_MS), signal, persistent,
   };
 }
 

@@ -8,7 +8,7 @@ const { inspect, types } = require('node:util');
 const { Cursor, attemptsByLease, createRenewer, missedError } = require('./cursor');
 const { SpanlogError, wrongType } = require('./errors');
 const { FIELDS, checkOptions } = require('./fields');
-const { MAX_I32, MAX_U64, toInteger, toMs } = require('./numbers');
+const { MAX_I32, MAX_U64, toDuration, toInteger } = require('./numbers');
 const { yieldToEventLoop } = require('./waiting');
 
 /** The limit for cursors without `maxAttempts`. With the default backoff, about 6 hours. */
@@ -38,7 +38,7 @@ const timeoutError = (message) => Object.assign(new Error(message), { name: 'Tim
 
 /** Checks a timeout. Returns `undefined` for no limit. */
 function toTimeout(ms, min) {
-  return ms === Infinity ? undefined : toMs('timeoutMs', ms, undefined, MAX_I32, min);
+  return ms === Infinity ? undefined : toDuration('timeoutMs', ms, undefined, MAX_I32, min);
 }
 
 /** Describes any value that a handler can throw. */
@@ -274,8 +274,8 @@ class Worker {
       handler,
       onError,
       concurrency: toInteger('concurrency', concurrency, 1, MAX_I32, 1),
-      backoffMs: toMs('backoffMs', backoffMs, 1000),
-      maxBackoffMs: toMs('maxBackoffMs', maxBackoffMs, 3_600_000),
+      backoffMs: toDuration('backoffMs', backoffMs, 1000),
+      maxBackoffMs: toDuration('maxBackoffMs', maxBackoffMs, 3_600_000),
       timeoutMs: toTimeout(timeoutMs, 1),
     };
   }

@@ -93,18 +93,34 @@ test('several workers share the jobs', async () => {
   await store.close();
 });
 
-test('a fraction of a millisecond is rounded up, as in a random backoff', async () => {
+test('a fraction rounds a duration up, as in a random backoff, and a time down', async () => {
   const store = open(folder(), { ...SMALL, testClock: true });
-  const jobs = await store.cursor('jobs', 'workers', PATIENT);
-  // An absolute time, because a delay counts from a moment that the test cannot observe.
+  const times = { visibilityMs: HANG_TIMEOUT_MS + 0.25, holdAgeMs: 86_400_000.25 };
+  const jobs = await store.cursor('jobs', 'workers', times);
+  assert.equal(jobs.report().visibilityMs, HANG_TIMEOUT_MS + 1);
+  assert.equal(jobs.report().holdAgeMs, 86_400_001);
   const dueMs = Date.now() + 3_600_000;
-  jobs.put('wash', { deliverAtMs: dueMs + 0.25 });
-  assert.equal(store.delayed('jobs')[0].timeMs, dueMs + 1);
-  await store.advanceClock({ timeMs: 3_601_000 });
+  jobs.put('wash', { deliverAtMs: dueMs + 0.75 });
+  assert.equal(store.delayed('jobs')[0].timeMs, dueMs);
+  store.advanceClock({ timeMs: 3_601_000.5 });
   const job = await jobs.get({ timeoutMs: HANG_TIMEOUT_MS + 0.5 });
   jobs.nack(job, { delayMs: 3_600_000.25 });
   assert.equal(jobs.pollNow().length, 0);
+  assert.deepEqual(store.transactions({ minAgeMs: 0.5 }), []);
   assert.throws(() => jobs.put('dry', { delayMs: -0.5 }), RangeError);
+  await store.close();
+});
+
+test('an upper bound with a fraction excludes the next millisecond', async () => {
+  const store = open(folder(), { ...SMALL, testClock: true });
+  store.append('jobs', 'early', { keys: ['k'] });
+  store.advanceClock({ timeMs: 1000 });
+  const { storeMs } = store.append('jobs', 'late', { keys: ['k'] });
+  const timeMs = storeMs - 0.25;
+  assert.equal(store.offsetAt('jobs', 0, { timeMs, boundary: 'upper' }), 0n);
+  const found = store.query('jobs', 'k', { fromMs: 0.5, toMs: timeMs });
+  assert.deepEqual([...found].map((message) => message.text()), ['early']);
+  assert.throws(() => store.query('jobs', 'k', { fromMs: new Date() }), TypeError);
   await store.close();
 });
 

@@ -154,6 +154,7 @@ const ARGUMENTS: &[ArgumentType] = &[
         cpp: converted("std::chrono::milliseconds", "detail::milliseconds($)"),
         python: converted("f64", r#"duration("$", $)?"#).noted("In seconds."),
         stub: "_Duration",
+        node: converted("number", "toDuration('$', $)"),
         node_field: "duration",
         rust_step: r#"Duration::from_millis(number(step, "$", 0))"#,
         ..NUMBER

@@ -130,8 +130,11 @@ fn check_documents(step: &Step, archive: &Path) {
 pub fn crates(step: &Step) -> Result<()> {
     let sh = &step.sh;
     runners::check_notice(step);
-    let target = environment::target().join("crates");
-    sh.set_var("CARGO_TARGET_DIR", &target);
+    // Cargo verifies the crates through a registry in the target directory, and unpacks each
+    // version only once per registry. In a directory used before, it would compile the old code.
+    let target = sh.create_temp_dir()?;
+    let target = target.path();
+    sh.set_var("CARGO_TARGET_DIR", target);
     let crates = ["spanlog-engine", "spanlog", "spanlog-etcd", "spanlog-cli"];
     let mut flags = vec!["--locked"];
     flags.extend(crates.iter().flat_map(|name| ["--package", name]));
@@ -195,7 +198,8 @@ pub fn sdist(step: &Step) -> Result<()> {
     check_documents(step, &archive);
     step.check("twine check", cmd!(sh, "twine check --strict {archive}"));
 
-    sh.set_var("CARGO_TARGET_DIR", environment::target().join("sdist"));
+    // The files of the archive have a fixed date, so cargo would take an earlier build for current.
+    sh.set_var("CARGO_TARGET_DIR", scratch.join("target"));
     sh.set_var("MATURIN_PEP517_ARGS", "--profile draft");
     step.run(cmd!(sh, "pip wheel --no-deps --no-build-isolation -w {scratch} {archive}"))?;
     let wheel = packages::files_with_suffix(step, scratch, ".whl")?.pop().context("no wheel")?;

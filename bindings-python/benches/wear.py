@@ -4,9 +4,9 @@ SQLite runs in WAL mode with `synchronous=FULL`, in its cheapest state: its log 
 so that a commit allocates no blocks, and its table has an index only if there are several queues.
 Where spanlog delivers a message, SQLite updates a row in a second commit.
 
-As root, each measurement gets a file system of its own on a loop device: ext4, and XFS if it is
-installed. Otherwise they use the device of the folder one by one, and other programs' writes
-count too. A measurement lasts as long as Linux keeps dirty pages, and ends with `sync`.
+As root, each measurement gets a file system of its own on a loop device, with ext4 and with XFS.
+Otherwise they use the device of the folder one by one, and other programs' writes count too.
+A measurement lasts as long as Linux keeps dirty pages, and ends with `sync`.
 
 Usage: wear.py FOLDER. The output is that of benches/src/main.rs.
 """
@@ -226,10 +226,10 @@ def measure(case: Case) -> float:
 
 def main() -> None:
     can_mount = os.geteuid() == 0 and Path("/dev/loop-control").exists()
-    file_systems = [name for name in MKFS if can_mount and shutil.which(MKFS[name][0])]
-    rows = itertools.product(WORKLOADS, file_systems or ["disk"], RATES)
+    file_systems = list(MKFS) if can_mount else ["disk"]
+    rows = itertools.product(WORKLOADS, file_systems, RATES)
     cases = [Case(workload, rate, file_system) for workload, file_system, rate in rows]
-    with multiprocessing.Pool(len(WORKLOADS) * 2 if file_systems else 1) as pool:
+    with multiprocessing.Pool(len(WORKLOADS) * 2 if can_mount else 1) as pool:
         values = pool.map(measure, cases, chunksize=1)
     for case, value in zip(cases, values, strict=True):
         print(case.workload, f"{case.file_system}, {case.rate}/s", value / 1000, sep="\t")

@@ -82,6 +82,7 @@ pub const SYSTEMD: Tool = tool("systemd-analyze", "command -v systemd-analyze", 
 pub const UWSGI: Tool =
     tool("uWSGI for Python", "command -v uwsgi_python3", "uwsgi-core uwsgi-plugin-python3");
 pub const VALGRIND: Tool = tool("valgrind", "command -v valgrind", "valgrind");
+pub const XFS: Tool = tool("mkfs for XFS", "command -v mkfs.xfs", "xfsprogs");
 
 /// Installs the missing tools with apt-get. Fails if one is still missing afterwards.
 pub fn system(step: &Step, tools: &[Tool]) -> Result<()> {

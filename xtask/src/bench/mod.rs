@@ -139,6 +139,9 @@ fn command<'a>(step: &'a Step, name: &str, data: &Path) -> Result<Cmd<'a>> {
     let sh = &step.sh;
     match name {
         "wear" => {
+            if tools::is_root(step)? {
+                tools::system(step, &[tools::FILE_SYSTEMS, tools::XFS])?;
+            }
             let python = packages::python(step)?;
             return Ok(cmd!(sh, "{python} bindings-python/benches/wear.py {data}"));
         }

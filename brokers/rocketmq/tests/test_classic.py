@@ -16,6 +16,15 @@ KILLS = 2
 ORDERS = ("--topic", "orders,queues=4")
 
 
+def drain(consumer):
+    """Acknowledges the messages that have arrived, and returns their queues."""
+    queues = set()
+    while messages := consumer.receive():
+        consumer.ack(messages[0])
+        queues.add(messages[0].queue)
+    return queues
+
+
 def test_all_kinds_of_sends_reach_a_consumer(server, classic):
     server.start()
     producer = classic.producer()
@@ -38,9 +47,15 @@ def test_filters_and_broadcasts_select_messages(server, classic):
     costly = classic.push(group="costly", sql="price > 10 AND TAGS <> 'coffee'")
     screens = [classic.push(group="screens", broadcast=True) for _ in range(2)]
     producer = classic.producer()
-    # A broadcast begins at the end of the queues, at some time after the start.
-    for screen in screens:
-        wait_until(lambda screen=screen: producer.send("probe", tag="probe") and screen.receive())
+
+    def have_begun():
+        for _ in range(4):
+            producer.send("probe", tag="probe")
+        return [sorted(drain(screen)) for screen in screens] == [[0, 1, 2, 3]] * 2
+
+    # A broadcast begins at the end of a queue. The clients ask for the ends one at a time, so a
+    # message from one queue says nothing about the others.
+    wait_until(have_begun)
     for tag, price in [("tea", 5), ("coffee", 20), ("cake", 30)]:
         producer.send(tag, tag=tag, properties={"price": str(price)})
     drinks.expect("tea", "coffee")
@@ -55,14 +70,6 @@ def test_a_group_divides_the_queues_and_continues_at_its_offsets(server, classic
     server.start(*ORDERS)
     first, second, producer = classic.push(), classic.push(), classic.producer()
     admin = start_driver("classic-5")
-
-    def drain(consumer):
-        """Returns the queues of the messages that it has got."""
-        queues = set()
-        while messages := consumer.receive():
-            consumer.ack(messages[0])
-            queues.add(messages[0].queue)
-        return queues
 
     def has_divided():
         for _ in range(4):

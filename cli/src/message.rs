@@ -174,17 +174,19 @@ pub fn time_text(time_ms: i64) -> String {
 /// # Errors
 /// A description of the expected format.
 pub fn time_ms(text: &str) -> Result<i64, String> {
-    // As milliseconds, the refused numbers are in early 1970: a cursor would deliver all messages
-    // again, and a delayed message would appear at once.
+    // As milliseconds, the refused numbers are decades away: a cursor would repeat or skip all
+    // messages, and a delayed message would appear at once or never.
     match text.parse() {
-        Ok(10_000_000..100_000_000) => {
-            Err("this looks like a date; write it as in 2026-11-30".to_owned())
-        }
+        Ok(
+            10_000_000..100_000_000
+            | 200_000_000_000..210_000_000_000
+            | 20_000_000_000_000..21_000_000_000_000,
+        ) => Err("this looks like a date; write 2026-11-30 or 2026-11-30T08:00:00Z".to_owned()),
         Ok(seconds @ 1_000_000_000..10_000_000_000) => {
             Err(format!("this looks like seconds; in milliseconds it is {seconds}000"))
         }
         Ok(time) => Ok(time),
-        Err(_) => rfc3339_ms(text).ok_or_else(|| {
+        Err(_) => rfc3339_ms(&text.to_ascii_uppercase()).ok_or_else(|| {
             "expected a time such as 2026-11-30T08:00:00Z, a date, or milliseconds since 1970"
                 .to_owned()
         }),
@@ -237,6 +239,7 @@ mod tests {
             assert_eq!(time_ms(&time.to_string()), Ok(time));
         }
         assert_eq!(time_ms("2023-11-14 22:13:20"), Ok(1_700_000_000_000));
+        assert_eq!(time_ms("2023-11-14t22:13:20z"), Ok(1_700_000_000_000));
         assert_eq!(time_ms("2023-11-14"), Ok(1_699_920_000_000));
         assert_eq!(time_ms("-5"), Ok(-5));
         assert!(time_ms("yesterday").is_err() && time_ms("").is_err());
@@ -259,7 +262,9 @@ mod tests {
     /// `date +%s` prints seconds, and `date +%Y%m%d` a date without hyphens.
     #[test]
     fn time_ms_refuses_numbers_in_another_unit() {
-        assert!(time_ms("20231114").unwrap_err().contains("a date"));
+        for date in ["20231114", "202311142213", "20231114221320"] {
+            assert!(time_ms(date).unwrap_err().contains("a date"), "{date}");
+        }
         let error = time_ms("1700000000").unwrap_err();
         assert!(error.ends_with(" 1700000000000"), "{error}");
     }

@@ -2984,7 +2984,10 @@ export interface Replication {
   leader?: string;
   /** End of the leader's log when it last answered. A RocketMQ master does not report it. */
   leaderEnd?: bigint;
-  /** End of the durable part of this store's log. */
+  /**
+   * End of the durable part of this store's log. A read-only store reports the end of the log in
+   * its files, which a promotion would keep.
+   */
   flushed: bigint;
   /** The position up to which readers see the log, if records have to be acknowledged first. */
   acknowledged?: bigint;

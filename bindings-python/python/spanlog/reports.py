@@ -863,7 +863,8 @@ class Replication:
         leader: The address of the leader or master that the store follows.
         leader_end: End of the leader's log when it last answered. A RocketMQ master does not report
             it.
-        flushed: End of the durable part of this store's log.
+        flushed: End of the durable part of this store's log. A read-only store reports the end of
+            the log in its files, which a promotion would keep.
         acknowledged: The position up to which readers see the log, if records have to be
             acknowledged first.
         diverged_at: With the state `diverged`, the position at which the logs differ.

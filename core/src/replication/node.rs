@@ -370,6 +370,14 @@ impl Node {
         log.no_appends().map_or(Ok(()), |why| Err(Error::new(ErrorKind::Offline, why)))
     }
 
+    /// Returns the position by which nodes are compared. The saved positions can be older than
+    /// what the node has acknowledged. A writer corrects that with its first flush, but a read-only
+    /// store never flushes.
+    fn flushed(&self) -> Position {
+        let log = &self.engine.log;
+        if self.engine.options.read_only { log.found_end.max(log.flushed()) } else { log.flushed() }
+    }
+
     /// See [`Store::replication`](crate::Store::replication).
     pub fn report(&self) -> Replication {
         let engine = &self.engine;
@@ -393,7 +401,7 @@ impl Node {
             CurrentRole::Waiting => {}
         }
         let member = state.member();
-        let flushed = log.flushed();
+        let flushed = self.flushed();
         let can_write = has_disk && self.check_log().is_ok() && !state.hangs(log);
         let is_whole = !has_gaps && !self.journal.is_incomplete() && !state.has_corrupt_tail;
         let is_right = is_whole && report.diverged_at.is_none();

@@ -75,7 +75,8 @@ pub struct Replication {
     pub leader: Option<String>,
     /// End of the leader's log when it last answered. A RocketMQ master does not report it.
     pub leader_end: Option<Position>,
-    /// End of the durable part of this store's log.
+    /// End of the durable part of this store's log. A read-only store reports the end of the log
+    /// in its files, which a promotion would keep.
     pub flushed: Position,
     /// The position up to which readers see the log, if records have to be acknowledged first.
     pub acknowledged: Option<Position>,

@@ -69,6 +69,9 @@ pub struct Log {
     pub(super) watermarks_file: Mutex<Option<Slots>>,
     /// The watermarks that were saved last. Their list of failed segments is always current.
     pub saved: Mutex<SavedWatermarks>,
+    /// The end of the records that recovery found. A read-only log ends before those that are not
+    /// known to be acknowledged.
+    pub found_end: Position,
     /// Why the end of the log may have been offline when it was opened.
     pub(crate) missing_end: Option<String>,
     /// That end was abandoned since.
@@ -113,6 +116,7 @@ impl Log {
             prepare_notifier: Arc::default(),
             watermarks_file: Mutex::default(),
             saved: Mutex::default(),
+            found_end: end,
             missing_end: None,
             is_end_abandoned: AtomicBool::new(false),
             counters: Box::default(),

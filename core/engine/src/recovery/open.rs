@@ -172,6 +172,7 @@ impl Survey {
         report.rebuilt_queues = restored.is_none() && report.records > 0;
         // It keeps a segment mapped. If that is deleted below, its space must become free.
         drop(scan);
+        let found_end = report.end;
         let expected = self.expected_end(&mut report)?;
         assert!(report.end <= expected, "the log is expected to reach at least its last record");
         report.ignored = mem::take(&mut self.inventory.ignored);
@@ -191,6 +192,7 @@ impl Survey {
         };
         self.follow_start(start, &report)?;
         let mut log = self.log(start, *is_whole, &report);
+        log.found_end = found_end;
         log.missing_end = no_appends;
         // Also with group durability, which can be changed while the store is open.
         let (interval_ms, _) = self.options.durability.flush_limits();

@@ -94,6 +94,26 @@ fn an_acknowledged_append_survives_a_power_failure_of_the_follower() {
     }
 }
 
+/// An operator promotes the node with the highest `flushed`. The positions that a node has saved
+/// are older than what it has acknowledged.
+#[test]
+fn a_node_that_is_down_reports_all_that_it_has_acknowledged() {
+    for is_group in [false, true] {
+        let (machines, [leader, second, _third], _link) = trio(is_group);
+        append(&leader, 0..20);
+        let acknowledged = report(&leader).acknowledged.unwrap();
+        let crashed = machines[1].crashed();
+        drop(second);
+        for (name, machine) in [("crashed", &crashed), ("stopped", &machines[1])] {
+            let flushed = report(&machine.open_read_only()).flushed;
+            assert!(flushed >= acknowledged, "{name}: {flushed} < {acknowledged}");
+        }
+        // A node that runs again gets there without a leader.
+        let restarted = crashed.with(&[("leader", "none")]).open();
+        wait_for(&restarted, |report| report.flushed >= acknowledged);
+    }
+}
+
 #[test]
 fn writes_without_enough_followers_are_refused_and_leave_nothing() {
     let impatient = |machine: Machine| machine.with(&[("replication_timeout", "5ms")]).open();

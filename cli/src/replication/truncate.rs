@@ -24,7 +24,7 @@ The removed records are saved in .spanlog/saved first; `spanlog import` appends 
 positions and queue offsets are reused, and cursors move back. The indexes are rebuilt, which reads
 the whole log.
 
-In JSON the output is one object: range, records, root, applied.";
+In JSON the output is one object: range, records (those known to be acknowledged), root, applied.";
 
 /// The arguments of `spanlog replication truncate`.
 #[derive(Args, Debug)]
@@ -41,8 +41,10 @@ pub struct TruncateArgs {
 pub fn run(args: &TruncateArgs, target: &Target, output: &mut Output) -> Outcome<()> {
     let at = Position::new(args.at);
     let store = target.clone().open_read_only(output)?;
-    let end = store.watermarks()?.appended;
-    let records = count_records(&store, at, end)?;
+    // A read-only store cannot read the records that are not known to be acknowledged.
+    let readable_end = store.watermarks()?.appended;
+    let end = store.replication()?.flushed.max(readable_end);
+    let records = count_records(&store, at, readable_end)?;
     store.close()?;
     if args.apply.is_given {
         let spinner = output.spinner("truncating");
@@ -51,7 +53,9 @@ pub fn run(args: &TruncateArgs, target: &Target, output: &mut Output) -> Outcome
         truncated?;
     }
     let verb = args.apply.tense("would remove", "removed");
-    let text = format!("{verb} {} from position {at} to {end}", counted(records, "record"));
+    let more = if readable_end < end { "more than " } else { "" };
+    let count = counted(records, "record");
+    let text = format!("{verb} {more}{count} from position {at} to {end}");
     args.apply.report(&target.root, json!({"range": at..end, "records": records}), text, output)
 }
 

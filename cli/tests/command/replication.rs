@@ -144,6 +144,51 @@ fn a_store_that_is_not_open_is_promoted_only_by_force() {
     cli.run("append --topic t tea").text();
 }
 
+/// Returns a stopped follower with three segments, which has lost its note of what was
+/// acknowledged, as in a power failure. Also returns the end of its log.
+fn follower_after_a_power_failure() -> (Cli, Value) {
+    let cli = Cli::new();
+    let leader = Cli::new();
+    let server = Server::start(&leader, "--segment-size 4096");
+    let follower = Server::start(&cli, &format!("--segment-size 4096 --leader {}", server.address));
+    let acknowledged = cli.path("store/.spanlog/acknowledged");
+    let early = fs::read(&acknowledged).unwrap();
+    for _ in 0..3 {
+        leader.run(&format!("append --shared --topic t {}", "x".repeat(3000))).text();
+    }
+    wait_until(|| bodies(&cli).len() == 3);
+    follower.stop("TERM");
+    let end = report(&cli)["flushed"].clone();
+    fs::write(acknowledged, early).unwrap();
+    fs::remove_file(cli.path("store/.spanlog/queues")).unwrap();
+    (cli, end)
+}
+
+/// Operators choose a node, and what to remove from it, by these figures.
+#[test]
+fn plans_include_the_records_that_a_stopped_node_hides() {
+    let (cli, end) = follower_after_a_power_failure();
+    let promotion = cli.run("replication promote --force").text_with_warnings();
+    assert!(promotion.contains(&format!("from position {end};")), "{promotion}");
+    let truncation = cli.run("replication truncate --at 0").text_with_warnings();
+    let is_complete = truncation.contains(&format!("from position 0 to {end}\n"));
+    assert!(is_complete && truncation.contains("more than"), "{truncation}");
+}
+
+#[test]
+fn a_stopped_node_reports_a_missing_segment_among_the_records_that_it_hides() {
+    let (cli, _) = follower_after_a_power_failure();
+    assert_eq!(report(&cli)["can_lead"], true);
+    for base in [8192, 12288] {
+        let segment = cli.path(&format!("store/commitlog/{base:020}"));
+        // The segment after the last may have been prepared.
+        drop(fs::remove_file(segment));
+    }
+    assert_eq!(report(&cli)["can_lead"], false);
+    let text = cli.run("replication").text_with_warnings();
+    assert!(text.contains("corrupt or missing at position 8192"), "{text}");
+}
+
 #[test]
 fn truncate_needs_apply_and_a_record() {
     let cli = three_segments();

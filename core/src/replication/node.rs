@@ -385,6 +385,8 @@ impl Node {
         let is_full = engine.is_full();
         let has_gaps = !log.snapshot().gaps_in(log.start()..log.flushed()).is_empty();
         let has_disk = !log.has_offline_segment();
+        // Recovery refuses such a log, but does not look at what a read-only store hides.
+        let is_short = engine.options.read_only && log.found_end < log.saved.lock().flushed;
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
         match &mut state.role {
@@ -400,10 +402,15 @@ impl Node {
             CurrentRole::Follower { address, .. } => report.leader = Some(address.clone()),
             CurrentRole::Waiting => {}
         }
+        if is_short {
+            let at = log.found_end;
+            report.problem = Some(format!("the log is corrupt or missing at position {at}"));
+        }
         let member = state.member();
         let flushed = self.flushed();
         let can_write = has_disk && self.check_log().is_ok() && !state.hangs(log);
-        let is_whole = !has_gaps && !self.journal.is_incomplete() && !state.has_corrupt_tail;
+        let has_log = !has_gaps && !is_short;
+        let is_whole = has_log && !self.journal.is_incomplete() && !state.has_corrupt_tail;
         let is_right = is_whole && report.diverged_at.is_none();
         Replication {
             group: state.options.group.clone(),

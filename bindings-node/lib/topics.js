@@ -7,7 +7,7 @@ const { checkString } = require('./options');
 
 /** Checks a name or key. Different strings with lone surrogates would be equal in UTF-8. */
 function checkName(name, value) {
-  if (checkString(name, value).isWellFormed()) return value;
+  if (!/\p{Surrogate}/u.test(checkString(name, value))) return value;
   throw wrongType(`${name} must not contain lone surrogates`);
 }
 

@@ -133,7 +133,7 @@ test('iteration delivers existing and new messages', async () => {
   }
   await end;
   const all = Array.from({ length: 600 }, (_, at) => at);
-  assert.deepEqual(found.toSorted((a, b) => a - b), all);
+  assert.deepEqual([...found].sort((a, b) => a - b), all);
   assert.equal(cursor.lag().messages, 0);
   await store.close();
 });

@@ -87,7 +87,7 @@ test('several workers share the jobs', async () => {
   };
   const workers = counts.map(worker);
   for (const one of workers) await assert.rejects(one, { name: 'AbortError' });
-  assert.deepEqual(done.toSorted((a, b) => a - b), Array.from({ length: count }, (_, at) => at));
+  assert.deepEqual([...done].sort((a, b) => a - b), Array.from({ length: count }, (_, at) => at));
   assert.ok(counts.every((count) => count > 1), `${counts}`);
   assert.equal(jobs.lag().messages, 0);
   await store.close();

@@ -183,7 +183,7 @@ test('a full queue refuses, drops or blocks', async () => {
     slow.ackUpTo(record);
   }
   const ends = await Promise.all(pushes);
-  assert.deepEqual(ends, ends.toSorted((a, b) => Number(a - b)));
+  assert.deepEqual(ends, [...ends].sort((a, b) => Number(a - b)));
   await blocking.close();
   const impatient = closeAfterTests(openQueue(folder(), { ...TINY, onFull: 'block=5ms' }));
   impatient.reader();

@@ -13,11 +13,11 @@ const TOOLS = process.env.SPANLOG_TOOLS;
 const skip = TOOLS === undefined && 'SPANLOG_TOOLS is not set';
 
 /** Compiles a TypeScript file and returns the output of the compiler. */
-async function compile(file) {
+async function compile(file, ...flags) {
   const options = [
     '--noEmit', '--strict', '--exactOptionalPropertyTypes', '--noUncheckedIndexedAccess',
     '--module', 'node16', '--target', 'es2022', '--lib', 'es2022,esnext.disposable',
-    '--types', 'node', '--typeRoots', path.join(TOOLS, '@types'),
+    '--types', 'node', '--typeRoots', path.join(TOOLS, '@types'), ...flags,
   ];
   const compiler = path.join(TOOLS, 'typescript/bin/tsc');
   const { stdout } = await promisify(execFile)(process.execPath, [compiler, ...options, file]);
@@ -31,7 +31,9 @@ test('valid code compiles and invalid code does not', { skip }, async () => {
 
 test('the compiler reports type errors', { skip }, async () => {
   const file = path.join(__dirname, 'wrong.ts');
-  await assert.rejects(compile(file), ({ stdout }) => /wrong\.ts\(2,6\): error TS2345/.test(stdout));
+  // The previous test checks the declarations, which takes most of the time.
+  const compiling = compile(file, '--skipLibCheck');
+  await assert.rejects(compiling, ({ stdout }) => /wrong\.ts\(2,6\): error TS2345/.test(stdout));
 });
 
 test('declarations match the exports', () => {

@@ -55,4 +55,5 @@ const server = http.createServer((request, response) => {
   });
 });
 server.listen(Number(port), '127.0.0.1', () => console.log(`listening on ${server.address().port}`));
-process.once('SIGTERM', () => server.close(() => store.close()) && server.closeAllConnections());
+process.once('SIGTERM', () => server.close(() => store.close()));
+process.once('SIGTERM', () => server.closeAllConnections());

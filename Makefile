@@ -1,15 +1,16 @@
-# The targets that use xtask install missing dependencies on a Debian-like machine.
+# On Debian and Ubuntu, the targets first install what they need: see scripts/setup.sh.
 .PHONY: help demo demo-replication test test-system stress lint fmt docs bench bench-brokers
 .PHONY: release install clean
 
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
-XTASK = scripts/setup.sh && cargo xtask
+# Sets up for all targets of the command line at once, so that sudo asks only once.
+XTASK = scripts/setup.sh $@ $(filter-out help fmt install clean,$(MAKECMDGOALS)) && exec cargo xtask
 
 help:
 	@echo "make demo               build spanlog and demonstrate it"
 	@echo "make demo-replication   demonstrate automatic failover and repair in a group on etcd"
 	@echo "make test               test the engine, the command and the packages"
-	@echo "make test-system        lints, RocketMQ, clusters, brokers, sanitizers and bundlers"
+	@echo "make test-system        long simulations, lints, RocketMQ, clusters, brokers, sanitizers and bundlers"
 	@echo "make stress             repeat randomized and concurrent tests while the machine is busy"
 	@echo "make lint               check dependencies, lints and documentation"
 	@echo "make fmt                format the source"
@@ -42,9 +43,9 @@ bench-brokers:
 	@$(XTASK) bench rocketmq mosquitto mqtt celery
 
 PREFIX ?= /usr/local
+PROFILE = release
 install:
-	@[ "$(SLIM)" = 1 ] || packaging/install-command.sh "$(PREFIX)"
-	@packaging/install.sh "$(PREFIX)"
+	@PROFILE="$(PROFILE)" scripts/install.sh "$(PREFIX)"
 
 clean:
 	@cargo clean

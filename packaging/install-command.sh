@@ -4,21 +4,12 @@
 #   packaging/install-command.sh PREFIX
 #
 # DESTDIR    directory to install to instead of /, for packages; installed files do not contain it
-# BUILD      directory that contains the command that cargo built; by default it is built
+# BUILD      directory that contains the command that cargo built
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 [ $# -eq 1 ] || { echo "usage: $0 PREFIX" >&2; exit 2; }
 prefix=$1
-if [ -z "${BUILD:-}" ]; then
-    features=etcd
-    if ! command -v "${PROTOC:-protoc}" >/dev/null; then
-        echo "warning: protoc is missing, so the command is built without \`serve --etcd\`" >&2
-        features=
-    fi
-    cargo build --quiet --locked --release -p spanlog-cli --features "$features"
-    BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/release
-fi
+: "${BUILD:?is not set; run make install}"
 to=${DESTDIR:-}$prefix
 
 install -d "$to/bin" "$to/share/spanlog" "$to/lib/systemd/system"

@@ -8,22 +8,15 @@
 #
 # DESTDIR    directory to install to instead of /, for packages; installed files do not contain it
 # LIBDIR     directory for libraries under PREFIX, default: lib
-# SLIM       if 1, builds the library for size and without SQL filter conditions and TLS
-# BUILD      directory that contains the libraries that cargo built; by default they are built
+# BUILD      directory that contains the libraries that cargo built
 # CC         C compiler that links the shared library for this machine, default: cc
 # RUST_PLATFORM   Rust target of the libraries in BUILD, default: this machine
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 [ $# -eq 1 ] || { echo "usage: $0 PREFIX" >&2; exit 2; }
 prefix=$1
 libdir=${LIBDIR:-lib}
-if [ -z "${BUILD:-}" ]; then
-    profile=release features=
-    [ "${SLIM:-}" != 1 ] || profile=slim features=--no-default-features
-    cargo build --quiet --locked --profile $profile $features -p spanlog-ffi
-    BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/$profile
-fi
+: "${BUILD:?is not set; run make install}"
 source packaging/platforms.sh
 lib=${DESTDIR:-}$prefix/$libdir
 include=${DESTDIR:-}$prefix/include

@@ -33,6 +33,7 @@ pub fn test(step: &Step) -> Result<()> {
 
 /// Shows a store on three disks, a drain, a record queue, and one store in four languages.
 pub fn store(session: &Session) -> Result<()> {
+    tools::set_up(&["demo"])?;
     session.step("demo", |step| {
         let sh = &step.sh;
         use_command(step)?;
@@ -53,8 +54,6 @@ pub fn store(session: &Session) -> Result<()> {
 
 /// Provides what `tests/cluster/group.py` needs.
 pub fn use_group(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::OPENSSL])?;
-    tools::etcd(step)?;
     step.sh.set_var("SPANLOG", packages::command_with_etcd(step)?);
     step.sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
     Ok(())
@@ -62,6 +61,7 @@ pub fn use_group(step: &Step) -> Result<()> {
 
 /// Shows how a group on etcd survives a kill and bad disks.
 pub fn replication(session: &Session) -> Result<()> {
+    tools::set_up(&["demo-replication"])?;
     session.step("demo", |step| {
         use_group(step)?;
         let modules = environment::root().join("brokers/rocketmq/tests");

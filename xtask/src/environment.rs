@@ -33,6 +33,11 @@ pub fn python_tools() -> PathBuf {
     target().join("python-tools")
 }
 
+/// Returns the directory with what `scripts/setup.sh` has provided without root.
+pub fn unpacked() -> PathBuf {
+    target().join("unpacked")
+}
+
 /// Returns true in continuous integration.
 pub fn is_ci() -> bool {
     env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false")
@@ -41,14 +46,18 @@ pub fn is_ci() -> bool {
 /// Sets the variables that all commands inherit. Requires: no other thread is running.
 pub fn prepare() -> Result<()> {
     fs::create_dir_all(results())?;
-    let mut path = vec![python_tools().join("bin")];
+    let mut path = vec![python_tools().join("bin"), unpacked().join("bin")];
     path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
     path.extend(["/usr/sbin", "/sbin"].map(PathBuf::from));
     set("PATH", env::join_paths(path)?);
     set("CARGO_TARGET_DIR", target());
     set("TMPDIR", temporary_directory()?);
+    if env::var_os("RUSTC_WRAPPER").is_none() {
+        set("RUSTC_WRAPPER", root().join("scripts/rustc-wrapper.sh"));
+    }
     set("PIP_DISABLE_PIP_VERSION_CHECK", "1");
     set("PIP_ROOT_USER_ACTION", "ignore");
+    set("PIP_USER", "0");
     set("PYTHONDONTWRITEBYTECODE", "1");
     // Otherwise a log would not show the progress of pytest.
     set("PYTHONUNBUFFERED", "1");

@@ -7,6 +7,7 @@
 mod bench;
 mod demo;
 mod environment;
+mod isolation;
 mod packages;
 mod release;
 mod results;
@@ -16,7 +17,7 @@ mod site;
 mod suites;
 mod tools;
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail};
 use xshell::cmd;
@@ -28,7 +29,7 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
 
   test [SUITE...]       the engine, the command and the packages, or only the named suites
-  test-system           lints, RocketMQ, clusters, brokers, sanitizers and bundlers
+  test-system           long simulations, lints, RocketMQ, clusters, brokers, sanitizers, bundlers
   release [SUITE...]    builds and checks the packages of all platforms, in target/packages
   stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
   gen [--check]         updates the generated files: header, types, options and reports
@@ -37,6 +38,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   bench [NAME...]       measures and updates the documents; NAME is a prefix, and those
                         after --except are left out; or rocketmq, mosquitto, mqtt, celery
   pack node|mqtt DIR    creates the npm packages for this machine in DIR
+  exec -- COMMAND...    runs a command in the environment of the tests
 
 --profile applies to the command and the packages; Rust tests always use dev.
 The arguments after -- are passed to the runner of a suite, or to a benchmark:
@@ -89,6 +91,12 @@ fn main() -> ExitCode {
 fn run(invocation: &Invocation) -> Result<ExitCode> {
     let names: Vec<&str> = invocation.names.iter().map(String::as_str).collect();
     let testing = || invocation.session("dev", packages::WORKSPACE);
+    match invocation.command.as_str() {
+        "demo" => isolation::isolate("INPUT NO_COLOR TERM")?,
+        // They measure and build with the user's settings.
+        "bench" | "pack" => {}
+        _ => isolation::isolate("")?,
+    }
     environment::prepare()?;
     match (invocation.command.as_str(), names.as_slice()) {
         ("test", _) => return suites::run(&testing(), Tier::Test, &names),
@@ -102,6 +110,7 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
         }
         ("gen", [] | ["--check"]) => generate(&testing(), &names)?,
         ("docs", []) => testing().step("docs", |step| {
+            tools::set_up(&["docs"])?;
             println!("{}", site::build(step)?.join("index.html").display());
             Ok(())
         })?,
@@ -113,6 +122,14 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
         ("pack", [package @ ("node" | "mqtt"), directory]) => {
             let session = invocation.session("release", &["--package=spanlog-node"]);
             packages::pack_for_user(&session, *package == "mqtt", directory)?;
+        }
+        ("exec", []) => {
+            let (program, arguments) =
+                invocation.arguments.split_first().context("exec needs a command after --")?;
+            let status = Command::new(program).args(arguments).status();
+            if !status.with_context(|| format!("cannot start {program}"))?.success() {
+                return Ok(ExitCode::FAILURE);
+            }
         }
         ("" | "help" | "--help" | "-h", _) => println!("{USAGE}\n{}", suites::list()),
         (command, _) => bail!("cannot run `{command} {}`; see `cargo xtask help`", names.join(" ")),

@@ -81,7 +81,6 @@ pub fn command_with_etcd(step: &Step) -> Result<PathBuf> {
     // The session's build may write the same file.
     build(step)?;
     step.session.step("build-etcd", |step| {
-        tools::system(step, &[tools::PROTOC])?;
         let build = cmd!(step.sh, "cargo build --locked --profile {profile}");
         step.run(build.args(["--package=spanlog-cli", "--features=etcd"]))?;
         Ok(step.sh.copy_file(built.join("spanlog"), step.sh.create_dir(&home)?)?)
@@ -99,7 +98,7 @@ pub fn c(step: &Step) -> Result<PathBuf> {
 /// Builds the plugin for Mosquitto, and sets the variables with which its tests find both.
 pub fn mosquitto_plugin(step: &Step) -> Result<()> {
     let sh = &step.sh;
-    tools::system(step, &[tools::CJSON, tools::LIBCRYPTO, tools::PKG_CONFIG])?;
+    tools::use_libraries(step)?;
     tools::pip_from(step, "mosquitto", "brokers/mosquitto/tests/requirements.txt")?;
     let home = environment::target().join("mosquitto");
     step.run(cmd!(sh, "brokers/mosquitto/unpack-mosquitto.sh {home}"))?;
@@ -181,7 +180,6 @@ fn install_node(step: &Step, built: &Path, home: &Path) -> Result<()> {
 
 fn pack_node(step: &Step, built: &Path, destination: &Path) -> Result<()> {
     let sh = &step.sh;
-    tools::system(step, &[tools::NODE])?;
     let host = cmd!(sh, "rustc --print host-tuple").read()?;
     let stage = sh.create_temp_dir()?;
     let library = stage.path().join("library");
@@ -193,6 +191,7 @@ fn pack_node(step: &Step, built: &Path, destination: &Path) -> Result<()> {
 /// `cargo xtask pack`: creates the tarballs that a user installs from a checkout.
 pub fn pack_for_user(session: &Session, with_mqtt: bool, directory: &str) -> Result<()> {
     let destination = std::path::absolute(directory)?;
+    tools::set_up(&["pack"])?;
     session.step("pack", |step| {
         pack_node(step, &build(step)?, &destination)?;
         if with_mqtt {
@@ -210,7 +209,6 @@ pub fn rocketmq_broker(step: &Step) -> Result<PathBuf> {
     let target = environment::target().join("rocketmq");
     let profile = &step.session.profile;
     step.session.step("build-rocketmq", |step| {
-        tools::system(step, &[tools::PROTOC])?;
         let build = cmd!(
             step.sh,
             "cargo rustc --locked --manifest-path brokers/rocketmq/Cargo.toml

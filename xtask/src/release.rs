@@ -51,9 +51,27 @@ fn ask_platforms_sh(step: &Step, command: &str) -> Result<String> {
     Ok(cmd!(step.sh, "bash -c {script}").read()?)
 }
 
+/// Follows the README on a minimal Debian, as an ordinary user and as root.
+pub fn debian(step: &Step) -> Result<()> {
+    let mut accounts = step.session.arguments.clone();
+    if accounts.is_empty() {
+        accounts = vec!["user".to_owned(), "root".to_owned()];
+    }
+    // Otherwise `make install` has its own default.
+    if step.session.profile == "draft" {
+        step.sh.set_var("PROFILE", "draft");
+    }
+    for account in accounts {
+        for stage in ["create", "demo", "test", "install", "remove"] {
+            let test = cmd!(step.sh, "tests/debian/run.sh {account} {stage}");
+            step.check(&format!("{stage} as {account}"), test);
+        }
+    }
+    Ok(())
+}
+
 /// Checks that a compatible version only adds to the C ABI and the Rust API of the last release.
 pub fn interface(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::CLANG, tools::PYTHON])?;
     step.check("only additions", cmd!(step.sh, "packaging/interface.py check"));
     Ok(())
 }
@@ -67,8 +85,6 @@ pub fn platforms(step: &Step) -> Result<()> {
         let all = ask_platforms_sh(step, r#"echo "${platforms[*]}""#)?;
         platforms = all.split(' ').map(str::to_owned).collect();
     }
-    use tools::{CONTAINERS, CROSS_GCC, NODE, PKG_CONFIG, PROTOC};
-    tools::system(step, &[CONTAINERS, CROSS_GCC, NODE, PKG_CONFIG, PROTOC])?;
     for list in ["wheel", "test", "release"] {
         tools::pip(step, list)?;
     }
@@ -224,9 +240,9 @@ pub fn sdist(step: &Step) -> Result<()> {
 
 /// Installs and tests the library of `make install SLIM=1`.
 pub fn slim(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::CJSON, tools::PKG_CONFIG])?;
     let prefix = environment::target().join("slim/installed");
-    step.run(cmd!(step.sh, "packaging/install.sh {prefix}").env("SLIM", "1"))?;
+    step.run(cmd!(step.sh, "scripts/install.sh {prefix}").env("SLIM", "1"))?;
+    tools::use_libraries(step)?;
     step.sh.set_var("SPANLOG_PREFIX", prefix);
     runners::parallel_pytest(step, "2", &["tests/c", "-m", "slim"])
 }

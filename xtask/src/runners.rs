@@ -12,13 +12,9 @@ use crate::{environment, packages, tools};
 
 /// Runs the Rust tests that a profile of `.config/nextest.toml` selects.
 pub fn nextest(step: &Step, profile: &str, cargo_arguments: &[&str]) -> Result<()> {
-    tools::pip(step, "test")?;
-    tools::system(step, &[tools::GIT, tools::OPENSSL])?;
-    // Other users cannot mount file systems, so those tests report that they are skipped.
-    if tools::is_root(step)? {
-        tools::system(step, &[tools::FILE_SYSTEMS])?;
-    }
+    // The build comes first, so that it runs while another suite downloads its tools.
     packages::build(step)?;
+    tools::pip(step, "test")?;
     // The suite `fallbacks` replaces the programs that the tests start.
     static RUNNING: Mutex<()> = Mutex::new(());
     let _running = RUNNING.lock().unwrap();

@@ -24,7 +24,6 @@ pub fn build(step: &Step) -> Result<PathBuf> {
     let sh = &step.sh;
     let mdbook = tools::conda(step, "mdbook=0.5.2")?.join("bin/mdbook");
     let lychee = tools::conda(step, "lychee=0.23.0")?.join("bin/lychee");
-    tools::system(step, &[tools::GIT])?;
     let files = cmd!(sh, "git ls-files --cached --others --exclude-standard *.md *.svg").read()?;
     // The relative links of a symbolic link's target are not valid where the link is.
     let is_regular = |file: &&str| {

@@ -46,6 +46,7 @@ const SUITES: &[Suite] = &{
         row(Test, "languages", languages, "the tutorials; all languages exchange a store"),
         row(Test, "source", source, "format, generated files and examples in doc comments"),
         row(System, "rocketmq", rocketmq, "brokers/rocketmq with the official clients and mqadmin"),
+        row(System, "long", long, "all seeds of the simulations, and all corrupt bytes"),
         row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
         row(System, "chaos", chaos, "groups on etcd in namespaces, with faults of all kinds"),
         row(System, "cluster", cluster, "replication with RocketMQ's masters and slaves"),
@@ -59,6 +60,7 @@ const SUITES: &[Suite] = &{
         row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
         row(System, "demo", demo::test, "the scripts of `make demo`"),
+        row(Release, "debian", release::debian, "make demo, test and install on a minimal Debian"),
         row(Release, "interface", release::interface, "the C ABI and Rust API of the last release"),
         row(Release, "platforms", release::platforms, "all binary packages; takes Rust targets"),
         row(Release, "crates", release::crates, "cargo publish --dry-run and cargo install"),
@@ -111,11 +113,16 @@ fn select(tier: Tier, names: &[&str]) -> Result<Vec<&'static Suite>> {
 pub fn run(session: &Session, tier: Tier, names: &[&str]) -> Result<ExitCode> {
     let suites = select(tier, names)?;
     let names: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
+    tools::set_up(&names)?;
     println!("suites: {}; logs: {}", names.join(", "), environment::results().display());
 
     let queue = Mutex::new(suites.into_iter());
     let next = || queue.lock().unwrap().next();
     thread::scope(|scope| {
+        // The build does not always use all cores, and downloads mostly wait.
+        if names.contains(&"python") {
+            scope.spawn(|| session.step("python-tools", python_tools));
+        }
         for _ in 0..PARALLEL_SUITES {
             scope.spawn(|| {
                 while let Some(suite) = next() {
@@ -137,6 +144,7 @@ pub fn run(session: &Session, tier: Tier, names: &[&str]) -> Result<ExitCode> {
 /// Runs suites while four threads compute and write to the disk.
 pub fn stress(session: &Session, names: &[&str]) -> Result<ExitCode> {
     let names = if names.is_empty() { RANDOMIZED } else { names };
+    tools::set_up(names)?;
     // It limits the time of a failover, so it runs before the machine is busy.
     if names.contains(&"chaos") {
         let _ = session.step("chaos", chaos);
@@ -173,8 +181,14 @@ fn source(step: &Step) -> Result<()> {
     Ok(())
 }
 
+fn python_tools(step: &Step) -> Result<()> {
+    for list in ["test", "wheel", "celery"] {
+        tools::pip(step, list)?;
+    }
+    Ok(())
+}
+
 fn python(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::UWSGI])?;
     tools::pip(step, "celery")?;
     let python = packages::python(step)?;
     step.sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
@@ -203,14 +217,13 @@ fn enter_node_project(step: &Step) -> Result<Vec<PathBuf>> {
 }
 
 fn c(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::CJSON, tools::CURL, tools::PKG_CONFIG])?;
+    tools::use_libraries(step)?;
     step.sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
     parallel_pytest(step, "3", &["tests/c", "-m", "not system and not slim"])
 }
 
 fn languages(step: &Step) -> Result<()> {
     let sh = &step.sh;
-    tools::system(step, &[tools::PKG_CONFIG])?;
     sh.set_var("BUILD", packages::build(step)?);
     sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
     sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
@@ -230,6 +243,7 @@ fn lints(step: &Step) -> Result<()> {
         "tests/celery",
         "tests/cluster",
         "tests/cross_language",
+        "tests/debian",
         "tests/documents",
         "tests/monitoring",
     ];
@@ -243,7 +257,6 @@ fn lints(step: &Step) -> Result<()> {
         let actionlint = tools::conda(step, "actionlint=1.7.12")?;
         step.run(cmd!(sh, "{actionlint}/bin/actionlint .github/workflows/ci.yml"))
     });
-    tools::system(step, &[tools::PROTOC])?;
     let clippy = cmd!(sh, "cargo clippy --locked --workspace --all-targets");
     step.check("clippy", clippy.args(["--features=spanlog-cli/etcd", "--", "-D", "warnings"]));
     step.check(
@@ -259,6 +272,10 @@ fn lints(step: &Step) -> Result<()> {
     Ok(())
 }
 
+fn long(step: &Step) -> Result<()> {
+    nextest(step, "long", &["--filterset=group(long)"])
+}
+
 fn interop(step: &Step) -> Result<()> {
     tools::maven(step, "tests/interop", "v49")?;
     tools::maven(step, "tests/interop", "v55")?;
@@ -266,7 +283,6 @@ fn interop(step: &Step) -> Result<()> {
 }
 
 fn counts(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::VALGRIND])?;
     nextest(step, "counts", &["--test=smoke"])
 }
 
@@ -277,8 +293,7 @@ fn fallbacks(step: &Step) -> Result<()> {
 }
 
 fn c_system(step: &Step) -> Result<()> {
-    use tools::{CJSON, CLANG, CMAKE, PKG_CONFIG, RDKAFKA, VALGRIND};
-    tools::system(step, &[CJSON, CLANG, CMAKE, PKG_CONFIG, RDKAFKA, VALGRIND])?;
+    tools::use_libraries(step)?;
     step.sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
     step.sh.set_var("BUILD", packages::build(step)?);
     parallel_pytest(step, "2", &["tests/c", "-m", "system"])
@@ -293,7 +308,6 @@ fn bundlers(step: &Step) -> Result<()> {
 fn rocketmq(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG_ROCKETMQ", packages::rocketmq_broker(step)?);
     step.sh.set_var("SPANLOG", packages::command(step)?);
-    tools::system(step, &[tools::OPENSSL])?;
     tools::pip_from(step, "rocketmq", "brokers/rocketmq/tests/requirements.txt")?;
     tools::npm(step, "brokers/rocketmq/tests")?;
     for profile in ["client", "classic-4", "classic-5"] {
@@ -302,14 +316,12 @@ fn rocketmq(step: &Step) -> Result<()> {
     step.sh.set_var("GO_DRIVER", tools::go(step, "brokers/rocketmq/tests/go")?);
     tools::maven(step, "tests/interop", "v55")?;
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
-    tools::etcd(step)?;
     step.sh.change_dir("brokers/rocketmq/tests");
     // More processes than cores, because the tests mostly wait.
     parallel_pytest(step, "6", &[])
 }
 
 fn chaos(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::IP, tools::STRACE])?;
     demo::use_group(step)?;
     step.sh.change_dir("tests/cluster");
     // The long tests run side by side, and the log shows the times that they have measured.
@@ -318,7 +330,6 @@ fn chaos(step: &Step) -> Result<()> {
 }
 
 fn cluster(step: &Step) -> Result<()> {
-    tools::etcd(step)?;
     tools::maven(step, "tests/cluster/java", "4.9.7")?;
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
     step.sh.set_var("SPANLOG", packages::command_with_etcd(step)?);
@@ -327,8 +338,6 @@ fn cluster(step: &Step) -> Result<()> {
 }
 
 fn monitoring(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::CHROMIUM, tools::FILE_SYSTEMS, tools::SYSTEMD])?;
-    tools::promtool(step)?;
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.set_var("SPANLOG_SCREENSHOTS", environment::results().join("screenshots"));
     step.sh.change_dir("tests/monitoring");
@@ -353,7 +362,6 @@ fn mosquitto(step: &Step) -> Result<()> {
 
 fn mqtt(step: &Step) -> Result<()> {
     let sh = &step.sh;
-    tools::system(step, &[tools::MOSQUITTO])?;
     sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
     let home = packages::mqtt(step)?;
     step.run(cmd!(sh, "cp -r brokers/mqtt/test {home}"))?;

@@ -123,7 +123,7 @@ fn every_flipped_byte_of_a_closed_store_is_handled() {
 fn every_flipped_byte_of_a_consume_queue_is_handled() {
     let subject = TestStore::new(Shutdown::Clean);
     for (path, len) in subject.files().into_iter().filter(|(path, _)| is_queue_file(path)) {
-        for at in 0..len {
+        for at in (0..len).step_by(stride(1)) {
             for mask in [0x80, 0xFF] {
                 check_flip(&subject, &path, at, mask);
             }

@@ -13,7 +13,7 @@ use spanlog_tests::fault_disk::SilentFault;
 use spanlog_tests::queue_world::simulate_queue;
 use spanlog_tests::rounds::seeds;
 
-/// Number of simulations in every run.
+/// Number of simulations in the suite `long`.
 const FIXED_SEEDS: u64 = 3000;
 
 /// Maximum number of seeds until the checks must detect a silent fault.

@@ -152,7 +152,7 @@ fn any_truncated_file_can_be_repaired() {
         {
             continue;
         }
-        let step = if len > 1000 { 331 } else { 7 };
+        let step = stride(1) * if len > 1000 { 331 } else { 7 };
         for new_len in (0..len).step_by(if len > 100_000 { 9973 } else { step }) {
             let context = format!("{} truncated to {new_len}", path.display());
             let disk = original.copy();

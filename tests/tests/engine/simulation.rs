@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::thread;
 
 use spanlog_tests::fault_disk::SilentFault;
-use spanlog_tests::rounds::seeds;
+use spanlog_tests::rounds::{is_sample, seeds};
 use spanlog_tests::simulation::{Coverage, simulate};
 
-/// Number of seeds in every run.
+/// Number of seeds in the suite `long`.
 const FIXED_SEEDS: u64 = 300;
 
 /// Further seeds of every run. Each has a pair of an operation and a fault that those lack.
@@ -60,12 +60,14 @@ fn all_guarantees_hold_for_all_operations_and_faults() {
     println!("{coverage}");
     let summaries: Vec<_> = violations.iter().filter_map(|text| text.lines().next()).collect();
     assert!(violations.is_empty(), "{}\nAll violations:\n{}", violations[0], summaries.join("\n"));
-    assert_eq!(coverage.gaps(), [], "these pairs never occurred");
+    if !is_sample() {
+        assert_eq!(coverage.gaps(), [], "these pairs never occurred");
+    }
 }
 
 #[test]
 fn a_seed_determines_its_run() {
-    for seed in 0..12 {
+    for seed in seeds(12).take(12) {
         assert_eq!(simulate(seed, None).trace, simulate(seed, None).trace, "seed {seed}");
     }
 }

@@ -32,8 +32,9 @@ struct Languages {
 impl Languages {
     fn read() -> Self {
         let core = source::texts(&["core/engine/src", "core/src"]);
+        let lines = core.iter().flat_map(|(_path, text)| text.lines());
         Self {
-            rust: core.into_iter().map(|(_path, text)| text).collect(),
+            rust: lines.filter(|line| line.contains("pub fn ")).collect(),
             operations: read("core/src/operations.rs"),
             header: read("include/spanlog.h"),
             python: read("bindings-python/python/spanlog/_spanlog.pyi")

@@ -56,9 +56,11 @@ fn select(all: &[String], words: &[&str]) -> Result<Vec<String>> {
 pub fn run(session: &Session, words: &[&str]) -> Result<()> {
     let broker = |word: &&str| BROKERS.iter().find(|(name, _)| name == word);
     if !words.is_empty() && words.iter().all(|word| broker(word).is_some()) {
+        tools::set_up(&["bench-brokers"])?;
         return words.iter().filter_map(broker).try_for_each(|(name, run)| session.step(name, run));
     }
     let names = select(&pages::benchmarks()?, words)?;
+    tools::set_up(&["bench"])?;
     let is_quick = env::var("BENCH_QUICK").is_ok_and(|text| text == "1");
     let home = environment::target().join("bench");
     let output = if is_quick { home.join("quick") } else { environment::root().to_owned() };
@@ -139,9 +141,6 @@ fn command<'a>(step: &'a Step, name: &str, data: &Path) -> Result<Cmd<'a>> {
     let sh = &step.sh;
     match name {
         "wear" => {
-            if tools::is_root(step)? {
-                tools::system(step, &[tools::FILE_SYSTEMS, tools::XFS])?;
-            }
             let python = packages::python(step)?;
             return Ok(cmd!(sh, "{python} bindings-python/benches/wear.py {data}"));
         }
@@ -153,8 +152,6 @@ fn command<'a>(step: &'a Step, name: &str, data: &Path) -> Result<Cmd<'a>> {
             tools::npm(step, "bindings-node")?;
             sh.set_var("BENCH_NODE", packages::node(step)?);
         }
-        "instructions" => tools::system(step, &[tools::VALGRIND])?,
-        "system_calls" => tools::system(step, &[tools::STRACE])?,
         "replication" => sh.set_var("BENCH_CLASSPATH", java_peers(step)?),
         _ if name.starts_with("peers_") => {
             sh.set_var("BENCH_CLASSPATH", java_peers(step)?);
@@ -171,7 +168,6 @@ fn java_peers(step: &Step) -> Result<String> {
     let classes = "benches/peers/target/classes";
     let libraries = || step.sh.read_file("benches/peers/target/classpath.txt");
     step.session.step("build-java-peers", |step| {
-        tools::system(step, &[tools::JAVA])?;
         step.run(cmd!(
             step.sh,
             "mvn --batch-mode --file benches/peers/pom.xml -Dmdep.outputFile=target/classpath.txt
@@ -201,7 +197,6 @@ fn native_peers(step: &Step) -> Result<PathBuf> {
 }
 
 fn celery(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::REDIS])?;
     tools::pip(step, "bench")?;
     tools::pip(step, "celery")?;
     let python = packages::python(step)?;

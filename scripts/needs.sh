@@ -93,7 +93,7 @@ describe() {
     promtool) row unpack prometheus 'have promtool' ;;
     protoc) row either 'protobuf-compiler libprotobuf-dev' '"${PROTOC:-protoc}" -o /dev/null google/protobuf/duration.proto' ;;
     python) row install 'python3 python3-venv' 'has_version python3 3.11 && python3 -c "import ensurepip"' ;;
-    rdkafka) row install librdkafka-dev 'has_header librdkafka/rdkafka_mock.h' ;;
+    rdkafka) row install librdkafka-dev 'has_header librdkafka/rdkafka.h' ;;
     redis) row install redis-tools 'have redis-check-rdb' ;;
     strace) row install strace 'have strace' ;;
     systemd) row install systemd 'have systemd-analyze' ;;

@@ -13,7 +13,7 @@ use xshell::cmd;
 use crate::environment;
 use crate::session::Step;
 
-/// Held while pip, Maven or rustup changes its files. They cannot share them with a second instance.
+/// Held while pip, Maven or rustup changes its files, which it cannot share with another instance.
 static INSTALLING: Mutex<()> = Mutex::new(());
 
 /// Provides what `scripts/needs.sh` lists for these commands or suites. It may ask for a password,

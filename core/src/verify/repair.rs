@@ -18,7 +18,7 @@ use spanlog_engine::layout::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
-use spanlog_engine::segment::{Segment, SegmentList};
+use spanlog_engine::segment::{Segment, SegmentList, create_segment_file, used_bytes};
 
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
@@ -464,8 +464,9 @@ fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
     let dir = path.parent().expect("a segment file is in a directory");
     let aside = find_aside(disk, path)?;
     let old = disk.open(aside.as_deref().unwrap_or(path), Access::Read)?;
-    let new = disk.create_reserved(dir, len)?;
-    copy(old.as_ref(), new.as_ref(), old.len_bytes().min(len))?;
+    let used = used_bytes(old.as_ref())?.min(len);
+    let new = create_segment_file(disk, dir, len, used)?;
+    copy(old.as_ref(), new.as_ref(), used)?;
     new.sync()?;
     let aside = aside.map_or_else(|| set_aside(disk, path), Ok)?;
     new.link(path)?;

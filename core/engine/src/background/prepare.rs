@@ -66,9 +66,9 @@ impl Preparation {
         }
         // A new segment is listed before the padding of the previous one is published.
         let appended = self.appended.max(segment.base());
-        // A growing segment takes disk space in proportion to the length of the log.
+        // A growing segment takes disk space in proportion to its records.
         let ahead = if segment.file().is_ok_and(|file| !file.is_reserved()) {
-            prefault.min(appended.since(self.engine.log.start()) / 2)
+            prefault.min(appended.since(segment.base()) / 2)
         } else {
             prefault
         };

@@ -1,21 +1,17 @@
 //! Allocation of new segments. The next segment is preallocated before it is needed.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive};
-use crate::disk::{Access, Disk, File, is_out_of_resources};
+use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
 use crate::retention::{Directory, order};
 use crate::segment::name::segment_name;
-use crate::segment::{Segment, SegmentLocation, increment_end};
-
-/// Creates the file of a segment in a directory, given its length.
-type Create = fn(&dyn Disk, &Path, u64) -> Result<Arc<dyn File>>;
+use crate::segment::{Segment, SegmentLocation, create_segment_file, increment_end};
 
 /// Whether a caller waits for a slow disk if no other directory can take the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,38 +21,29 @@ enum Patience {
 }
 
 impl Directories {
-    /// Returns a new, empty segment at `base`. Its file has its final name.
+    /// Returns a new, empty segment at `base`. Its file has its final name, and space for at least
+    /// `used` bytes.
     ///
     /// # Errors
     /// `Full` or `Io` if no directory can take the segment. The message names each directory that
     /// was tried.
-    pub(crate) fn next_segment(&self, base: Position) -> Result<Arc<Segment>> {
+    pub(crate) fn next_segment(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
+        let len = self.segment_len();
+        if increment_end(used, len) < len {
+            self.discard_preallocated();
+        }
         self.probe_unless_preallocated();
         self.wait_for_directory()?;
-        match self.create_segment(base) {
+        match self.create_linked(base, used) {
             // Since the last probe, other processes may have filled a disk, or it has fallen sick.
             // Another directory may have room.
             Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::Offline) => {
                 self.probe();
                 self.wait_for_directory()?;
-                self.create_segment(base)
+                self.create_linked(base, used)
             }
             outcome => outcome,
         }
-    }
-
-    /// Like [`Directories::next_segment`], but for an empty log: only the first increment of the
-    /// segment is reserved.
-    pub(crate) fn first_segment(&self, base: Position) -> Result<Arc<Segment>> {
-        let len = self.segment_len();
-        if increment_end(0, len) == len {
-            return self.next_segment(base);
-        }
-        self.discard_preallocated();
-        self.probe();
-        let created = self.create_with(base, create_growing, Patience::Wait);
-        let linked = created.and_then(|segment| self.link(segment));
-        linked.or_else(|_| self.next_segment(base))
     }
 
     /// Preallocates the segment at `base`. Returns false if this was already done.
@@ -70,7 +57,8 @@ impl Directories {
             return Ok(false);
         }
         // Probes wait for the lock.
-        let segment = self.create_with(base, create_reserved, Patience::GiveUp)?;
+        let segment =
+            self.create_in(self.candidates(base), base, self.segment_len(), Patience::GiveUp)?;
         let replaced = preallocated.replace(segment);
         drop(preallocated);
         self.release(replaced);
@@ -151,9 +139,13 @@ impl Directories {
 
     /// Returns a new, empty segment at `base`, in a directory that is chosen by the last probe.
     pub fn create_segment(&self, base: Position) -> Result<Arc<Segment>> {
+        self.create_linked(base, self.segment_len())
+    }
+
+    fn create_linked(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
         let mut segment = match self.take_preallocated(base) {
             Some(segment) => segment,
-            None => self.create_unnamed(base)?,
+            None => self.create_unnamed(base, used)?,
         };
         // A disk may fail after it created the file. Creating the next file fails there, so another
         // directory is used.
@@ -165,7 +157,7 @@ impl Directories {
                     "cannot link the new segment file, trying another directory: {error}"
                 ),
             }
-            segment = self.create_unnamed(base)?;
+            segment = self.create_unnamed(base, used)?;
         }
         self.link(segment)
     }
@@ -188,12 +180,12 @@ impl Directories {
     }
 
     /// Returns a new segment in the first directory, in order of preference, that has space for it.
-    /// Its file has no name until [`Segment::link`] is called.
+    /// Its file has space for `used` bytes, and no name until [`Segment::link`] is called.
     ///
     /// # Errors
     /// As [`Directories::next_segment`].
-    pub(crate) fn create_unnamed(&self, base: Position) -> Result<Arc<Segment>> {
-        self.create_with(base, create_reserved, Patience::Wait)
+    pub(crate) fn create_unnamed(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
+        self.create_in(self.candidates(base), base, used, Patience::Wait)
     }
 
     /// Like [`Directories::create_unnamed`], for records that are not new. Its disk stays below
@@ -206,25 +198,15 @@ impl Directories {
             let text = "no directory has room for a segment below its threshold `force`";
             return Err(Error::new(ErrorKind::Full, text).with_limit(len));
         }
-        self.create_in(candidates, base, create_reserved, Patience::Wait)
+        self.create_in(candidates, base, 0, Patience::Wait)
     }
 
-    /// Like [`Directories::create_unnamed`]. `create` creates the file in a directory.
-    fn create_with(
-        &self,
-        base: Position,
-        create: Create,
-        patience: Patience,
-    ) -> Result<Arc<Segment>> {
-        self.create_in(self.candidates(base), base, create, patience)
-    }
-
-    /// Like [`Directories::create_with`], in the first of `candidates` that works.
+    /// Like [`Directories::create_unnamed`], in the first of `candidates` that works.
     fn create_in(
         &self,
         candidates: Vec<Directory>,
         base: Position,
-        create: Create,
+        used: u64,
         patience: Patience,
     ) -> Result<Arc<Segment>> {
         let len = self.segment_len();
@@ -236,7 +218,7 @@ impl Directories {
             let disk: Arc<dyn Disk> = drive.clone();
             let budget = Arc::clone(&self.budget);
             let creating = drive.start(move || {
-                let file = create(disk.as_ref(), &path, len)?;
+                let file = create_segment_file(disk.as_ref(), &path, len, used)?;
                 let path = path.join(segment_name(base));
                 let location = SegmentLocation { base, len, path, directory };
                 Ok(Arc::new(Segment::created(&disk, &budget, location, file)))
@@ -264,20 +246,6 @@ impl Directories {
         let order = order(self.policy().placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
-}
-
-fn create_reserved(disk: &dyn Disk, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
-    disk.create_reserved(dir, len)
-}
-
-/// Creates a file of which only the first increment is reserved.
-fn create_growing(disk: &dyn Disk, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
-    let file = disk.create(dir, len)?;
-    // A segment that is longer than the free space fails now. It would fill the disk, and retention
-    // never deletes the last segment.
-    let fits = disk.space(dir)?.available >= len;
-    file.reserve_range(0..if fits { increment_end(0, len) } else { len })?;
-    Ok(file)
 }
 
 fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {

@@ -270,11 +270,11 @@ impl Log {
 
     /// Creates the segment at `base`, pads the current one and continues in the new one.
     fn roll(&self, tail: &mut Tail, base: Position) -> Result<()> {
-        let segment = if tail.end == self.start() {
-            self.directories.first_segment(base)?
-        } else {
-            self.directories.next_segment(base)?
-        };
+        // Only a log that fills its segments gets whole ones. A segment can also end early, for
+        // example because its directory is drained.
+        let len = self.directories.segment_len();
+        let is_filled = tail.open.is_some() && base - tail.end <= len / 2;
+        let segment = self.directories.next_segment(base, if is_filled { len } else { 0 })?;
         assert_eq!(segment.base(), base, "the next segment begins where the last one ends");
         self.prepare_notifier.notify();
         let writer = self.writer(&segment).and_then(|writer| {
@@ -372,7 +372,7 @@ impl Log {
     }
 
     /// Prepares appending to reserved blocks of `segment`.
-    fn reserved_writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
+    pub(super) fn reserved_writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
         if self.write_path() == WritePath::Staged {
             // Once its disk has died, the file can neither be read nor mapped for a failover.
             if self.directories.can_work_without(segment.directory())

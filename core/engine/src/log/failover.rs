@@ -19,8 +19,8 @@ use crate::disk::{Access, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::log::recover::{CHUNK_BYTES, Scan};
-use crate::log::tail::Tail;
-use crate::segment::{Segment, SegmentList};
+use crate::log::tail::{Tail, Writer};
+use crate::segment::{Segment, SegmentList, used_bytes};
 
 impl Log {
     /// Moves the last segment to another directory if it cannot be opened for writing or if its
@@ -89,7 +89,9 @@ impl Log {
         cause: &Error,
     ) -> Result<Arc<Segment>> {
         let source = failed.file_to_read()?;
-        let mut copy = self.replacement(failed, cause)?;
+        // If the disk no longer answers, the copy gets its blocks as it is written.
+        let used = used_bytes(source.as_ref()).unwrap_or(0);
+        let mut copy = self.replacement(failed, used, cause)?;
         loop {
             match self.copy(failed, source.as_ref(), &copy, end, staged) {
                 Ok(()) => return Ok(copy),
@@ -98,17 +100,17 @@ impl Log {
                 // A lack of process resources says nothing about the new directory.
                 Err(error) if is_out_of_resources(&error) => return Err(error),
                 // The new directory fails too. Another one may work.
-                Err(error) => copy = self.replacement(&copy, &error)?,
+                Err(error) => copy = self.replacement(&copy, used, &error)?,
             }
         }
     }
 
     /// Takes the directory of `failed` offline because of `cause`. Returns a new, empty segment in
-    /// another directory, with the same base and without a file name.
+    /// another directory, with the same base, with space for `used` bytes, and without a file name.
     ///
     /// # Errors
     /// If no other directory can take the segment, with the reason. The log is poisoned then.
-    fn replacement(&self, failed: &Segment, cause: &Error) -> Result<Arc<Segment>> {
+    fn replacement(&self, failed: &Segment, used: u64, cause: &Error) -> Result<Arc<Segment>> {
         let directory = failed.directory();
         // A follower also moves its last segment out of a draining directory, which is healthy.
         let is_sick = cause.kind() != ErrorKind::NotLeader;
@@ -118,7 +120,7 @@ impl Log {
         // not rely on the pages of this file.
         let saved = self.save_failed(failed, was_failing);
         // The copy only replaces a file, so a store that is full still needs it.
-        let create = || self.directories.create_unnamed(failed.base());
+        let create = || self.directories.create_unnamed(failed.base(), used);
         let copy = saved.and_then(|()| self.directories.above_refuse(create));
         let copy = copy.inspect_err(|error| {
             if !is_out_of_resources(error) {
@@ -129,7 +131,7 @@ impl Log {
         if has_failed_before {
             // An earlier file with the same base failed in that directory, so this one would be
             // ignored.
-            self.replacement(&copy, cause)
+            self.replacement(&copy, used, cause)
         } else {
             Ok(copy)
         }
@@ -183,7 +185,7 @@ impl Log {
         let mut tail = self.tail.lock();
         copy_and_verify(failed, source, copy, scan, tail.written_end(failed))?;
         let is_open = tail.open.as_ref().is_some_and(|(open, _)| Arc::ptr_eq(open, failed));
-        let writer = if is_open { Some(self.writer(copy)?) } else { None };
+        let writer = if is_open { Some(self.writer_of_copy(&tail, copy)?) } else { None };
         // This identifies the directory of the copy once more.
         copy.exists()?;
         copy.link()?;
@@ -193,6 +195,19 @@ impl Log {
         }
         failed.set_moved(copy);
         Ok(())
+    }
+
+    /// Prepares appending to the copy of the open segment. It gets the reserved space on which the
+    /// tail relies.
+    fn writer_of_copy(&self, tail: &Tail, copy: &Arc<Segment>) -> Result<Writer> {
+        let was_reserved = matches!(tail.open, Some((_, Writer::Map(_) | Writer::Stage)));
+        if was_reserved
+            && !copy.file()?.is_reserved()
+            && copy.grow(copy.base(), tail.limit.max(tail.end))?
+        {
+            return self.reserved_writer(copy);
+        }
+        self.writer(copy)
     }
 }
 
@@ -234,11 +249,14 @@ fn copy_range(
 ) -> Result<()> {
     assert!(range.end <= failed.len_bytes(), "the range is within the segment");
     let mut chunk = vec![0; CHUNK_BYTES.min(range.end - range.start) as usize];
+    let zeros = chunk.clone();
     let mut at = range.start;
     while at < range.end {
         chunk.truncate((range.end - at) as usize);
         let end = at + chunk.len() as u64;
         match source.read_at(at, &mut chunk) {
+            // The hole after an early padding must not take space in the copy.
+            Ok(()) if zeros.starts_with(&chunk) => {}
             Ok(()) => target.write_at(at, &chunk)?,
             Err(_) if failed.is_mapped() => copy_mapped(failed, target, at..end)?,
             Err(error) => return Err(error.at(failed.path())),

@@ -18,7 +18,7 @@ use crate::record::{
     Content, Encoding, Message, PADDING_BYTES, Stamp, UniqueIds, classify, encode, padding,
     property, stamp, sys_flag,
 };
-use crate::segment::{Segment, SegmentList, resident_from};
+use crate::segment::{Segment, SegmentList, resident_from, used_bytes};
 
 /// The topic of records that replace corrupt ranges.
 const TOPIC: &str = "SPANLOG_DAMAGED";
@@ -112,7 +112,7 @@ pub(crate) fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<
 }
 
 /// Copies the bytes of a range into a new file in `dir`, flushes it and returns its path. Ranges
-/// without a segment are zeros in the file.
+/// without a segment, and the unused end of a segment, are holes in the file.
 pub fn save_bytes(
     disk: &dyn Disk,
     snapshot: &SegmentList,
@@ -121,13 +121,15 @@ pub fn save_bytes(
 ) -> Result<PathBuf> {
     disk.make_dir(dir)?;
     let path = unused_path(disk, dir, range.start, "bytes")?;
-    let file = disk.create_reserved(dir, range.end - range.start)?;
+    let file = disk.create(dir, range.end - range.start)?;
     let overlaps =
         |segment: &&Arc<Segment>| range.start < segment.end() && segment.base() < range.end;
     for segment in snapshot.segments().iter().filter(overlaps) {
         let map = segment.map()?;
         let base = segment.base();
-        let end = range.end.min(segment.end());
+        let used = used_bytes(segment.file_to_read()?.as_ref())?;
+        segment.close_file();
+        let end = range.end.min(base + used);
         let mut from = range.start.max(base);
         while from < end {
             let to = end.min(from + CHUNK_BYTES);

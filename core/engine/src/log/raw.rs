@@ -155,7 +155,7 @@ impl Log {
         if self.snapshot().last().is_some() || base < tail.end {
             return Err(not_the_end(base, tail.end));
         }
-        let segment = self.directories.first_segment(base)?;
+        let segment = self.directories.next_segment(base, 0)?;
         // The saved watermarks must not refer to a file that a power failure removes.
         segment.sync_name().inspect_err(|_| drop(segment.remove()))?;
         assert_eq!(segment.base(), base, "the first segment begins where the log does");

@@ -13,7 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::retention::Directory;
 use crate::segment::name::{is_moving, segment_paths};
-use crate::segment::{Segment, SegmentLocation};
+use crate::segment::{Segment, SegmentLocation, create_segment_file, increment_end, used_bytes};
 
 /// A copy of a segment that is not complete yet.
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub(crate) struct SegmentCopy {
     file: Option<Arc<dyn File>>,
     /// Number of bytes that are copied, durable and verified.
     pub(crate) copied: u64,
+    /// Number of bytes to copy. The rest of the source is a hole.
+    used: u64,
 }
 
 impl SegmentCopy {
@@ -38,13 +40,17 @@ impl SegmentCopy {
         let disk = directories.disk_of(target.id);
         let dir = target.path.clone();
         let len = source.len_bytes();
-        let file = directories.call(target.id, move || disk.create_reserved(&dir, len))?;
+        // The first read reports a source that fails.
+        let used = measure(directories, &source).unwrap_or(len);
+        let create = move || create_segment_file(disk.as_ref(), &dir, len, used);
+        let file = directories.call(target.id, create)?;
         Ok(Self {
             directories: Arc::clone(directories),
             source,
             target,
             file: Some(file),
             copied: 0,
+            used,
         })
     }
 
@@ -54,12 +60,12 @@ impl SegmentCopy {
 
     /// Returns true if all bytes are copied.
     pub(crate) fn is_complete(&self) -> bool {
-        self.copied == self.source.len_bytes()
+        self.copied == self.used
     }
 
     /// Returns the next bytes to copy, at most `max_bytes`.
     pub(crate) fn read(&self, max_bytes: u64) -> Result<Vec<u8>> {
-        let len = max_bytes.min(self.source.len_bytes() - self.copied);
+        let len = max_bytes.min(self.used - self.copied);
         let at = self.copied;
         let source = Arc::clone(&self.source);
         self.directories.call_to_read(source.directory(), move || {
@@ -112,6 +118,20 @@ impl Drop for SegmentCopy {
     fn drop(&mut self) {
         self.directories.close_unnamed(self.target.id, self.file.take());
     }
+}
+
+/// Returns the [`used_bytes`] of a finished segment.
+fn measure(directories: &Directories, segment: &Arc<Segment>) -> Result<u64> {
+    let len = segment.len_bytes();
+    if increment_end(0, len) == len {
+        return Ok(len);
+    }
+    let segment = Arc::clone(segment);
+    directories.call_to_read(segment.directory(), move || {
+        let file = segment.file_to_read()?;
+        segment.close_file();
+        used_bytes(file.as_ref())
+    })
 }
 
 /// Writes `bytes` at offset `at` of a new file, flushes them, and compares them with what the

@@ -27,7 +27,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Reserves the space for the segment at `base`, in a directory that stays below `force`.
+    /// Creates the segment at `base`, in a directory that stays below `force`.
     pub(super) fn new(directories: &Directories, base: Position) -> Result<Self> {
         directories.probe();
         Ok(Self {
@@ -82,6 +82,10 @@ impl Draft {
 
     fn write(&mut self) -> Result<()> {
         let at = self.end - self.segment.base() - self.buffer.len() as u64;
+        let base = self.segment.base();
+        if self.end > self.segment.increment_end(base) {
+            self.segment.grow(base, self.end)?;
+        }
         self.segment.file()?.write_at(at, &self.buffer)?;
         self.buffer.clear();
         Ok(())

@@ -3,9 +3,12 @@
 //! Readers load no page after the increment that contains the bytes they need. On tmpfs, even
 //! reading a hole through a mapping takes space.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
+use crate::disk::{Disk, File};
 use crate::error::Result;
 use crate::segment::Segment;
 
@@ -21,6 +24,37 @@ const INCREMENT_BYTES: u64 = 8 << 20;
 pub(crate) fn increment_end(at: u64, len: u64) -> u64 {
     let end = if at <= FIRST_BYTES { FIRST_BYTES } else { at.next_multiple_of(INCREMENT_BYTES) };
     if end + FIRST_BYTES > len { len } else { end }
+}
+
+/// Creates the file of a segment of `len` bytes in `dir`, and reserves the increments of its first
+/// `used` bytes. Every segment file is created here.
+pub fn create_segment_file(
+    disk: &dyn Disk,
+    dir: &Path,
+    len: u64,
+    used: u64,
+) -> Result<Arc<dyn File>> {
+    let end = increment_end(used, len);
+    // A segment that is longer than the free space fails now. It would fill the disk, and retention
+    // never deletes the last segment.
+    if end == len || disk.space(dir)?.available < len {
+        return disk.create_reserved(dir, len);
+    }
+    let file = disk.create(dir, len)?;
+    file.reserve_range(0..end)?;
+    Ok(file)
+}
+
+/// Returns how much of a segment file a copy needs: the rest is a hole.
+pub fn used_bytes(file: &dyn File) -> Result<u64> {
+    let len = file.len_bytes();
+    let mut end = if file.is_reserved() { len } else { increment_end(0, len) };
+    while end < len
+        && let Some(data) = file.next_data(end)?
+    {
+        end = increment_end(data + 1, len);
+    }
+    Ok(end)
 }
 
 impl Segment {

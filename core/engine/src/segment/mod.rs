@@ -10,6 +10,7 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
+pub use growth::{create_segment_file, used_bytes};
 pub use list::SegmentList;
 pub use segment::{Budget, Segment, SegmentLocation};
 

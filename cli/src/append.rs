@@ -142,7 +142,7 @@ pub fn run(args: &AppendArgs, output: &mut Output) -> Outcome<()> {
     let target = args.store.target()?;
     // Open the input before the store: a missing file must not create a store.
     let source = args.source(target.saved.as_ref().unwrap_or(&target.options).max_body)?;
-    let store = target.open(output)?;
+    let store = target.open_or_create(output)?;
     let mut appender = Appender::new(&store, args, output);
     let outcome = match source {
         Source::Body(body) => appender.append_one(body),

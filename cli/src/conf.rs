@@ -42,7 +42,7 @@ struct Values {
     listed: Vec<PathBuf>,
     /// Whether `storePathCommitLog` has a comma.
     is_list: bool,
-    draining: Vec<PathBuf>,
+    retiring: Vec<PathBuf>,
     is_sync: bool,
     interval_ms: Option<u64>,
     options: Options,
@@ -88,7 +88,7 @@ const KEYS: [(Key, Setter); 25] = [
         values.listed = text.split(',').map(|entry| entry.trim().into()).collect();
         set(&mut values.writable, paths(text)?)
     }),
-    ("readOnlyCommitLogStorePaths", |values, text| set(&mut values.draining, paths(text)?)),
+    ("readOnlyCommitLogStorePaths", |values, text| set(&mut values.retiring, paths(text)?)),
     ("mappedFileSizeCommitLog", |values, text| {
         number(text, 4096..=MAX_SIZE, |len| values.options.segment_size = len.into())
     }),
@@ -259,7 +259,7 @@ impl Values {
         match (self.writable.is_empty(), self.is_list) {
             (true, _) => vec![root.join("commitlog")],
             (false, false) => self.listed.clone(),
-            (false, true) => [&self.listed[..], &self.draining].concat(),
+            (false, true) => [&self.listed[..], &self.retiring].concat(),
         }
     }
 
@@ -267,17 +267,17 @@ impl Values {
     /// in a broker. A broker ignores the read-only paths unless there are several writable ones;
     /// here they are always used.
     fn set_directories(&mut self, root: &Path) {
-        if self.writable.is_empty() && !self.draining.is_empty() {
+        if self.writable.is_empty() && !self.retiring.is_empty() {
             self.writable.push(root.join("commitlog"));
         }
-        let draining = std::mem::take(&mut self.draining);
+        let retiring = std::mem::take(&mut self.retiring);
         let mut named: Vec<PathBuf> = Vec::new();
         let resolved = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
-        let no_new: Vec<_> = draining.iter().map(resolved).collect();
+        let no_new: Vec<_> = retiring.iter().map(resolved).collect();
         let writable = self.writable.drain(..).filter(|path| !no_new.contains(&resolved(path)));
         let rows: Vec<_> = writable
             .map(|path| (path, Role::ReadWrite))
-            .chain(draining.iter().map(|path| (path.clone(), Role::Draining)))
+            .chain(retiring.iter().map(|path| (path.clone(), Role::Retiring)))
             .collect();
         for (path, role) in rows {
             if !named.contains(&path) {

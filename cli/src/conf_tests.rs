@@ -31,7 +31,7 @@ fn typical_broker_conf() {
         .directory(DirectoryOptions::new("/d0/log").role(Role::ReadWrite))
         .directory(DirectoryOptions::new("/d1/log").role(Role::ReadWrite))
         .directory(DirectoryOptions::new("/d2/log").role(Role::ReadWrite))
-        .directory(DirectoryOptions::new("/d9/log").role(Role::Draining))
+        .directory(DirectoryOptions::new("/d9/log").role(Role::Retiring))
         .segment_size(1 << 30)
         .queue_file_size(6_000_020)
         .durability(Durability::Group)
@@ -98,9 +98,9 @@ fn path_lists() {
 fn read_only_paths_drain() {
     let one = directories("readOnlyCommitLogStorePaths=/old\n");
     let commitlog = ("/s/commitlog".to_owned(), Role::ReadWrite);
-    assert_eq!(one, [commitlog, ("/old".to_owned(), Role::Draining)]);
+    assert_eq!(one, [commitlog, ("/old".to_owned(), Role::Retiring)]);
     let both = directories("storePathCommitLog=/a,/b\nreadOnlyCommitLogStorePaths = /b\n");
-    assert_eq!(both, [("/a".to_owned(), Role::ReadWrite), ("/b".to_owned(), Role::Draining)]);
+    assert_eq!(both, [("/a".to_owned(), Role::ReadWrite), ("/b".to_owned(), Role::Retiring)]);
     assert_eq!(directories("readOnlyCommitLogStorePaths=\n"), []);
 }
 
@@ -231,6 +231,6 @@ fn read_only_paths_are_resolved_before_comparison() {
     let link = "/proc/self/cwd";
     let old = old.display();
     let text = format!("storePathCommitLog=/a,{old}/\nreadOnlyCommitLogStorePaths={link}\n");
-    let expected = [("/a".to_owned(), Role::ReadWrite), (link.to_owned(), Role::Draining)];
+    let expected = [("/a".to_owned(), Role::ReadWrite), (link.to_owned(), Role::Retiring)];
     assert_eq!(directories(&text), expected);
 }

@@ -34,7 +34,7 @@ Examples:
 
 Options that are not given stay as they are, and so do directories. A directory that is new is
 added. If a program shares the store, the change takes effect there at once; the output names the
-few options that need a restart. A program that gives an option itself sets it whenever it starts.
+few options that need a restart. A program that starts again with its old options undoes nothing.
 The output lists the changes, or else all options.
 
 In JSON the output is one object: root, options, directories (each with path, role, thresholds),

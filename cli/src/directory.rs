@@ -1,6 +1,7 @@
 //! The value of `--directory`: a segment directory with an optional role and thresholds.
 
 use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use spanlog::Result;
@@ -15,4 +16,38 @@ pub fn parser() -> impl TypedValueParser<Value = OsString> {
 /// Returns the options of directories. Missing thresholds are those of the store.
 pub fn options(texts: &[OsString], store: Thresholds) -> Result<Vec<DirectoryOptions>> {
     texts.iter().map(|text| DirectoryOptions::parse(text, store)).collect()
+}
+
+/// What does not exist before a store or queue is opened. Its path may be mistyped.
+pub struct NewPaths {
+    root: Option<PathBuf>,
+    directories: Vec<PathBuf>,
+}
+
+impl NewPaths {
+    /// Looks for the root and the directories.
+    pub fn find(root: &Path, lists: &[DirectoryOptions]) -> Self {
+        // The last two are those of a broker.
+        let exists =
+            [".spanlog", "commitlog", "checkpoint"].iter().any(|name| root.join(name).exists());
+        let mut directories = Vec::new();
+        for list in lists {
+            // Opening reports an invalid list.
+            let entries = list.split(&Path::exists).unwrap_or_default();
+            directories.extend(entries.into_iter().map(|entry| entry.path));
+        }
+        directories.retain(|path| !path.exists());
+        Self { root: (!exists).then(|| root.to_owned()), directories }
+    }
+
+    /// Warns of what the opening has created. `command` creates such a `noun` on purpose.
+    pub fn warn(self, noun: &str, command: &str) {
+        if let Some(root) = self.root {
+            let root = root.display();
+            log::warn!("created a new {noun} at {root} (`{command}` does so without a warning)");
+        }
+        for path in self.directories.iter().filter(|path| path.exists()) {
+            log::warn!("created a new directory at {}", path.display());
+        }
+    }
 }

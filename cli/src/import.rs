@@ -54,7 +54,7 @@ pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
     let lines =
         if is_saved(&args.file) { None } else { Some(Lines::open(&args.file, MAX_LINE_BYTES)?) };
-    let store = args.store.target()?.open(output)?;
+    let store = args.store.target()?.open_or_create(output)?;
     let len = lines.as_ref().and_then(Lines::len_bytes);
     let bar = progress::bar(output.shows_progress(), Unit::Bytes, len, "importing");
     let mut count = 0;

@@ -10,7 +10,7 @@ use indicatif::HumanBytes;
 use spanlog::{ErrorKind, Options, Store};
 
 use crate::conf::Conf;
-use crate::directory;
+use crate::directory::{self, NewPaths};
 use crate::failure::{Cause, Failure, Outcome};
 use crate::options::{Flags, OptionArgs, Usual};
 use crate::output::Output;
@@ -25,9 +25,10 @@ pub struct StoreArgs<F: Flags = Usual> {
     pub root: Option<PathBuf>,
     /// Directory for commit log segments, or several separated by ':' or ','; the option can be
     /// repeated. A directory with these characters in its name must exist. SETTING is a role
-    /// (read-write, draining, read-only) or a threshold of this directory (clean:75%, force:85%,
-    /// refuse:2GiB of free space; `inherit` removes them). The store remembers all of this, so
-    /// the option is only needed to create a store, to change it, or to find the log of a broker
+    /// (read-write, cold, retiring, draining, read-only) or a threshold of this directory
+    /// (clean:75%, force:85%, refuse:2GiB of free space; `inherit` removes them). The option
+    /// creates a store, or finds the log of a broker. An existing store keeps what it has saved,
+    /// except with `spanlog config`
     #[arg(long = "directory", value_name = "DIR[=SETTING,...]", conflicts_with = "conf",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,
@@ -145,6 +146,14 @@ impl Target {
             }
             outcome => outcome,
         }
+    }
+
+    /// Like [`Target::open`], for a command whose purpose is not to create a store.
+    pub fn open_or_create(self, output: &Output) -> Outcome<Store> {
+        let new_paths = NewPaths::find(&self.root, &self.options.directories);
+        let store = self.open(output)?;
+        new_paths.warn("store", "spanlog init");
+        Ok(store)
     }
 
     /// Opens the store. Creates it if it does not exist.

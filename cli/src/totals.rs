@@ -38,7 +38,7 @@ impl Totals {
     pub fn of(reports: &Reports) -> Self {
         let all = &reports.inspection.directories;
         let online = || all.iter().filter(|row| row.offline.is_none());
-        let writable = online().filter(|row| !matches!(row.role, Role::Draining | Role::ReadOnly));
+        let writable = online().filter(|row| matches!(row.role, Role::ReadWrite | Role::Cold));
         let headroom = sum_by_disk(writable, |row| headroom(row, reports.deletes_early()));
         let headroom = capacity_headroom(reports).map_or(headroom, |bytes| bytes.min(headroom));
         Self {

@@ -41,6 +41,9 @@ pub enum spanlog_role {
     /// For large, slow disks: receives the segments of read-write directories after `cold_after`,
     /// or earlier if their disk is above `clean`. Receives new segments only if those cannot.
     Cold = 4,
+    /// Receives no new segments, and keeps those that it has until retention deletes them, like a
+    /// path in RocketMQ's `readOnlyCommitLogStorePaths`.
+    Retiring = 5,
 }
 
 /// The state of a job that a cursor has not finished.
@@ -60,11 +63,12 @@ pub enum spanlog_job_state {
 /// SPANLOG_ZERO: selects the number 0 in options where 0 selects another default.
 pub const ZERO: u64 = u64::MAX;
 
-pub const ROLES: [(i32, Role); 4] = [
+pub const ROLES: [(i32, Role); 5] = [
     (spanlog_role::ReadWrite as i32, Role::ReadWrite),
     (spanlog_role::Draining as i32, Role::Draining),
     (spanlog_role::ReadOnly as i32, Role::ReadOnly),
     (spanlog_role::Cold as i32, Role::Cold),
+    (spanlog_role::Retiring as i32, Role::Retiring),
 ];
 
 pub const JOB_STATES: [(i32, JobState); 4] = [

@@ -6,7 +6,7 @@
 
 char current_step[512];
 
-const char *const ROLES[] = {"read-write", "draining", "read-only", "cold", NULL};
+const char *const ROLES[] = {"read-write", "draining", "read-only", "cold", "retiring", NULL};
 const char *const JOB_STATES[] = {"ready", "running", "delayed", "dead", NULL};
 
 cJSON *parse_file(const char *path) {

@@ -52,7 +52,8 @@ class Directory:
 
     Attributes:
         path: Path of the directory.
-        role: How the directory is used: "read-write", "draining" or "read-only". Default: its
+        role: How the directory is used: "read-write", "cold", "retiring", "draining" or
+            "read-only". Default: its
             registered role, or "read-write" for a new directory.
         thresholds: Disk usage thresholds of this directory. Default: as saved, or the store's.
     """

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use spanlog::{Queue, QueueOptions};
 
-use crate::directory;
+use crate::directory::{self, NewPaths};
 use crate::failure::{Failure, Outcome};
 use crate::options::{Flags, OptionArgs, Usual};
 
@@ -28,7 +28,7 @@ pub struct QueueArgs<F: Flags = Usual> {
 pub struct QueueOptionArgs<F: Flags> {
     /// Directory for segment files; repeat the option for each directory. SETTING is a role
     /// (read-write, draining, read-only) or a threshold (force:85%, refuse:2GiB of free space).
-    /// The queue remembers all of this
+    /// An existing queue keeps what it has saved, except with `spanlog queue config`
     #[arg(long = "directory", value_name = "DIR[=SETTING,...]",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,
@@ -49,7 +49,11 @@ impl<F: Flags> QueueOptionArgs<F> {
 impl<F: Flags> QueueArgs<F> {
     /// Opens the queue. Creates it if it does not exist.
     pub fn open(&self) -> Outcome<Queue> {
-        Ok(Queue::open(&self.root, self.options.options()?)?)
+        let options = self.options.options()?;
+        let new_paths = NewPaths::find(&self.root, &options.directories);
+        let queue = Queue::open(&self.root, options)?;
+        new_paths.warn("queue", "spanlog queue init");
+        Ok(queue)
     }
 
     /// Opens the queue read-only. Works while another process has it open.

@@ -19,13 +19,12 @@ impl RecordQueue {
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
         let mut made = self.change_options(changes)?;
         let unsupported = |path: &Path| {
-            let text = "cannot add a directory to an open queue, or make one read-only: close the \
-                        queue in all processes, and open it with all its directories";
+            let text = "a queue reuses its files, so a directory cannot become read-only";
             Err(Error::new(ErrorKind::Invalid, text).at(path))
         };
         made.extend(self.directories.configure(
             &changes.directories,
-            |directory| unsupported(&directory.path),
+            |directory| self.directories.add(directory),
             |path, role| match role {
                 Role::ReadOnly => unsupported(path),
                 _ => self.directories.set_role(path, role, |_| false),

@@ -70,7 +70,9 @@ pub fn open(
     let root = find_root(disk.as_ref(), root, &options)?;
     // Lock first: a second process must not change anything.
     let lock = disk.lock(&root.join(LOCK))?;
-    load(RecordQueue::new(&disk, clock, root, options)?, Some(lock))
+    let opened = load(RecordQueue::new(&disk, clock, root, options.clone())?, Some(lock))?;
+    opened.queue.directories.warn_of_ignored(&options);
+    Ok(opened)
 }
 
 /// Opens the queue at `root` read-only.
@@ -84,7 +86,9 @@ pub fn open_read_only(
     let options = options.create(false).shared(false).background(false).capacity(0);
     let root = find_root(disk.as_ref(), root, &options)?;
     let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
-    retry_reading(|| load(new()?, None))
+    let opened = retry_reading(|| load(new()?, None))?;
+    opened.queue.directories.warn_of_ignored(&options);
+    Ok(opened)
 }
 
 /// Finds the segments and the end of a queue.
@@ -156,6 +160,9 @@ fn read_saved(
         };
     }
     if let Some(policy) = &policy {
+        if !options.read_only {
+            *options = policy.without_repeated(options);
+        }
         *options = policy.complete(options)?;
     }
     options.validate()?;
@@ -215,7 +222,7 @@ impl RecordQueue {
         if keeps_capacity && !options.read_only {
             options.validate()?;
         }
-        directories.begin_policy(policy, &options, options.engine_options())?;
+        directories.begin_policy(policy, given, &options, options.engine_options())?;
         options.shared = is_shared;
 
         let interval_ms = match options.durability {

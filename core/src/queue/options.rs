@@ -148,8 +148,8 @@ option_table! {
     /// # Ok::<(), spanlog::Error>(())
     /// ```
     #[non_exhaustive]
-    QueueOptions, directories: "Directories for segment files. Default: the directories that the \
-        queue already uses, or `segments` in the root of a new queue.";
+    QueueOptions, directories: "Directories for the segment files of a new queue. An existing \
+        queue uses its saved ones, and warns of others. Default: `segments` in the root.";
 
     /// How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
     /// proportion to free space) or `hash` (rendezvous hashing).

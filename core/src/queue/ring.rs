@@ -23,10 +23,12 @@ pub struct Ring {
     budget: Arc<Budget>,
     segment_len: u64,
     owner: Arc<Directories>,
-    /// The id, the path and the disk of each directory.
-    directories: Vec<(u64, PathBuf, Arc<dyn Disk>)>,
     files: Mutex<Files>,
+    /// The id, the path and the disk of each directory. Locked after `files`.
+    directories: Mutex<Vec<RingDirectory>>,
 }
+
+type RingDirectory = (u64, PathBuf, Arc<dyn Disk>);
 
 #[derive(Debug, Default)]
 struct Files {
@@ -38,6 +40,11 @@ struct Files {
 
 fn is_held(segment: &Arc<Segment>) -> bool {
     Arc::strong_count(segment) > 1 || segment.is_held()
+}
+
+fn directories_of(owner: &Directories) -> Vec<RingDirectory> {
+    let rows = owner.registry().directories.into_iter();
+    rows.map(|row| (row.id, row.path, owner.disk_of(row.id))).collect()
 }
 
 impl Files {
@@ -88,10 +95,7 @@ impl Ring {
     /// Creates a ring without segments.
     #[must_use]
     pub fn new(owner: &Arc<Directories>, budget: Arc<Budget>, segment_len: u64) -> Self {
-        let rows = owner.registry().directories.into_iter();
-        let directories: Vec<_> =
-            rows.map(|row| (row.id, row.path, owner.disk_of(row.id))).collect();
-        assert!(directories.len() <= 1 << 16, "too many directories for a two-byte index");
+        let directories = Mutex::new(directories_of(owner));
         Self { budget, segment_len, owner: Arc::clone(owner), directories, files: Mutex::default() }
     }
 
@@ -153,21 +157,26 @@ impl Ring {
     }
 
     fn index_of(&self, directory: u64) -> u16 {
-        let at = self.directories.iter().position(|(id, ..)| *id == directory);
-        u16::try_from(at.expect("the directory belongs to the ring")).expect("checked in new()")
+        let mut known = self.directories.lock();
+        if known.iter().all(|(id, ..)| *id != directory) {
+            // It was added. A queue removes none, so the others keep their indexes.
+            *known = directories_of(&self.owner);
+        }
+        let at = known.iter().position(|(id, ..)| *id == directory);
+        u16::try_from(at.expect("the directory belongs to the queue")).expect("directories are few")
     }
 
-    fn disk(&self, directory: u16) -> &Arc<dyn Disk> {
-        &self.directories[usize::from(directory)].2
+    fn disk(&self, directory: u16) -> Arc<dyn Disk> {
+        Arc::clone(&self.directories.lock()[usize::from(directory)].2)
     }
 
     /// Returns true if the file of segment `number` is in a directory that can be written now.
     fn is_ready(&self, files: &Files, number: u64) -> bool {
-        self.owner.is_ready(self.directories[usize::from(files.directories[&number])].0)
+        self.owner.is_ready(self.directories.lock()[usize::from(files.directories[&number])].0)
     }
 
     fn location(&self, number: u64, directory: u16) -> SegmentLocation {
-        let (directory, path, _) = &self.directories[usize::from(directory)];
+        let (directory, path, _) = &self.directories.lock()[usize::from(directory)];
         let base = self.base_of(number);
         SegmentLocation {
             base,
@@ -191,7 +200,7 @@ impl Ring {
         let directory = *files.directories.get(&number)?;
         let location = self.location(number, directory);
         let segment =
-            Segment::existing(self.disk(directory), &self.budget, location, Access::Write);
+            Segment::existing(&self.disk(directory), &self.budget, location, Access::Write);
         let segment = Arc::new(segment);
         files.activate(number, &segment);
         Some(segment)
@@ -276,7 +285,8 @@ impl Ring {
 
     /// Makes the file names durable in the directories for whose id `is_needed` returns true.
     pub fn sync_names(&self, is_needed: impl Fn(u64) -> bool) -> Result<()> {
-        let mut needed = self.directories.iter().filter(|(id, ..)| is_needed(*id));
+        let directories = self.directories.lock().clone();
+        let mut needed = directories.iter().filter(|(id, ..)| is_needed(*id));
         needed.try_for_each(|(_, path, disk)| disk.sync_dir(path))
     }
 }

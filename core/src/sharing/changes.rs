@@ -4,9 +4,22 @@ use std::path::{self, Path};
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use spanlog_engine::directory::read_registry;
 use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, OptionScope, Setting, Table};
+
+/// Returns the options with which a client takes over the store or queue at `root`. They change
+/// nothing: those that it gave took effect when it joined.
+///
+/// # Errors
+/// `Invalid` if the store no longer exists, or any error of reading its registry.
+pub fn takeover_options<T: Table>(disk: &dyn Disk, root: &Path, options: &T) -> Result<T> {
+    if read_registry(disk, root)?.is_none() {
+        return Err(Error::new(ErrorKind::Invalid, "the store was deleted").at(root));
+    }
+    Ok(options.without_changes())
+}
 
 /// Options of which only the given values and the directories are sent.
 pub struct SentOptions<T>(pub T);
@@ -24,7 +37,7 @@ impl<T: Table> SentOptions<T> {
                     Error::new(ErrorKind::Invalid, text).at(&directory.path)
                 })?;
                 directory.path = path;
-                sent.add_directory(directory);
+                sent.directories_mut().push(directory);
             }
         }
         Ok(Self(sent))
@@ -47,7 +60,7 @@ impl<'de, T: Table> Deserialize<'de> for SentOptions<T> {
         let (settings, directories) = <(Vec<Setting>, Vec<DirectoryOptions>)>::deserialize(from)?;
         let mut options = T::from_settings(&settings).map_err(D::Error::custom)?;
         for directory in directories {
-            options.add_directory(directory);
+            options.directories_mut().push(directory);
         }
         Ok(Self(options))
     }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
+use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{OptionScope, Table};
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::queue::{LeasingReader, LocalQueue, OnFull, QueueOptions, ReaderStat, RecordQueue};
-use crate::sharing::changes::SentOptions;
+use crate::sharing::changes::{SentOptions, takeover_options};
 use crate::sharing::client::{Client, Handle};
 use crate::sharing::reader::{ReaderRequest, RemoteReader};
 use crate::sharing::server::Service;
@@ -42,6 +42,8 @@ pub enum QueueRequest<'a> {
     Verify,
     PeekOldest,
     Configure(Box<SentOptions<QueueOptions>>),
+    /// The options with which a client opens the queue. Returns [`Joined`].
+    Join(Box<SentOptions<QueueOptions>>),
 }
 
 /// A handle of a shared queue.
@@ -93,18 +95,14 @@ impl RemoteQueue {
         let opener = move |root: &Path, is_takeover: bool| -> Result<Arc<dyn Service>> {
             let mut options = options.clone();
             if is_takeover || is_inherited {
-                // The options that this process gave may have been changed since.
-                options = options.without_changes();
-                options.directories =
-                    current_directories(disk.as_ref(), root, &options.directories)?;
+                options = takeover_options(disk.as_ref(), root, &options)?;
             }
             Ok(Arc::new(LocalQueue::open(Arc::clone(&disk), Arc::clone(&clock), root, options)?))
         };
         let client = Client::open(root.to_owned(), "queue", timeout, Box::new(opener))?;
         let queue = Self { client, space: OnceLock::new(), readers: TimedMutex::default() };
         if !is_inherited && !changes.is_empty() && !queue.client.is_first_owner() {
-            let request = QueueRequest::Configure(Box::new(changes));
-            log_opening(&queue.call::<Vec<OptionChange>>(request)?);
+            queue.call::<Joined>(QueueRequest::Join(Box::new(changes)))?.log();
         }
         Ok(queue)
     }
@@ -158,6 +156,9 @@ impl Service for LocalQueue {
             QueueRequest::Stat => encode(&self.stat()),
             QueueRequest::PeekOldest => encode(&self.peek_oldest()?),
             QueueRequest::Configure(changes) => encode(&self.queue.configure(&changes.0)?),
+            QueueRequest::Join(given) => {
+                encode(&self.queue.directories.join(&given.0, |new| self.queue.configure(new))?)
+            }
             QueueRequest::Verify => encode(&self.verify()?),
         }
     }

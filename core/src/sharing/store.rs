@@ -12,7 +12,7 @@ use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
-use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
+use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk, random_number};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::socket_path;
@@ -26,7 +26,7 @@ use crate::encoding::{Bytes, encode};
 use crate::host::StateUpdate;
 use crate::host::table::Call;
 use crate::options::{Options, with_saved};
-use crate::sharing::changes::SentOptions;
+use crate::sharing::changes::{SentOptions, takeover_options};
 use crate::sharing::client::{Client, Handle};
 use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
@@ -80,6 +80,8 @@ pub enum Request<'a> {
     ScanState(&'a str, Option<&'a str>, usize),
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
+    /// The options with which a client opens the store. Returns [`Joined`].
+    Join(Box<SentOptions<Options>>),
 }
 
 /// What a client learns about the store when it opens it.
@@ -237,14 +239,12 @@ impl RemoteStore {
     fn send_given_options(&self) -> Result<()> {
         let changes = SentOptions::new(&self.options, OptionScope::is_saved)?;
         if !changes.is_empty() && !self.client.is_first_owner() {
-            let arguments = encode(&(changes,))?;
-            let request = Request::Operation("configure", Bytes(&arguments));
-            match self.client.call::<Vec<OptionChange>>(&request) {
+            match self.client.call::<Joined>(&Request::Join(Box::new(changes))) {
                 // A follower that opens the files also continues with the options of its group.
                 Err(error) if error.kind() == ErrorKind::NotLeader => {
                     log::warn!("ignoring the saved options that were given: {error}");
                 }
-                changes => log_opening(&changes?),
+                joined => joined?.log(),
             }
         }
         Ok(())
@@ -381,9 +381,7 @@ fn open_as_owner(
     is_takeover: bool,
 ) -> Result<LocalStore> {
     if is_takeover {
-        // The options that this process gave may have been changed since.
-        options = options.without_changes();
-        options.directories = current_directories(disk.as_ref(), root, &options.directories)?;
+        options = takeover_options(disk.as_ref(), root, &options)?.adopt(false);
     }
     let may_have_clients = is_takeover || disk.stat(&socket_path(root))?.is_some();
     let store = LocalStore::open(disk, clock, root, &options)?;

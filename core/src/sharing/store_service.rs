@@ -72,6 +72,9 @@ impl Service for LocalStore {
             Request::ScanState(prefix, after, max_entries) => {
                 encode(&self.scan_state(prefix, after, max_entries)?)
             }
+            Request::Join(given) => {
+                encode(&self.engine.directories.join(&given.0, |new| self.configure(new))?)
+            }
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

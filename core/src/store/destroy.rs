@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
-    Policy, Registry, aside_dirs, check_ownership, default_directory, is_labeled_for,
-    read_registry, refuse_segment_directory, remove_unnamed_files, resolve, split_lists,
+    Policy, Registry, aside_dirs, check_ownership, default_directory, is_given, is_labeled_for,
+    read_registry, refuse_segment_directory, remove_unnamed_files, resolve, select_given,
     write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
@@ -87,14 +87,11 @@ fn keep_usable(
     registry: Option<&mut Registry>,
 ) -> Result<Vec<PathBuf>> {
     let default = default_directory(root);
-    let requested = split_lists(disk, &options.directories, registry.as_deref())?;
+    let requested = select_given(disk, root, &options.for_engine(), registry.as_deref())?;
     let mut usable = Vec::new();
     let mut had_default = disk.stat(&default)?.is_some();
     if let Some(registry) = registry {
-        // An interrupted call may have removed some of the requested directories already.
-        let was_interrupted = disk.stat(&marker_path(root))?.is_some();
-        let listed = if was_interrupted { &[][..] } else { &requested };
-        let found = resolve(disk, root, listed, Some(registry), false)?;
+        let found = resolve(disk, root, &requested, Some(registry), false)?;
         let known = std::mem::take(&mut registry.directories);
         had_default = known.is_empty() || known.iter().any(|one| one.path == default);
         for directory in found.into_iter().filter(|one| known.iter().any(|old| old.id == one.id)) {
@@ -103,7 +100,7 @@ fn keep_usable(
                 registry.directories.push(directory);
             } else {
                 let path = directory.path.display();
-                log::warn!("no longer using {path}: mount a new disk, or remove it from options");
+                log::warn!("no longer using {path}: `spanlog disks add` adds a new disk");
             }
         }
     } else if requested.is_empty() {
@@ -119,11 +116,13 @@ fn keep_usable(
         }
     }
     // Otherwise the log would move to the disk of the root, which may be a small one.
-    if usable.is_empty() && requested.is_empty() && !had_default {
+    if usable.is_empty() && options.directories.is_empty() && !had_default {
         let text = "no directory of the store is online or known: give them as an option";
         return Err(Error::new(ErrorKind::Offline, text).at(root));
     }
-    usable.iter().try_for_each(|dir| check_ownership(disk, root, dir, !requested.is_empty()))?;
+    usable
+        .iter()
+        .try_for_each(|dir| check_ownership(disk, root, dir, is_given(disk, &requested, dir)))?;
     Ok(usable)
 }
 
@@ -141,7 +140,7 @@ fn not_found(root: &Path) -> Error {
 /// Returns the store's segment directories.
 fn directories(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Vec<PathBuf>> {
     let registry = read_registry(disk, root)?;
-    let mut requested = split_lists(disk, &options.directories, registry.as_ref())?;
+    let mut requested = select_given(disk, root, &options.for_engine(), registry.as_ref())?;
     let default = default_directory(root);
     if requested.is_empty() && registry.is_none() {
         if disk.stat(&default)?.is_none() {
@@ -160,8 +159,9 @@ fn directories(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Vec<Pa
     let online = found.into_iter().filter(|directory| directory.offline.is_none());
     let online: Vec<_> = online.map(|directory| directory.path).collect();
     if !options.adopt {
-        let is_requested = !options.directories.is_empty();
-        online.iter().try_for_each(|dir| check_ownership(disk, root, dir, is_requested))?;
+        online.iter().try_for_each(|dir| {
+            check_ownership(disk, root, dir, is_given(disk, &requested, dir))
+        })?;
     }
     Ok(online)
 }

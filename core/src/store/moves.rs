@@ -14,6 +14,9 @@ impl LocalStore {
     pub(crate) fn drain(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.directories.probe();
+        if self.is_left_out(path) {
+            return Ok(());
+        }
         let directory = self.engine.directories.find_path(path)?;
         if directory.is_missing() {
             let text = "cannot drain an offline directory: bring its disk back, or remove it";

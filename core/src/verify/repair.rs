@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
+use spanlog_engine::directory::{check_ownership, find_aside, is_given, set_aside, split_lists};
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
@@ -355,9 +355,11 @@ impl RepairPlan {
         dirs.sort();
         dirs.dedup();
         if !options.adopt {
-            let is_requested = !options.directories.is_empty();
-            let check = |dir: &PathBuf| check_ownership(disk.as_ref(), root, dir, is_requested);
-            dirs.iter().try_for_each(check)?;
+            let disk = disk.as_ref();
+            let given = split_lists(disk, &options.directories, None)?;
+            for dir in &dirs {
+                check_ownership(disk, root, dir, is_given(disk, &given, dir))?;
+            }
         }
         [root.join(LOCK)].into_iter().chain(dirs).map(|path| disk.lock(&path)).collect()
     }

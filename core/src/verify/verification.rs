@@ -109,11 +109,13 @@ impl Verification {
     /// See [`Verification::new`].
     pub fn of(store: &Store) -> Result<Self> {
         // A repair must not save them again.
-        let options = store.options().without_changes();
+        let mut options = store.options().without_changes();
+        // A store that writes has saved what it has adopted, and may have removed it since.
+        options.adopt &= options.read_only;
         let Ok(local) = store.local() else {
             // A client of a shared store reads the files like any other process.
             store.wait_indexed()?;
-            return Self::new(store.root(), &Options { directories: Vec::new(), ..options });
+            return Self::new(store.root(), &options);
         };
         let limit = || Some(local.engine.log.visible());
         Self::begin(Arc::clone(&local.engine.disk), store.root(), &options, limit)

@@ -4,20 +4,39 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use log::Level;
+use serde::{Deserialize, Serialize};
 
-use crate::directory::Directories;
 use crate::directory::directories::PolicyFile;
+use crate::directory::given::new_role;
 use crate::directory::policy::{OptionChange, Policy, policy_path};
+use crate::directory::{Directories, split_lists};
 use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::private_dir;
 use crate::options::table::find;
-use crate::options::{DirectoryOptions, OptionScope, Options, Table, Thresholds};
+use crate::options::{DirectoryOptions, OptionScope, Options, Setting, Table, Thresholds};
 use crate::retention::Directory;
 
 /// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
 /// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
 const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
+
+/// What has become of the options with which a client has opened a shared store or queue.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Joined {
+    changes: Vec<OptionChange>,
+    warnings: Vec<String>,
+}
+
+impl Joined {
+    /// Logs what opening the files would have logged.
+    pub fn log(&self) {
+        log_opening(&self.changes);
+        for warning in &self.warnings {
+            log::warn!("{warning}");
+        }
+    }
+}
 
 impl Directories {
     /// Reads the policy of a store, and returns `options` completed by it. `has_log` is true unless
@@ -35,7 +54,8 @@ impl Directories {
         if is_unknown {
             known.settings = UNKNOWN.map(|(name, value)| (name.into(), value.into())).into();
         }
-        let complete = known.complete(options)?;
+        let new = if self.is_read_only { options.clone() } else { known.without_repeated(options) };
+        let complete = known.complete(&new)?;
         complete.validate()?;
         let given = options.given_settings(OptionScope::is_saved);
         if is_unknown && !self.is_read_only && given.iter().all(|(name, _)| name != "retention") {
@@ -45,22 +65,25 @@ impl Directories {
                 self.root.display()
             );
         }
-        self.policy_file.lock().given = given;
-        self.begin_policy(saved, &complete, complete.clone())?;
+        self.begin_policy(saved, given, &complete, complete.clone())?;
         Ok(complete)
     }
 
-    /// Puts the options of an opening into force. `saved` is what the file contains, and `in_force`
-    /// is the engine's part of `options`. [`Directories::save_policy`] saves them.
+    /// Puts the options of an opening into force. `saved` is what the file contains, `given` what
+    /// the caller has given, and `in_force` the engine's part of `options`.
+    /// [`Directories::save_policy`] saves them.
     pub fn begin_policy<T: Table>(
         &self,
         saved: Option<Policy>,
+        given: Vec<Setting>,
         options: &T,
         in_force: Options,
     ) -> Result<()> {
         let mut file = self.policy_file.lock();
         let mut policy = saved.clone().unwrap_or_default();
         policy.settings = options.settings(OptionScope::is_saved);
+        policy.remember(&given);
+        file.given = given;
         // The id of a removed directory is used again.
         policy.thresholds.retain(|id, _| !file.new_ids.contains(id));
         for (id, requested) in &file.requested {
@@ -85,6 +108,80 @@ impl Directories {
         }
         log_opening(&changes);
         Ok(())
+    }
+
+    /// Applies the options that a client gives, as opening the files would. Calls `configure` with
+    /// those that take effect.
+    pub fn join<T: Table>(
+        &self,
+        given: &T,
+        configure: impl FnOnce(&T) -> Result<Vec<OptionChange>>,
+    ) -> Result<Joined> {
+        let new = self.policy_file.lock().current.without_repeated(given);
+        let settings = new.given_settings(OptionScope::is_saved);
+        let mut new = T::from_settings(&settings)?;
+        for directory in given.directory_list() {
+            if let Ok(saved) = self.find_path(&directory.path)
+                && let Some(role) = new_role(&saved, directory)
+            {
+                new.directories_mut().push(DirectoryOptions::new(saved.path).role(role));
+            }
+        }
+        let changes = configure(&new)?;
+        self.save_given(&settings)?;
+        Ok(Joined { changes, warnings: self.describe_ignored(given) })
+    }
+
+    fn save_given(&self, given: &[Setting]) -> Result<()> {
+        let mut policy = self.policy_file.lock().current.clone();
+        let before = policy.given.clone();
+        policy.remember(given);
+        // Most clients repeat their options, and need not wait for a change of the directories.
+        if policy.given == before {
+            return Ok(());
+        }
+        let _locks = self.begin_change()?;
+        let mut file = self.policy_file.lock();
+        let mut policy = file.current.clone();
+        policy.remember(given);
+        self.write_policy(&mut file, policy)
+    }
+
+    /// Logs a warning for each directory and option of an opening that has not taken effect.
+    pub fn warn_of_ignored<T: Table>(&self, given: &T) {
+        Joined { changes: Vec::new(), warnings: self.describe_ignored(given) }.log();
+    }
+
+    fn describe_ignored<T: Table>(&self, given: &T) -> Vec<String> {
+        let policy = self.policy_file.lock().current.clone();
+        let mut texts = Vec::new();
+        if let Ok(wanted) = policy.complete(given)
+            && !self.is_read_only
+        {
+            let wanted =
+                Policy { settings: wanted.settings(OptionScope::is_saved), ..policy.clone() };
+            for OptionChange { name, old, new, .. } in policy.changes_to(&wanted) {
+                texts.push(format!("{name} {new}: it has since been changed to {old}"));
+            }
+        }
+        let list = split_lists(self.disk.as_ref(), given.directory_list(), Some(&self.registry()));
+        // The opening has already refused an invalid list.
+        for directory in list.unwrap_or_default() {
+            let path = directory.path.display();
+            let Ok(saved) = self.find_path(&directory.path) else {
+                texts.push(format!("the directory {path}: it is not one of the saved ones"));
+                continue;
+            };
+            if let Some(role) = directory.role.filter(|&role| role != saved.role) {
+                texts.push(format!("the role {role} of {path}: it is saved as {}", saved.role));
+            }
+            let thresholds = policy.thresholds.get(&saved.id).map_or("", String::as_str);
+            if directory.changed_thresholds(thresholds) != thresholds {
+                texts.push(format!("the thresholds of {path}: others are saved"));
+            }
+        }
+        let advice = "`configure` and the command `config` change what is saved";
+        texts.iter().map(|text| format!("ignoring {text} ({advice})")).collect()
     }
 
     /// Returns the saved options with the values that are given in `changes`. `in_force` supplies
@@ -146,11 +243,8 @@ impl Directories {
         let reload = || {
             let mut file = self.policy_file.lock();
             let saved = Policy::read::<Options>(self.disk.as_ref(), &self.root)?;
-            let Some(mut policy) = saved else { return Ok(()) };
+            let Some(policy) = saved else { return Ok(()) };
             let options = self.policy().with_settings(&policy.settings)?;
-            for (id, requested) in &file.requested {
-                change_thresholds(&mut policy, *id, requested)?;
-            }
             file.current = policy;
             self.enact(&file, options.with_settings(&file.given)?);
             Ok::<_, Error>(())
@@ -222,7 +316,7 @@ impl Directories {
 }
 
 /// Logs the changes that the options of an opening have made. They may be unintended.
-pub fn log_opening(changes: &[OptionChange]) {
+fn log_opening(changes: &[OptionChange]) {
     for change in changes {
         // These put no message at risk.
         let harmless = ["shared", "key_index", "index_slots", "index_entries"];

@@ -18,7 +18,7 @@ use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
     Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
-    split_lists,
+    select_given,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, Lock, Pool, ok_unless_exhausted, random_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -152,7 +152,7 @@ impl Directories {
         registry: Option<Registry>,
     ) -> Result<Self> {
         check_kind(root, options, registry.as_ref())?;
-        let mut requested = split_lists(disk.as_ref(), &options.directories, registry.as_ref())?;
+        let mut requested = select_given(disk.as_ref(), root, options, registry.as_ref())?;
         let is_new = registry.as_ref().is_none_or(|known| known.directories.is_empty());
         if requested.is_empty() && is_new {
             requested.push(default_directory(root).into());
@@ -180,6 +180,8 @@ impl Directories {
             requested: ids().zip(requested).collect(),
             ..PolicyFile::default()
         };
+        let saved_place = |id| registry.directories.iter().position(|saved| saved.id == id);
+        found.sort_by_key(|directory| saved_place(directory.id).unwrap_or(usize::MAX));
         if registry.segment_len == 0 {
             registry.segment_len = default_segment_len(disk.as_ref(), root, &found, options)?;
         }

@@ -8,6 +8,7 @@ mod change;
 mod configure;
 mod directories;
 mod drive;
+mod given;
 mod health;
 mod identified;
 mod inventory;
@@ -27,13 +28,14 @@ mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
 pub use aside::{aside_dirs, find_aside, set_aside};
-pub use configure::{check_saved, log_opening};
+pub use configure::{Joined, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
+pub use given::{is_given, select_given};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use reserve::with_reserve;
-pub use resolve::{current_directories, resolve, split_lists};
+pub use resolve::{resolve, split_lists};
 pub use root::{
     check_ownership, default_directory, is_labeled_for, read_registry, refuse_segment_directory,
     registry_path, write_registry,

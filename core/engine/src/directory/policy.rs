@@ -41,6 +41,8 @@ pub struct Policy {
     /// The values of the saved options. All are listed, so that a later release with other defaults
     /// changes no existing store.
     pub settings: Vec<Setting>,
+    /// The values that openings have last given, by name.
+    pub(super) given: BTreeMap<String, String>,
     /// The thresholds that directories have instead of the store's, by id.
     pub(super) thresholds: BTreeMap<u64, String>,
 }
@@ -87,6 +89,25 @@ impl Policy {
         options.with_settings(&defaults)?.with_settings(&self.settings)?.with_settings(&given)
     }
 
+    /// Returns `options` for an opening that writes: a value that the last opening gave too does
+    /// not count as given, because it may have been changed on purpose since.
+    #[must_use]
+    pub fn without_repeated<T: Table>(&self, options: &T) -> T {
+        let mut new = options.clone();
+        for (name, value) in options.given_settings(OptionScope::is_saved) {
+            if self.given.get(&name) == Some(&value) {
+                new.marks_mut().mark(&name, false);
+            }
+        }
+        new
+    }
+
+    /// Remembers the values that an opening has given.
+    pub(super) fn remember(&mut self, given: &[Setting]) {
+        // This one says how the process opens the store, so it always applies.
+        self.given.extend(given.iter().filter(|(name, _)| name != "shared").cloned());
+    }
+
     /// Returns the thresholds of the directory `id`, given those of the store.
     pub(super) fn thresholds_of(&self, id: u64, mut thresholds: Thresholds) -> Thresholds {
         if let Some(text) = self.thresholds.get(&id) {
@@ -113,6 +134,7 @@ impl Policy {
     pub(super) fn encode(&self) -> String {
         let mut text = format!("{HEADER}\n");
         text.extend(self.settings.iter().map(|(name, value)| format!("{name} {value}\n")));
+        text.extend(self.given.iter().map(|(name, value)| format!("given {name} {value}\n")));
         text.extend(self.thresholds.iter().map(|(id, parts)| format!("directory {id} {parts}\n")));
         let sum = checksum(text.as_bytes());
         format!("{text}checksum {sum:08x}\n")
@@ -126,6 +148,9 @@ impl Policy {
                 let (id, parts) = value.split_once(' ')?;
                 Thresholds::default().change(parts)?;
                 policy.thresholds.insert(id.parse().ok()?, parts.to_owned());
+            } else if name == "given" {
+                let (name, value) = value.split_once(' ')?;
+                policy.given.insert(name.to_owned(), value.to_owned());
             } else {
                 policy.settings.push((name.to_owned(), value.to_owned()));
             }
@@ -156,7 +181,8 @@ mod tests {
     #[test]
     fn only_a_whole_file_with_known_options_is_accepted() {
         let settings = Options::new().settings(OptionScope::is_saved);
-        let mut policy = Policy { settings, thresholds: [(3, "force:0.8".into())].into() };
+        let given = [("retention".into(), "1h".into())].into();
+        let mut policy = Policy { settings, given, thresholds: [(3, "force:0.8".into())].into() };
         let text = policy.encode();
         assert_eq!(read(&text).unwrap().unwrap(), policy);
         let kind = |text: &str| read(text).unwrap_err().kind();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::directory::PRIVATE_DIR;
 use crate::directory::registry::{Registry, parse_label};
-use crate::directory::root::{holds_segments, is_root, labels_are_lost, read_registry};
+use crate::directory::root::{holds_segments, is_root, labels_are_lost};
 use crate::disk::{Disk, EntryKind, Stat, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
@@ -16,8 +16,8 @@ use crate::retention::Directory;
 /// gets an id that is not registered.
 ///
 /// # Errors
-/// `Invalid` if a directory is given twice or inside another one, or if some registered directories
-/// are requested and others are not. `Foreign` if a directory belongs to another store.
+/// `Invalid` if a directory is given twice or inside another one. `Foreign` if a directory
+/// belongs to another store.
 pub fn resolve(
     disk: &dyn Disk,
     root: &Path,
@@ -29,7 +29,9 @@ pub fn resolve(
     let mut found = Vec::new();
     for requested in requested {
         // A registered directory is never created: the result would be an empty mount point.
+        // Neither is one that only supplies segments: its path is mistyped.
         if create
+            && requested.role != Some(Role::Retiring)
             && find_path(disk, registered, &requested.path).is_none()
             && disk.stat(&requested.path)?.is_none()
         {
@@ -40,7 +42,7 @@ pub fn resolve(
         found.push(resolve_requested(disk, root, requested, registry, new_id)?);
     }
     if let Some(registry) = registry {
-        add_registered(disk, root, registry, &mut found, requested.is_empty())?;
+        add_registered(disk, root, registry, &mut found)?;
     }
     check_distinct(disk, &found)?;
     check_nesting(disk, root, registered, &found)?;
@@ -69,29 +71,8 @@ pub fn split_lists(
     Ok(entries)
 }
 
-/// Returns the registered directories, unless `requested` is empty. Another process may have
-/// added, removed or changed directories since they were requested.
-///
-/// # Errors
-/// `Invalid` if the store no longer exists, or any error of reading its registry.
-pub fn current_directories(
-    disk: &dyn Disk,
-    root: &Path,
-    requested: &[DirectoryOptions],
-) -> Result<Vec<DirectoryOptions>> {
-    let deleted = || Error::new(ErrorKind::Invalid, "the store was deleted").at(root);
-    let registry = read_registry(disk, root)?.ok_or_else(deleted)?;
-    let current = |directory: &Directory| DirectoryOptions::new(&directory.path);
-    // Requesting none selects all, and does not take over directories without the store's label.
-    Ok(if requested.is_empty() {
-        Vec::new()
-    } else {
-        registry.directories.iter().map(current).collect()
-    })
-}
-
 /// Returns the registered directory at `path`, if there is one.
-fn find_path<'a>(
+pub(super) fn find_path<'a>(
     disk: &dyn Disk,
     registered: &'a [Directory],
     path: &Path,
@@ -106,7 +87,7 @@ fn find_path<'a>(
 /// The metadata and the label of a directory, or the reason why it is inaccessible.
 type Inspected = std::result::Result<(Stat, Option<String>), String>;
 
-fn inspect(disk: &dyn Disk, path: &Path) -> Result<Inspected> {
+pub(super) fn inspect(disk: &dyn Disk, path: &Path) -> Result<Inspected> {
     match try_inspect(disk, path) {
         Err(error) if !is_out_of_resources(&error) => Ok(Err(error.to_string())),
         outcome => outcome,
@@ -204,16 +185,10 @@ fn add_registered(
     root: &Path,
     registry: &Registry,
     found: &mut Vec<Directory>,
-    may_add: bool,
 ) -> Result<()> {
     for entry in &registry.directories {
         if found.iter().any(|other| other.id == entry.id) {
             continue;
-        }
-        if !may_add {
-            let text = "a directory of the store is missing from the given ones; add it, or \
-                        give none to use all registered directories";
-            return Err(Error::new(ErrorKind::Invalid, text).at(&entry.path));
         }
         found.push(match inspect(disk, &entry.path)? {
             Err(reason) => Directory { offline: Some(reason), ..entry.clone() },

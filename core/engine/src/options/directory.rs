@@ -33,8 +33,8 @@ pub struct DirectoryOptions {
     /// It may be a list separated by `:` or `,`; a directory with these characters in its name
     /// must exist.
     pub path: PathBuf,
-    /// How the directory is used: `read-write`, `cold`, `draining` or `read-only`. Default: its
-    /// registered role, or `read-write` for a new directory.
+    /// How the directory is used: `read-write`, `cold`, `retiring`, `draining` or `read-only`.
+    /// Default: its registered role, or `read-write` for a new directory.
     pub role: Option<Role>,
     /// Disk usage thresholds of this directory. They are saved. Default: as saved, or the store's
     /// `thresholds`.

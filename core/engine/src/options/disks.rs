@@ -31,11 +31,15 @@ pub enum Role {
     /// For large, slow disks: receives the segments of read-write directories after `cold_after`,
     /// or earlier if their disk is above `clean`. Receives new segments only if those cannot.
     Cold,
+    /// Receives no new segments, and keeps those that it has until retention deletes them, like a
+    /// path in RocketMQ's `readOnlyCommitLogStorePaths`.
+    Retiring,
 }
 
 choices!(
     Role, "role":
     ReadWrite = "read-write", Draining = "draining", ReadOnly = "read-only", Cold = "cold",
+    Retiring = "retiring",
 );
 
 /// Whether a condition must hold for any disk or for all disks. Disks of unknown usage are not

@@ -31,9 +31,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 macro_rules! store_options {
 ($(#[$about:meta])* $options:ident; $($rows:tt)*) => { $crate::option_table! {
     $(#[$about])*
-    $options, directories: "Directories for segment files; for an existing store, give either none \
-        or all that it has. Default: the registered directories, or `commitlog` in the root of a \
-        new store.";
+    $options, directories: "Directories for the segment files of a new store. An existing store \
+        uses its saved ones, and warns of others. Default: `commitlog` in the root.";
 
     /// How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
     /// proportion to free space) or `hash` (rendezvous hashing).
@@ -101,7 +100,8 @@ macro_rules! store_options {
     /// ranges then fail with the error `offline`.
     allow_offline: bool = "false" in Opening;
     /// Whether to take over the segment directories if the store's registry is missing or corrupt,
-    /// or if the store is a copy whose original still uses them.
+    /// or if the store is a copy whose original still uses them. The given directories are added,
+    /// and get the given roles.
     adopt: bool = "false" in Opening;
     /// Whether to open the store read-only, even while another process writes to it; nothing on
     /// disk changes, and `create` is ignored.

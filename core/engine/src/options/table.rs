@@ -73,8 +73,8 @@ pub trait Table: Clone + Default {
     /// Returns the directories.
     fn directory_list(&self) -> &[DirectoryOptions];
 
-    /// Adds a directory.
-    fn add_directory(&mut self, directory: DirectoryOptions);
+    /// Returns the directories for changing them.
+    fn directories_mut(&mut self) -> &mut Vec<DirectoryOptions>;
 
     /// Returns the marks of the options that were set.
     fn marks(&self) -> &Given;
@@ -122,6 +122,9 @@ pub trait Table: Clone + Default {
         let mut options = self.clone();
         for option in Self::OPTIONS.iter().filter(|option| option.scope.is_saved()) {
             options.marks_mut().mark(option.name, false);
+        }
+        for directory in options.directories_mut() {
+            *directory = DirectoryOptions::new(&directory.path);
         }
         options
     }
@@ -234,8 +237,8 @@ macro_rules! option_table {
                 &self.directories
             }
 
-            fn add_directory(&mut self, directory: $crate::options::DirectoryOptions) {
-                self.directories.push(directory);
+            fn directories_mut(&mut self) -> &mut Vec<$crate::options::DirectoryOptions> {
+                &mut self.directories
             }
 
             fn marks(&self) -> &$crate::options::Given {

@@ -60,7 +60,9 @@ pub fn open<T>(
 ) -> Result<Opened<T>> {
     options.validate()?;
     if options.read_only {
-        return open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, load);
+        let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, load)?;
+        opened.engine.directories.warn_of_ignored(options);
+        return Ok(opened);
     }
     let root = find_root(disk.as_ref(), root, options)?;
     // Lock first: a second process must not change anything.
@@ -80,7 +82,9 @@ pub fn open<T>(
         // If the file cannot be removed, the next open only runs a recovery that it does not need.
         let _ = disk.remove(&root.join(ABORT));
     }
-    Ok(Opened { lock: Some(lock), ..opened? })
+    let opened = opened?;
+    opened.engine.directories.warn_of_ignored(options);
+    Ok(Opened { lock: Some(lock), ..opened })
 }
 
 fn open_read_only<T>(

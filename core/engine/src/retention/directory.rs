@@ -96,7 +96,7 @@ impl Directory {
 
     /// Returns true if the role of the directory lets it receive new segments.
     pub(crate) fn has_writing_role(&self) -> bool {
-        !self.is_root && !matches!(self.role, Role::Draining | Role::ReadOnly)
+        !self.is_root && matches!(self.role, Role::ReadWrite | Role::Cold)
     }
 
     /// Returns true if its disk was below `refuse` at the last probe.
@@ -114,7 +114,7 @@ impl Directory {
 
     /// Returns true if the directory is online and can receive new segments.
     pub(crate) fn is_writer(&self) -> bool {
-        self.is_online() && !self.is_root && matches!(self.role, Role::ReadWrite | Role::Cold)
+        self.is_online() && self.has_writing_role()
     }
 
     /// Returns the pressure on its disk after `bytes` more were written.
@@ -166,7 +166,7 @@ impl fmt::Display for Directory {
         write!(f, "{}{}", if self.is_root { "root " } else { "" }, self.path.display())?;
         match (self.is_online(), self.role, self.usage) {
             (false, ..) => f.write_str(" is offline"),
-            (_, Role::Draining | Role::ReadOnly, _) if !self.is_root => {
+            (_, Role::Draining | Role::ReadOnly | Role::Retiring, _) if !self.is_root => {
                 write!(f, " is {}", self.role)
             }
             (.., None) => f.write_str(": usage unknown"),

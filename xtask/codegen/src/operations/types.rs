@@ -196,7 +196,7 @@ const ARGUMENTS: &[ArgumentType] = &[
         c: converted("i32", r#"required_choice($, "$", &ROLES)?"#).noted("A spanlog_role."),
         cpp: plain("spanlog_role"),
         python: converted("&str", "parse_choice($)?")
-            .noted(r#"One of "read-write", "cold", "draining" and "read-only"."#),
+            .noted(r#"One of "read-write", "cold", "retiring", "draining" and "read-only"."#),
         stub: "Role",
         node: plain("Role"),
         node_field: "parsed",

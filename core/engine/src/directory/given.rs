@@ -1,0 +1,127 @@
+//! The directories that an opening gives (decision 98). A program gives the same ones at each
+//! start, and must not undo what an operator has done in between.
+
+use std::path::Path;
+
+use crate::directory::policy::policy_path;
+use crate::directory::registry::parse_label;
+use crate::directory::resolve::{find_path, inspect};
+use crate::directory::root::{holds_segments, is_labeled_for};
+use crate::directory::{Registry, split_lists};
+use crate::disk::{Disk, ok_unless_exhausted};
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::{DirectoryOptions, Options, Role};
+use crate::retention::Directory;
+use crate::segment::name::parse_segment_file;
+
+/// Returns the directories of `options` that take effect. For a new store, or with the option
+/// `adopt`, these are all. Otherwise they only show where the log is: the registry decides which
+/// directories the store has, and how it uses them.
+///
+/// # Errors
+/// `Invalid` for an invalid list, or for segments that may be those of another log.
+pub fn select_given(
+    disk: &dyn Disk,
+    root: &Path,
+    options: &Options,
+    registry: Option<&Registry>,
+) -> Result<Vec<DirectoryOptions>> {
+    let given = split_lists(disk, &options.directories, registry)?;
+    let deciding = registry.filter(|saved| !saved.directories.is_empty() && !options.adopt);
+    let Some(registry) = deciding else { return Ok(given) };
+    let selection = Selection { disk, root, registry, given: &given };
+    let mut selected = Vec::new();
+    for directory in &given {
+        selected.extend(selection.select(directory)?);
+    }
+    Ok(selected)
+}
+
+/// Returns true if the caller has named `dir`, a canonical path, and so vouches for it.
+pub fn is_given(disk: &dyn Disk, given: &[DirectoryOptions], dir: &Path) -> bool {
+    let leads_there = |path| matches!(disk.stat(path), Ok(Some(stat)) if stat.canonical == dir);
+    given.iter().any(|given| given.path == dir || leads_there(&given.path))
+}
+
+/// Returns the role that an opening gives a saved directory, if it changes. The configuration of a
+/// broker can close a directory to new segments, which moves and deletes nothing.
+pub(super) fn new_role(saved: &Directory, given: &DirectoryOptions) -> Option<Role> {
+    given.role.filter(|&role| role == Role::Retiring && saved.role == Role::ReadWrite)
+}
+
+/// The directories that are given for an existing store.
+struct Selection<'a> {
+    disk: &'a dyn Disk,
+    root: &'a Path,
+    registry: &'a Registry,
+    given: &'a [DirectoryOptions],
+}
+
+impl Selection<'_> {
+    /// Returns the part of `given` that takes effect.
+    fn select(&self, given: &DirectoryOptions) -> Result<Option<DirectoryOptions>> {
+        let Self { disk, registry, .. } = *self;
+        if let Some(saved) = find_path(disk, &registry.directories, &given.path) {
+            return self.locating(saved, given).map(Some);
+        }
+        let Ok((stat, label)) = inspect(disk, &given.path)? else { return Ok(None) };
+        let dir = &stat.canonical;
+        let is_named = |saved: &Directory| is_given(disk, self.given, &saved.path);
+        let is_selected = match label.as_deref().and_then(parse_label) {
+            // Another store may have got a removed disk. But if no directory fits, the root is the
+            // wrong one, and opening fails.
+            Some((store, _)) if store != registry.store => {
+                !registry.directories.iter().any(is_named)
+            }
+            Some((_, id)) => match registry.find(id) {
+                Some(saved) if is_named(saved) || !self.is_in_place(saved)? => {
+                    return self.locating(saved, given).map(Some);
+                }
+                // It was removed, unless the registry is older than the log. Opening fails then.
+                _ => self.continues_log(dir)?,
+            },
+            None if !holds_segments(disk, dir)? => false,
+            // A broker has continued the log there.
+            None if registry.directories.iter().all(is_named) => true,
+            None => {
+                let text = "the directory has segments, but is not one of the store: to add it, \
+                            give all directories of the store too";
+                return Err(Error::new(ErrorKind::Invalid, text).at(dir));
+            }
+        };
+        Ok(is_selected.then(|| given.clone()))
+    }
+
+    /// Returns `given` without the settings that would change the directory `saved`.
+    fn locating(&self, saved: &Directory, given: &DirectoryOptions) -> Result<DirectoryOptions> {
+        let role = new_role(saved, given);
+        // The file of the thresholds was lost, or creating the store was interrupted.
+        if given.thresholds.is_some() && self.disk.stat(&policy_path(self.root))?.is_none() {
+            return Ok(DirectoryOptions { role, ..given.clone() });
+        }
+        Ok(DirectoryOptions { role, ..DirectoryOptions::new(&given.path) })
+    }
+
+    /// Returns true if a directory is still at its saved path, and belongs to this root.
+    fn is_in_place(&self, saved: &Directory) -> Result<bool> {
+        let Ok((stat, Some(label))) = inspect(self.disk, &saved.path)? else { return Ok(false) };
+        Ok(parse_label(&label) == Some((self.registry.store, saved.id))
+            && is_labeled_for(self.disk, self.root, &stat.canonical)?)
+    }
+
+    /// Returns true if `dir` has a segment after all that the store has or has abandoned.
+    fn continues_log(&self, dir: &Path) -> Result<bool> {
+        let Registry { directories, lost, doubtful, .. } = self.registry;
+        let mut last = lost.iter().chain(doubtful).map(|range| range.end - 1).max();
+        for directory in directories {
+            last = last.max(self.last_base(&directory.path)?);
+        }
+        Ok(self.last_base(dir)? > last)
+    }
+
+    fn last_base(&self, dir: &Path) -> Result<Option<u64>> {
+        let entries = ok_unless_exhausted(self.disk.list(dir))?.unwrap_or_default();
+        let last = entries.iter().filter_map(|entry| parse_segment_file(&entry.name)).max();
+        Ok(last.map(|base| base.get()))
+    }
+}

@@ -452,7 +452,7 @@ export class Store {
   readonly token: number;
 
   /**
-   * Appends a message. A topic has 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`.
+   * Appends a message. A topic has 1 to 255 ASCII letters, digits, `%`, `|`, `_`, `-` and `.`.
    *
    * When this returns, the message survives a crash of the process. With `durability: 'group'` it
    * also survives a power failure, but the call blocks the event loop during the flush, and

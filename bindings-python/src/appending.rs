@@ -98,7 +98,7 @@ impl Store {
     /// store opened with durability="group", it also survives a power failure.
     ///
     /// Args:
-    ///     topic: The topic: 1 to 255 ASCII letters, digits, %, |, _ and -.
+    ///     topic: The topic: 1 to 255 ASCII letters, digits, dots, %, |, _ and -.
     ///     body: Bytes, a str, a dict or list for JSON, or a NewMessage.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
     ///     tags: The tags, by which consumers filter messages. Default: None.

@@ -150,7 +150,6 @@ impl Cursor {
     ///     reason: What failed. Its first 1024 bytes are kept. Default: None.
     ///
     /// Raises:
-    ///     InvalidError: %DLQ%NAME is not a valid topic.
     ///     CorruptError: The message is corrupt.
     ///     SpanlogError: Any error of ack or Store.append.
     #[pyo3(signature = (message, *, reason=None))]

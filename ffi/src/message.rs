@@ -24,7 +24,7 @@ pub struct spanlog_property<'a> {
 pub struct spanlog_message<'a> {
     /// sizeof(spanlog_message).
     pub struct_size: usize,
-    /// The topic: 1 to 255 ASCII letters, digits, '%', '|', '_' and '-'.
+    /// The topic: 1 to 255 ASCII letters, digits, '%', '|', '_', '-' and '.'.
     pub topic: In<'a, c_char>,
     /// The body. It may be empty.
     pub body: In<'a, c_void>,

@@ -130,6 +130,10 @@ impl Settings for Group {
 
     fn check_name(name: &str) -> Reply<()> {
         let text = "a group name must have 1 to 250 letters, digits, %, |, _ and -";
+        // RocketMQ refuses such a group, so its progress could not be handed over.
+        if name.contains('.') {
+            return Err(Refusal::new(Code::IllegalConsumerGroup, text));
+        }
         check_topic(name)
             .and_then(|()| check_topic(&format!("{DEAD_LETTER_PREFIX}{name}")))
             .map_err(|_| Refusal::new(Code::IllegalConsumerGroup, text))

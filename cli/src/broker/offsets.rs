@@ -29,8 +29,8 @@ impl Offsets {
         let mut changed = 0;
         for cursor in store.cursors()? {
             let CursorReport { topic, name, .. } = &cursor;
-            // Groups and topics have the same rules for names.
-            if check_topic(name).is_ok() {
+            // The name of a group is like a topic without dots.
+            if check_topic(name).is_ok() && !name.contains('.') {
                 let offsets = member(table, &format!("{topic}{SEPARATOR}{name}"));
                 changed += usize::from(advance(offsets, &cursor));
             } else {

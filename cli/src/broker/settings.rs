@@ -94,6 +94,9 @@ pub fn refused_topics(store: &Store) -> Outcome<Vec<String>> {
         } else if len > MAX_TOPIC_BYTES {
             reasons.push(too_long);
         }
+        if topic.contains('.') {
+            log::warn!("a broker loads the topic {topic}, but RocketMQ's producers refuse the dot");
+        }
         if queues > MAX_QUEUES {
             reasons
                 .push(format!("topic {topic} has {queues} queues, expected at most {MAX_QUEUES}"));

@@ -255,7 +255,7 @@ impl Cursors {
     /// # Errors
     /// `Invalid` if the cursor does not exist or a value is invalid, or any error of the disk.
     pub fn configure(&self, topic: &str, name: &str, options: &CursorOptions) -> Result<()> {
-        options.validate(name)?;
+        options.validate()?;
         // Held so that the cursor is not deleted meanwhile.
         let entries = self.entries.lock();
         self.journal()?;

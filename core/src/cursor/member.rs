@@ -71,7 +71,7 @@ impl Member {
     ) -> Result<Self> {
         let engine = &cursors.engine;
         engine.check_writable()?;
-        options.validate(name)?;
+        options.validate()?;
         check_topic(topic)?;
         engine.index_appended();
         let initial = initial_state(engine, topic, &options);

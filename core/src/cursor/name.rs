@@ -1,9 +1,14 @@
 //! Names of cursors and of their dead-letter topics.
 
+use spanlog_engine::base::crc::checksum;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::record::check_topic;
 
 /// Maximum length of a cursor's name.
 const MAX_NAME_BYTES: usize = 250;
+
+/// Characters of a name that a derived topic keeps. All versions of RocketMQ accept the result.
+const KEPT_CHARACTERS: usize = 100;
 
 /// Checks the name of a cursor.
 ///
@@ -19,7 +24,14 @@ pub fn check_name(name: &str) -> Result<()> {
     Err(Error::new(ErrorKind::Invalid, format!("cursor name {fault}: {name:?}")))
 }
 
-/// Returns the topic for messages that the cursor `name` could not process.
+/// Returns the topic for messages that the cursor `name` could not process. It is valid for each
+/// name (`FORMAT.md`, section 8).
 pub fn dead_letter_topic(name: &str) -> String {
-    format!("%DLQ%{name}")
+    let topic = format!("%DLQ%{name}");
+    if check_topic(&topic).is_ok() {
+        return topic;
+    }
+    let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '_' };
+    let kept: String = name.chars().take(KEPT_CHARACTERS).map(plain).collect();
+    format!("%DLQ%{kept}%{:08x}", checksum(name.as_bytes()))
 }

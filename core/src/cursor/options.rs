@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::record::check_topic;
 
-use crate::cursor::name::dead_letter_topic;
 use crate::cursor::settings::Settings;
 use crate::filter::PropertyFilter;
 
@@ -201,14 +199,8 @@ impl CursorOptions {
         Settings { visibility_ms, max_pending, max_attempts, by_priority, ordered }
     }
 
-    /// Checks the options of the cursor `name`.
-    pub(super) fn validate(&self, name: &str) -> Result<()> {
-        if self.settings().max_attempts().is_some() {
-            check_topic(&dead_letter_topic(name)).map_err(|error| {
-                let text = format!("the name of a cursor with max_attempts: {}", error.message());
-                Error::new(ErrorKind::Invalid, text)
-            })?;
-        }
+    /// Checks the options.
+    pub(super) fn validate(&self) -> Result<()> {
         let zeros = [
             ("visibility", self.visibility == Some(Duration::ZERO)),
             ("max_pending", self.max_pending == Some(0)),

@@ -220,7 +220,7 @@ impl Cursor {
     ///
     /// # Errors
     /// As [`Cursor::ack`], [`Store::read`](crate::Store::read) and
-    /// [`Store::append`](crate::Store::append), which fails if `%DLQ%NAME` is not a valid topic.
+    /// [`Store::append`](crate::Store::append).
     pub fn dead_letter(&self, lease: Lease, reason: Option<&str>) -> Result<()> {
         match self.0.get()? {
             Local(member) => member.dead_letter(lease, reason),

@@ -65,7 +65,7 @@ pub mod sys_flag {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Message<'a> {
-    /// The topic: 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`.
+    /// The topic: 1 to 255 ASCII letters, digits, `%`, `|`, `_`, `-` and `.`.
     pub topic: &'a str,
     /// The queue id within the topic, at most `i32::MAX`.
     pub queue: u32,

@@ -6,20 +6,22 @@ use crate::error::{Error, ErrorKind, Result};
 /// Topic in which RocketMQ keeps delayed messages until their delivery time.
 pub const DELAY_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
-/// The bytes that a topic may contain, the same as in RocketMQ's broker.
+/// The bytes that a topic may contain: those that RocketMQ's broker accepts, and the dot. Its store
+/// accepts any.
 const TOPIC_BYTES: [bool; 256] = {
     let mut allowed = [false; 256];
     let mut byte = 0;
     while byte < 128 {
         let b = byte as u8;
-        allowed[byte] = b.is_ascii_alphanumeric() || matches!(b, b'%' | b'|' | b'_' | b'-');
+        allowed[byte] = b.is_ascii_alphanumeric() || matches!(b, b'%' | b'|' | b'_' | b'-' | b'.');
         byte += 1;
     }
     allowed
 };
 
-/// Checks that a topic consists of 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`. A valid
-/// topic is also a safe directory name.
+/// Checks that a topic consists of 1 to 255 ASCII letters, digits, `%`, `|`, `_`, `-` and `.`, and
+/// does not begin with a dot. A valid topic is also a safe directory name, and differs from the
+/// hidden names that a store uses itself.
 ///
 /// # Errors
 /// [`ErrorKind::Invalid`], with the limit if the topic is too long, or with the offset of the first
@@ -31,7 +33,7 @@ pub fn check_topic(topic: &str) -> Result<()> {
     // The loop over a group is unrolled.
     let (groups, rest) = topic.as_bytes().as_chunks::<8>();
     let allowed = groups.iter().all(|group| all(group)) && all(rest);
-    if allowed && !topic.is_empty() && topic.len() <= MAX_TOPIC_BYTES {
+    if allowed && !topic.is_empty() && !topic.starts_with('.') && topic.len() <= MAX_TOPIC_BYTES {
         return Ok(());
     }
     Err(bad_topic(topic))
@@ -45,13 +47,16 @@ fn bad_topic(topic: &str) -> Error {
         return invalid(format!("the topic has {len} bytes, expected at most {MAX_TOPIC_BYTES}"))
             .with_limit(MAX_TOPIC_BYTES as u64);
     }
+    if topic.starts_with('.') {
+        return invalid("the topic begins with a dot".into()).with_offset(0);
+    }
     let is_allowed =
         |character| u8::try_from(character).is_ok_and(|byte| TOPIC_BYTES[usize::from(byte)]);
     match topic.char_indices().find(|&(_, character)| !is_allowed(character)) {
         None => invalid("the topic is empty".into()),
         Some((at, character)) => invalid(format!(
             "the topic has the invalid character {character:?} at byte {at}, expected letters, \
-             digits, '%', '|', '_' or '-'"
+             digits, '%', '|', '_', '-' or '.'"
         ))
         .with_offset(at as u64),
     }
@@ -66,8 +71,8 @@ pub fn is_directory_name(topic: &[u8]) -> bool {
     !has_separator && topic.len() <= MAX_TOPIC_BYTES && !matches!(topic, b"" | b"." | b"..")
 }
 
-/// Converts any name to a topic, such as a name of Kafka or MQTT with `.` or `/`. Different names
-/// give different topics.
+/// Converts any name to a topic, such as a name of MQTT with `/`. Different names give different
+/// topics.
 ///
 /// ASCII letters, digits, `_` and `-` are kept. Every other byte becomes `%` and two uppercase
 /// hexadecimal digits. So does the first letter of a system topic (that of delay levels,
@@ -143,6 +148,7 @@ mod tests {
             ("", None),
             (".", Some(0)),
             ("..", Some(0)),
+            (".spanlog", Some(0)),
             ("a/b", Some(1)),
             ("a\\b", Some(1)),
             ("ab\0", Some(2)),
@@ -161,7 +167,7 @@ mod tests {
                 .message()
                 .starts_with("the topic has the invalid character '/' at byte 1")
         );
-        for topic in ["%RETRY%group_one", "SCHEDULE_TOPIC_XXXX", "a|b-C_9%"] {
+        for topic in ["%RETRY%group_one", "SCHEDULE_TOPIC_XXXX", "a|b-C_9%", "a.b..c."] {
             assert!(check_topic(topic).is_ok(), "{topic}");
         }
     }

@@ -77,6 +77,10 @@ fn times_and_durations_have_one_notation() {
     for (words, arg) in flags() {
         let accepted = ["2026-11-30T08:00:00Z", "60000", "60s"].map(|text| accepts(&arg, text));
         match value_name(&arg).as_deref() {
+            // The bounds of a range can also be ages.
+            Some("TIME") if matches!(arg.get_long(), Some("since" | "until")) => {
+                assert_eq!(accepted, [true; 3], "{words} {arg:?}");
+            }
             Some("TIME") => assert_eq!(accepted, [true, true, false], "{words} {arg:?}"),
             Some("DURATION") => assert_eq!(accepted, [false, false, true], "{words} {arg:?}"),
             _ => assert_ne!(accepted, [true, true, false], "{words} {arg:?}"),

@@ -19,7 +19,7 @@ use spanlog::{Error, QueueOffset, Store};
 use self::name::CursorName;
 use crate::failure::{Failure, Outcome};
 use crate::lines::read_whole;
-use crate::message::{time_ms, time_text};
+use crate::message::{since_ms, time_text};
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
@@ -105,7 +105,7 @@ pub struct Reset {
         hide_possible_values = true)]
     to: Option<String>,
     /// Move to the first message stored at or after this time
-    #[arg(long, value_name = "TIME", value_parser = time_ms, group = "place")]
+    #[arg(long, value_name = "TIME", value_parser = since_ms, group = "place")]
     since: Option<i64>,
     /// Move to this queue offset in one queue
     #[arg(long, requires = "queue", group = "place")]
@@ -179,7 +179,7 @@ pub fn run(args: &CursorsArgs, output: &mut Output) -> Outcome<()> {
 impl Reset {
     fn run(&self, output: &mut Output) -> Outcome<()> {
         let (seek, place) = match (self.since, self.queue.zip(self.offset), self.to.as_deref()) {
-            (Some(time_ms), ..) => (Seek::Time { time_ms }, time_text(time_ms)),
+            (Some(since_ms), ..) => (Seek::Time { since_ms }, time_text(since_ms)),
             (_, Some((queue, offset)), _) => (
                 Seek::Offset { queue, offset: QueueOffset::new(offset) },
                 format!("offset {offset} in queue {queue}"),

@@ -24,7 +24,8 @@ Examples:
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
 segment_size, directories, segments, queues, offline, losses, refused, poisoned, maps.
 
-The store is opened read-only, so another process may write it at the same time.";
+The store is opened read-only, so another process may write it at the same time. Then, and after a
+crash, `flushed` is the position that was last saved; the log ends at `appended`.";
 
 /// The arguments of `spanlog inspect`.
 #[derive(Args, Debug)]
@@ -84,10 +85,14 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     };
     output.heading(&format!("Store {}", inspection.root.display()))?;
     let len = HumanBytes(watermarks.appended.since(watermarks.start));
+    let mut flushed = watermarks.flushed.to_string();
+    if watermarks.flushed < watermarks.appended {
+        flushed = format!("at least {flushed} (as last saved; the later records are valid too)");
+    }
     let rows = [
         ("state", state.to_owned()),
         ("start", watermarks.start.to_string()),
-        ("flushed", watermarks.flushed.to_string()),
+        ("flushed", flushed),
         ("indexed", watermarks.indexed.to_string()),
         ("appended", format!("{} (the log has {len})", watermarks.appended)),
         ("segment", format!("{} bytes", HumanCount(inspection.segment_size))),

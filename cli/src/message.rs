@@ -168,7 +168,7 @@ pub fn time_text(time_ms: i64) -> String {
     }
 }
 
-/// Parses the value of any flag that takes a time: RFC 3339, also with a space instead of the T,
+/// Parses the value of a flag that takes a time: RFC 3339, also with a space instead of the T,
 /// without a zone (UTC) or without a time of day, or milliseconds since 1970.
 ///
 /// # Errors
@@ -191,6 +191,29 @@ pub fn time_ms(text: &str) -> Result<i64, String> {
                 .to_owned()
         }),
     }
+}
+
+/// Parses the start of a range of times: like [`time_ms`], or a duration that ends now.
+///
+/// # Errors
+/// A description of the expected format.
+pub fn since_ms(text: &str) -> Result<i64, String> {
+    time_ms(text).or_else(|expected| {
+        let Ok(age) = spanlog::quantity::parse_duration(text) else {
+            let is_number = text.parse::<i64>().is_ok();
+            return Err(if is_number { expected } else { expected + ", or an age such as 1h" });
+        };
+        let time = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age);
+        Ok(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))
+    })
+}
+
+/// Parses the end of a range of times: like [`since_ms`], but a date includes its whole day.
+///
+/// # Errors
+/// A description of the expected format.
+pub fn until_ms(text: &str) -> Result<i64, String> {
+    rfc3339_ms(&format!("{text}T23:59:59.999")).map_or_else(|| since_ms(text), Ok)
 }
 
 fn rfc3339_ms(text: &str) -> Option<i64> {

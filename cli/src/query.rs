@@ -6,7 +6,7 @@ use spanlog::record::MessageView;
 use spanlog::{Error, ErrorKind, Position, Store};
 
 use crate::failure::{Failure, Outcome};
-use crate::message::{self, time_ms};
+use crate::message::{self, since_ms, until_ms};
 use crate::opening::StoreArgs;
 use crate::output::Output;
 
@@ -34,11 +34,11 @@ pub struct QueryArgs {
     /// What to search by
     #[arg(long, value_name = "TYPE", default_value = "key")]
     by: By,
-    /// Only messages stored at or after this time
-    #[arg(long, value_name = "TIME", value_parser = time_ms)]
+    /// Only messages stored at or after this time, or this long ago, as in 1h
+    #[arg(long, value_name = "TIME", value_parser = since_ms)]
     since: Option<i64>,
-    /// Only messages stored at or before this time
-    #[arg(long, value_name = "TIME", value_parser = time_ms)]
+    /// Only messages stored at or before this time; a date includes its day
+    #[arg(long, value_name = "TIME", value_parser = until_ms)]
     until: Option<i64>,
     /// Maximum number of messages
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..),

@@ -15,7 +15,7 @@ use spanlog::{ErrorKind, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::message::{self, Line, time_ms};
+use crate::message::{self, Line, since_ms, until_ms};
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
@@ -57,11 +57,11 @@ pub struct ReadArgs {
     /// Start at this queue offset in each queue [default: the first message]
     #[arg(long, group = "begin")]
     offset: Option<u64>,
-    /// Start with the first message stored at or after this time
-    #[arg(long, value_name = "TIME", value_parser = time_ms, group = "begin")]
+    /// Start with the first message stored at or after this time, or this long ago, as in 1h
+    #[arg(long, value_name = "TIME", value_parser = since_ms, group = "begin")]
     since: Option<i64>,
-    /// Stop before the first message stored after this time
-    #[arg(long, value_name = "TIME", value_parser = time_ms,
+    /// Print only messages stored at or before this time; a date includes its day
+    #[arg(long, value_name = "TIME", value_parser = until_ms,
         conflicts_with_all = ["last", "follow"])]
     until: Option<i64>,
     /// Start with the last N messages
@@ -176,22 +176,19 @@ impl ReadArgs {
         let max_messages = self.count.unwrap_or(u64::MAX);
         let bar = progress::bar(is_shown, Unit::Count, Some(total.min(max_messages)), "reading");
         let watch = store.watch_appended()?;
-        let mut merge = Merge::new(store, &self.tags, self.skip_damaged);
+        let mut merge = Merge::new(store, &self.tags, self.until, self.skip_damaged);
         let mut to_skip = merge.begin(queues, self.begin())?;
         loop {
             watch.clear_event()?;
             merge.refresh(self.queues(store)?);
             while tally.messages < max_messages && !interrupt.is_set() {
                 let step = merge.next(|view| {
-                    if self.until.is_some_and(|until| until < view.store_ms()) {
-                        return None;
-                    }
-                    Some(if to_skip == 0 { self.show(view, tally, output) } else { Ok(()) })
+                    if to_skip == 0 { self.show(view, tally, output) } else { Ok(()) }
                 })?;
                 match step {
-                    Step::Message(Some(shown)) => shown?,
+                    Step::Message(shown) => shown?,
                     Step::Failed(error) => tally.fail(error.into()),
-                    Step::Message(None) | Step::End => break,
+                    Step::End => break,
                 }
                 to_skip = to_skip.saturating_sub(1);
                 bar.inc(1);
@@ -210,6 +207,12 @@ impl ReadArgs {
     }
 
     fn show(&self, view: &MessageView<'_>, tally: &mut Tally, output: &mut Output) -> Outcome<()> {
+        // If the clock was set back, messages of other times are among those of the range.
+        if let Some(until) = self.until
+            && !(self.since.unwrap_or(i64::MIN)..=until).contains(&view.store_ms())
+        {
+            return Ok(());
+        }
         if self.condition.as_ref().is_some_and(|condition| !condition.matches(view)) {
             return Ok(());
         }

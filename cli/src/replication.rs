@@ -98,6 +98,7 @@ fn force_promotion(mut target: Target, apply: Apply, output: &mut Output) -> Out
     target.options.read_only = !apply.is_given;
     target.options.shared = true;
     let store = target.open_existing(output)?;
+    let was_leading = store.replication()?.state == ReplicationState::Leading;
     if apply.is_given {
         store.promote(true).map_err(|error| Failure::from(error).without_hint())?;
     }
@@ -106,8 +107,11 @@ fn force_promotion(mut target: Target, apply: Apply, output: &mut Output) -> Out
     let verb = apply.tense("would lead", "leads");
     let effect = apply.tense("would be", "are");
     let end = report.flushed;
-    let text =
-        format!("the store {verb} from position {end}; messages that it lacks {effect} lost");
+    let text = if was_leading {
+        "the store already leads; a promotion changes nothing".to_owned()
+    } else {
+        format!("the store {verb} from position {end}; messages that it lacks {effect} lost")
+    };
     apply.report(store.root(), to_json(&report), text, output)
 }
 

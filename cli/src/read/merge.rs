@@ -57,6 +57,21 @@ impl Begin {
     }
 }
 
+/// Returns the offset after the last message of a queue that was stored at or before `time_ms`.
+fn end_at(store: &Store, row: &QueueReport, time_ms: i64) -> Result<QueueOffset> {
+    let seek = |time_ms, boundary| store.offset_at(&row.topic, row.queue, time_ms, boundary);
+    let end = match seek(time_ms, Boundary::Upper) {
+        // This is also the result if all messages are later.
+        Ok(last) if last == row.bounds.min => seek(time_ms.saturating_add(1), Boundary::Lower),
+        last => last.map(|last| last + 1),
+    };
+    match end {
+        // A message whose time cannot be read may be in the range. Reading reports it in its turn.
+        Err(error) if is_local(&error) => Ok(row.bounds.max),
+        end => end,
+    }
+}
+
 /// Returns the offset `count` messages before the end of the queue, or its first offset.
 fn before(row: &QueueReport, count: u64) -> QueueOffset {
     row.bounds.min.max(QueueOffset::new(row.bounds.max.get().saturating_sub(count)))
@@ -116,6 +131,8 @@ pub struct Merge<'a> {
     heads: BinaryHeap<Reverse<(Position, usize)>>,
     /// Numbers of the cursors whose next message is not fetched yet.
     empty: Vec<usize>,
+    /// Each queue ends with its last message that was stored at or before this time.
+    until_ms: Option<i64>,
     skips_damage: bool,
 }
 
@@ -124,6 +141,8 @@ struct Cursor {
     topic: String,
     queue: u32,
     next: QueueOffset,
+    /// The offset at which to stop, if there is one.
+    end: Option<QueueOffset>,
     batch: Option<Batch>,
     /// Number of messages of the batch that were already returned.
     returned: usize,
@@ -132,11 +151,16 @@ struct Cursor {
 impl<'a> Merge<'a> {
     /// Creates a stream without queues. It verifies checksums. With `skips_damage`, a message that
     /// cannot be read becomes [`Step::Failed`] instead of ending the stream.
-    pub fn new(store: &'a Store, filter: &'a TagFilter, skips_damage: bool) -> Self {
+    pub fn new(
+        store: &'a Store,
+        filter: &'a TagFilter,
+        until_ms: Option<i64>,
+        skips_damage: bool,
+    ) -> Self {
         let cursors = Vec::new();
         let heads = BinaryHeap::new();
         let empty = Vec::new();
-        Self { store, filter, cursors, heads, empty, skips_damage }
+        Self { store, filter, cursors, heads, empty, until_ms, skips_damage }
     }
 
     /// Adds queues. Returns the number of messages to skip at the start of the stream: for
@@ -146,7 +170,11 @@ impl<'a> Merge<'a> {
         for row in queues {
             let (next, count) = begin.offset(self.store, row, self.filter)?;
             all += count;
-            self.add(row, next);
+            let end = match self.until_ms {
+                Some(time_ms) => Some(end_at(self.store, row, time_ms)?),
+                None => None,
+            };
+            self.add(row, next, end);
         }
         match begin {
             Begin::Last(last) => Ok(all.saturating_sub(last)),
@@ -159,18 +187,18 @@ impl<'a> Merge<'a> {
         for row in queues {
             let is_known = |cursor: &Cursor| cursor.topic == row.topic && cursor.queue == row.queue;
             if !self.cursors.iter().any(is_known) {
-                self.add(&row, row.bounds.min);
+                self.add(&row, row.bounds.min, None);
             }
         }
         let has_head = |at: &usize| self.heads.iter().any(|Reverse((_, other))| other == at);
         self.empty = (0..self.cursors.len()).filter(|at| !has_head(at)).collect();
     }
 
-    fn add(&mut self, row: &QueueReport, next: QueueOffset) {
+    fn add(&mut self, row: &QueueReport, next: QueueOffset, end: Option<QueueOffset>) {
         let topic = row.topic.clone();
         let queue = row.queue;
         self.empty.push(self.cursors.len());
-        self.cursors.push(Cursor { topic, queue, next, batch: None, returned: 0 });
+        self.cursors.push(Cursor { topic, queue, next, end, batch: None, returned: 0 });
     }
 
     /// Calls `visit` for the next message.
@@ -220,7 +248,12 @@ impl Cursor {
     /// Returns the position of the next fetched message.
     fn head(&self) -> Option<Position> {
         let batch = self.batch.as_ref()?;
-        Some(batch.get(self.returned)?.position())
+        let stored = batch.get(self.returned)?;
+        self.includes(stored.queue_offset()).then(|| stored.position())
+    }
+
+    fn includes(&self, offset: QueueOffset) -> bool {
+        self.end.is_none_or(|end| offset < end)
     }
 
     /// Fetches the next batch with matching messages. Returns the position of its first message, or
@@ -228,6 +261,9 @@ impl Cursor {
     fn fetch(&mut self, store: &Store, filter: &TagFilter) -> Result<Option<Position>> {
         loop {
             self.batch = None;
+            if !self.includes(self.next) {
+                return Ok(None);
+            }
             let topic = &self.topic;
             let queue = self.queue;
             let limits = ReadLimits::new();

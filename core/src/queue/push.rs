@@ -84,6 +84,7 @@ impl RecordQueue {
         match bodies.iter().find(|body| body.len() as u64 > limit) {
             None => Ok(()),
             Some(long) => Err(Error::new(ErrorKind::TooLarge, "the record is too long")
+                .with_advice("the options max_record and capacity limit it")
                 .with_offset(long.len() as u64)
                 .with_limit(limit)),
         }
@@ -143,6 +144,7 @@ impl RecordQueue {
         if end - at > max {
             let text = "the records of one push exceed the capacity of the queue";
             let error = Error::new(ErrorKind::TooLarge, text).with_offset(end - at);
+            let error = error.with_advice("push fewer at once, or raise the option capacity");
             return Err(error.with_limit(max));
         }
         let limit = self.limit.load(Ordering::Acquire);
@@ -151,6 +153,7 @@ impl RecordQueue {
         }
         let text = "the queue is full: the slowest reader has not acknowledged enough records";
         Err(Error::new(ErrorKind::Full, text)
+            .with_advice("raise the option capacity, or set on_full")
             .at(&self.root)
             .with_offset(end.get())
             .with_limit(limit))

@@ -125,7 +125,8 @@ impl Log {
         let _state = wait_while(&self.acks.changed, state, timeout, |_| self.lacks_followers());
         if self.lacks_followers() {
             let text = format!("nothing was written: too few followers are in sync ({timeout:?})");
-            return Err(Error::new(ErrorKind::Offline, text));
+            let advice = "start the followers, or lower the option min_followers";
+            return Err(Error::new(ErrorKind::Offline, text).with_advice(advice));
         }
         Ok(())
     }
@@ -253,7 +254,8 @@ impl Log {
             } else if deadline.remaining().is_zero() {
                 state.waiters.retain(|(_, other)| !Arc::ptr_eq(other, &waiter));
                 let text = format!("followers have not acknowledged the write within {timeout:?}");
-                return Err(Error::new(ErrorKind::Unreplicated, text));
+                let advice = "if they are only slow, raise the option replication_timeout";
+                return Err(Error::new(ErrorKind::Unreplicated, text).with_advice(advice));
             } else {
                 state.waiters.push((end, Arc::clone(&waiter)));
                 drop(state);

@@ -183,6 +183,7 @@ impl Log {
         let limit = segment.len_bytes() - PADDING_BYTES;
         if size > limit {
             return Err(Error::new(ErrorKind::TooLarge, "the records do not fit in a segment")
+                .with_advice("append fewer at once, or create the store with a larger segment_size")
                 .with_offset(size)
                 .with_limit(limit));
         }

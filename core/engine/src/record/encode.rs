@@ -67,12 +67,14 @@ pub fn record_bytes(message: &Message<'_>, encoding: &Encoding) -> Result<usize>
 pub(crate) fn checked_bytes(message: &Message<'_>, encoding: &Encoding) -> Result<usize> {
     check_numbers(message)?;
     let body = message.body.len();
-    check_size("body", body, u64::from(encoding.max_body))?;
+    check_size("body", body, u64::from(encoding.max_body))
+        .map_err(|error| error.with_advice("raise the option max_body"))?;
     let properties = property_bytes(message, encoding)?;
     check_size("property string", properties, MAX_PROPERTIES_BYTES as u64)?;
     let topic = topic_width(message.topic) + message.topic.len();
     let record = header_bytes(host_flags(message, encoding)) + body + topic + 2 + properties;
-    check_size("record", record, encoding.max_record.min(i32::MAX as u64))?;
+    check_size("record", record, encoding.max_record.min(i32::MAX as u64))
+        .map_err(|error| error.with_advice("create the store with a larger segment_size"))?;
     Ok(record)
 }
 

@@ -47,6 +47,7 @@ impl Survey {
         }
         let text = "the log is shorter than expected: segments or a directory are missing";
         Err(Error::new(ErrorKind::Offline, text)
+            .with_advice("the option allow_offline opens the store without them")
             .at(&self.root)
             .with_range(end.get()..expected.get()))
     }

@@ -146,6 +146,7 @@ impl Survey {
         {
             let text = "segments are missing: check that all directories are listed";
             return Err(Error::new(ErrorKind::Offline, text)
+                .with_advice("the option allow_offline opens the store without them")
                 .at(root)
                 .with_range(gap.start.get()..gap.end.get()));
         }

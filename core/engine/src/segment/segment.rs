@@ -632,6 +632,7 @@ impl Budget {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Full, "all mappings are in use; release a batch or slice")
+            .with_advice("or raise the option max_maps")
             .with_limit(self.max as u64))
     }
 

@@ -179,7 +179,7 @@ pub fn run(args: &CursorsArgs, output: &mut Output) -> Outcome<()> {
 impl Reset {
     fn run(&self, output: &mut Output) -> Outcome<()> {
         let (seek, place) = match (self.since, self.queue.zip(self.offset), self.to.as_deref()) {
-            (Some(since_ms), ..) => (Seek::Time { since_ms }, time_text(since_ms)),
+            (Some(time_ms), ..) => (Seek::Time { time_ms }, time_text(time_ms)),
             (_, Some((queue, offset)), _) => (
                 Seek::Offset { queue, offset: QueueOffset::new(offset) },
                 format!("offset {offset} in queue {queue}"),

@@ -18,6 +18,7 @@ use spanlog::report::Replication;
 use spanlog::{ErrorKind, Options, Store};
 use spanlog_etcd::{Agent, EtcdArgs};
 
+use crate::directory::NewPaths;
 use crate::failure::{Cause, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::opening::{StoreArgs, Target};
@@ -119,9 +120,13 @@ pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
         }
     }
     target.options = target.options.shared(true).deliver(true);
+    let mut new_paths = Some(NewPaths::find(&target.root, &target.options.directories));
     let printed = String::new();
     let mut server = Server { args, target, interrupt, output, printed, poisoned: None };
     while let Some(store) = server.open()? {
+        if let Some(paths) = new_paths.take() {
+            paths.warn("store", "spanlog init");
+        }
         let store = Arc::new(store);
         let outcome = server.serve(&store);
         let closed = store.close();

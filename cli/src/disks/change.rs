@@ -51,6 +51,7 @@ Examples:
 Roles:
   read-write  receives new segments
   cold        receives old segments from the other directories
+  retiring    receives no new segments, and keeps its own until they expire
   draining    its segments move to the other directories while the store is open;
               `spanlog disks drain` sets this role and waits until the directory is empty
   read-only   is never changed; its segments and all later ones are never deleted

@@ -39,7 +39,7 @@ fn of_broker(version: &str) -> Cli {
 fn files_are_written_and_the_printed_lines_pass_the_check() {
     let cli = Cli::filled(900);
     import(&cli, &json!({"web@billing": {"0": 7, "2": 300}}));
-    cli.run("recover --apply --directory @/a=draining --directory @/b").text();
+    cli.run("config --directory @/a=draining").text();
     let text = cli.run("rocketmq hand-over").text();
     let expected = "# spanlog updated 1 topic and the offsets of 1 cursor\n\
         storePathRootDir=@store\nstorePathCommitLog=@a,@b\nreadOnlyCommitLogStorePaths=@a\n\

@@ -57,7 +57,9 @@ fn commands_join_a_program_that_shares_the_store() {
     assert!(cli.run("config --max-body 1KiB").text().contains("from the next opening on"));
 
     let append = "append --topic t --directory @/a=draining --directory @/b --directory @/c tea";
-    assert!(cli.run(append).stderr.contains("changed from read-write to draining"));
+    assert!(cli.run(append).stderr.contains("ignoring the role draining"));
+    let changes = cli.run("config --directory @/a=draining --directory @/c").text();
+    assert!(changes.contains("changed from read-write to draining"));
     let roles: Vec<_> = program.disks().unwrap().iter().map(|disk| disk.role).collect();
     assert_eq!(roles[..3], [Role::Draining, Role::ReadWrite, Role::ReadWrite]);
     assert_eq!(cli.run("clean --apply --min-age 0s --json").object()["deleted"], 9);
@@ -117,4 +119,38 @@ fn queue_is_configured_while_a_program_uses_it() {
     cli.run("queue config --capacity 32KiB").text();
     program.push(&[0; 1000]).unwrap();
     assert_eq!(cli.run("queue config --json").object()["options"]["capacity"], "32KiB");
+}
+
+#[test]
+fn nothing_is_created_without_a_warning() {
+    let cli = Cli::new();
+    for line in ["append --root @/typo --topic t tea", "queue push --root @/queue tea"] {
+        assert!(cli.run(line).created.contains(&cli.text("")), "{line}");
+        assert_eq!(cli.run(line).created, "");
+        let mistyped = cli.run(&format!("{line} --directory @/nowhere"));
+        assert!(mistyped.stderr.contains("nowhere") && !cli.path("nowhere").exists());
+    }
+    assert_eq!(cli.run("init").created, "");
+}
+
+#[test]
+fn read_only_path_of_a_broker_keeps_its_segments_and_gets_no_more() {
+    let cli = Cli::filled(900);
+    let append = |closed: &str| {
+        let text = format!(
+            "storePathRootDir=@store\nstorePathCommitLog=@a,@b\n\
+             readOnlyCommitLogStorePaths=@{closed}\n"
+        );
+        std::fs::write(cli.path("conf"), text.replace('@', &cli.text(""))).unwrap();
+        let lines = "tea\n".repeat(2000);
+        cli.run_with("append --conf @/conf --topic web --lines", lines.as_bytes())
+    };
+    let first = || cli.run("inspect --json").object()["directories"][0].clone();
+    let before = first();
+    append("a").text_with_warnings();
+    cli.run("disks rebalance --apply").text();
+    assert_eq!(first()["role"], "retiring");
+    assert_eq!(first()["segments"], before["segments"]);
+    assert!(append("nowhere").stderr.contains("nowhere"));
+    assert!(!cli.path("nowhere").exists());
 }

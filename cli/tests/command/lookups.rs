@@ -1,6 +1,10 @@
 //! Tests for finding messages by tag, time, key, ID and position.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
+use spanlog::disk::{Clock, OsDisk};
+use spanlog::{Message, Options, Store};
 
 use crate::run::{Cli, run_with};
 
@@ -123,4 +127,30 @@ fn query_does_not_create_index_files() {
     let before = names(&cli);
     cli.run("query --topic t all").text();
     assert_eq!(names(&cli), before);
+}
+
+#[test]
+fn range_of_times_has_whole_days_and_ignores_what_is_outside() {
+    const DAY_MS: i64 = 86_400_000;
+    let cli = Cli::new();
+    // 2023-11-14, in the evening. The clock is set back once.
+    let clock = Arc::new(Clock::manual(1_700_000_000_000));
+    let options = Options::new().segment_size(1 << 16).background(false);
+    let disk = Arc::new(OsDisk::new());
+    let store = Store::open_on(disk, Arc::clone(&clock), cli.path("store"), options).unwrap();
+    for (body, days) in [("first", 1), ("later", -1), ("second", 1), ("damaged", 0), ("last", 0)] {
+        store.append(&Message::new("t", 0, body.as_bytes())).unwrap();
+        clock.advance(days * DAY_MS);
+    }
+    let segment = store.segments().unwrap().remove(0).path;
+    store.close().unwrap();
+    let mut bytes = std::fs::read(&segment).unwrap();
+    let at = bytes.windows(7).position(|window| window == b"damaged").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+    let day = cli.run("read --bodies --since 2023-11-14 --until 2023-11-14");
+    assert_eq!(day.text(), "first\nsecond\n");
+    assert_eq!(cli.run("read --until 2023-11-13").text(), "");
+    cli.run("append --topic t new").text_with_warnings();
+    assert_eq!(cli.run("read --bodies --since 1h").text(), "new\n");
 }

@@ -225,3 +225,12 @@ fn slaves_with_another_log_are_refused_with_a_reason() {
     leader.slave(0).read_exact(&mut position).unwrap();
     assert_eq!(u64::from_be_bytes(position), 4096);
 }
+
+#[test]
+fn forced_promotion_of_a_leader_warns_of_no_loss() {
+    let cli = Cli::filled(3);
+    for line in ["replication promote --force", "replication promote --force --apply"] {
+        let text = cli.run(line).text();
+        assert!(text.starts_with("the store already leads"), "{text}");
+    }
+}

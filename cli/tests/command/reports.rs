@@ -169,7 +169,7 @@ fn destroy_keeps_files_of_others() {
 #[test]
 fn path_option_sets_directory_role() {
     let cli = Cli::filled(10);
-    cli.run("append --directory @/a=draining --directory @/b --topic t x").text();
+    cli.run("config --directory @/a=draining").text();
     let found = cli.run("inspect --json").object();
     let role = |at: usize| found["directories"][at]["role"].clone();
     assert_eq!((role(0), role(1)), (json!("draining"), json!("read-write")));
@@ -179,8 +179,8 @@ fn path_option_sets_directory_role() {
 #[test]
 fn path_option_sets_directory_thresholds() {
     let cli = Cli::filled(10);
-    let line = "disks --directory @/a=force:80%,refuse:1GiB --directory @/b --json";
-    let found = cli.run(line).object()["directories"].clone();
+    cli.run("config --directory @/a=force:80%,refuse:1GiB").text();
+    let found = cli.run("disks --json").object()["directories"].clone();
     let thresholds = |at: usize| {
         let thresholds = &found[at]["thresholds"];
         (thresholds["force"].clone(), thresholds["refuse_free_bytes"].clone())

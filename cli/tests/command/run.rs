@@ -15,6 +15,8 @@ pub struct CommandOutput {
     pub code: i32,
     pub stdout: Vec<u8>,
     pub stderr: String,
+    /// The warnings that a store or queue was created. They are not part of `stderr`.
+    pub created: String,
 }
 
 /// A temporary directory with a store named `store`.
@@ -71,7 +73,14 @@ pub fn run_with<S: AsRef<OsStr>>(args: &[S], input: &[u8]) -> CommandOutput {
     let output = child.wait_with_output().unwrap();
     writer.join().unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
-    CommandOutput { code: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr }
+    let (created, stderr) =
+        stderr.split_inclusive('\n').partition(|line| line.contains("created a new "));
+    CommandOutput {
+        created,
+        code: output.status.code().unwrap_or(-1),
+        stdout: output.stdout,
+        stderr,
+    }
 }
 
 impl CommandOutput {

@@ -170,11 +170,12 @@ impl Queue {
     }
 
     /// Changes saved options, durably and for all processes, and returns the changes. Those that
-    /// are not given stay as they are. Given directories get their roles and thresholds.
+    /// are not given stay as they are. Given directories get their roles and thresholds, and new
+    /// ones are added.
     ///
     /// # Errors
     /// * [`ErrorKind::Invalid`]: a value is invalid, an option is not one that is saved, the
-    ///   capacity is less than the segments in use, a directory is new or would become read-only,
+    ///   capacity is less than the segments in use, a directory would become read-only,
     ///   or the queue was opened read-only.
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the change cannot be saved. [`Queue::options`]
     ///   shows what is in force.

@@ -12,7 +12,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::{OptionScope, Table};
+use spanlog_engine::options::OptionScope;
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::queue::{LeasingReader, LocalQueue, OnFull, QueueOptions, ReaderStat, RecordQueue};

@@ -16,7 +16,7 @@ use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk, random_number};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::socket_path;
-use spanlog_engine::options::{OptionScope, Table};
+use spanlog_engine::options::OptionScope;
 use spanlog_engine::read::{KeyQuery, ReadLimits};
 use spanlog_engine::record::{Message, MessageView, UniqueId, UniqueIds, property};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};

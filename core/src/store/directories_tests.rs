@@ -61,6 +61,7 @@ fn log_cannot_continue_in_read_only_directory() {
             DirectoryOptions::new("/d0").role(Role::ReadOnly),
             DirectoryOptions::new("/d1").role(Role::ReadWrite),
         ],
+        adopt: true,
         ..options
     };
     let refused = open(&disk, fixed(options(Role::Draining))).unwrap_err();

@@ -45,11 +45,37 @@ pub fn change_directories(world: &mut World) -> Checked {
     };
     world.note(format!("  {what}: {}", describe(&outcome)));
     world.update_dirs()?;
+    if outcome.is_ok() && world.past_faults.is_empty() {
+        check_restart_undoes_nothing(world)?;
+    }
     match outcome {
         // The directory is a duplicate, the only one, or still in use.
         Err(error) if error.kind() == ErrorKind::Invalid => Ok(()),
         outcome => Ok(outcome?),
     }
+}
+
+/// Restarts a program that gives an outdated list of directories, on a copy of the disks.
+fn check_restart_undoes_nothing(world: &World) -> Checked {
+    let roles = |store: &Store| -> Checked<Vec<_>> {
+        Ok(store.disks()?.into_iter().map(|disk| (disk.path, disk.role)).collect())
+    };
+    let copy = FaultDisk::new(Arc::new(world.mem.kill()));
+    let mut options = world.options.clone().shared(false);
+    let saved = roles(&world.open_on(&copy, options.clone().read_only(true))?)?;
+    for at in 0..MAX_DIRS / 2 {
+        options = options.directory(DirectoryOptions::new(dir_path(at)).role(Role::ReadWrite));
+    }
+    let restarted = match world.open_on(&copy, options) {
+        // The log ends in a directory whose role is read-only: see `spawn_owner`.
+        Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => {
+            return Ok(());
+        }
+        opened => Liveness.require("restart with other directories", opened)?,
+    };
+    let found = roles(&restarted)?;
+    ensure!(Liveness, found == saved, "a restart has changed {saved:?} to {found:?}");
+    Ok(())
 }
 
 /// Starts a client, closes one, or closes the owner so that a client takes over.

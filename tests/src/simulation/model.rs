@@ -17,13 +17,13 @@ use super::view::View;
 pub const JOBS: &str = "jobs";
 
 /// All topics.
-pub const TOPICS: [&str; 2] = [JOBS, "orders"];
+pub const TOPICS: [&str; 2] = [JOBS, "new.eu"];
 
 /// The cursor that takes the jobs.
-pub const CURSOR: &str = "workers";
+pub const CURSOR: &str = "my.team";
 
 /// The topic of that cursor's dead letters.
-pub const DEAD_LETTERS: &str = "%DLQ%workers";
+pub const DEAD_LETTERS: &str = "%DLQ%my.team";
 
 /// The property of a job that was sent back from the dead letters.
 pub const REDRIVEN: &str = "REDRIVEN_TO";

@@ -296,7 +296,7 @@ impl World {
                 let disks = self.open_on(&self.healthy_disk(), reader)?.disks()?;
                 let writable = |path| DirectoryOptions::new(path).role(Role::ReadWrite);
                 let dirs = disks.into_iter().map(|disk| writable(disk.path));
-                self.spawn(dirs.fold(self.options.clone(), Options::directory))
+                self.spawn(dirs.fold(self.options.clone().adopt(true), Options::directory))
             }
             outcome => outcome,
         }

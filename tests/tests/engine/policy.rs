@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::{DirectoryOptions, OnFull};
+use spanlog::config::{DirectoryOptions, OnFull, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
 use spanlog::report::Usage;
@@ -272,4 +272,59 @@ fn client_of_a_queue_changes_options_through_the_owner() {
     owner.configure(&QueueOptions::new().capacity(16 * 4096)).unwrap();
     owner.close().unwrap();
     assert_eq!(client.stat().unwrap().capacity_segments, 16);
+}
+
+#[test]
+fn restart_undoes_nothing_that_an_operator_did() {
+    for is_client in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let given = |text| format!("directory={}", path(text).display());
+        let start = |retention| {
+            let list = ["a", "b=read-write,force:80%"].map(given);
+            let texts = ["shared=true", "segment_size=4KiB", retention, &list[0], &list[1]];
+            Store::open(path("root"), parsed(&texts)).unwrap()
+        };
+        let first = start("retention=1h");
+        append(&first, 0..50);
+        first.add_directory(&path("c").into()).unwrap();
+        first.drain(path("a")).and_then(|()| first.remove_directory(path("a"))).unwrap();
+        std::fs::remove_dir_all(path("a")).unwrap();
+        first.configure(&parsed(&["retention=30d", &given("b=cold,force:82%")])).unwrap();
+        spanlog::repair::Verification::of(&first).unwrap();
+        if !is_client {
+            first.close().unwrap();
+        }
+
+        let second = start("retention=1h");
+        first.close().unwrap();
+        let disks = second.disks().unwrap();
+        let found: Vec<_> = disks.iter().map(|disk| (disk.role, disk.thresholds.force)).collect();
+        assert_eq!(found, [(Role::Cold, 0.82), (Role::ReadWrite, 0.85)]);
+        assert!(!path("a").exists());
+        assert_eq!(second.options().get("retention").unwrap(), "30d");
+        check(&second, 0..50);
+        // The example of the README can run twice.
+        second.drain(path("a")).and_then(|()| second.remove_directory(path("a"))).unwrap();
+        // A new release of the program means its new value, once.
+        assert_eq!(start("retention=2h").options().get("retention").unwrap(), "2h");
+        second.configure(&parsed(&["retention=9d"])).unwrap();
+        assert_eq!(start("retention=2h").options().get("retention").unwrap(), "9d");
+    }
+}
+
+#[test]
+fn queue_keeps_the_directory_and_the_capacity_of_an_operator() {
+    let disk = Arc::new(MemDisk::new());
+    let given = || QueueOptions::new().segment_size(4096).capacity(4 * 4096).directory("/a");
+    let queue = open_queue(&disk, given());
+    queue.configure(&QueueOptions::new().capacity(8 * 4096).directory("/b")).unwrap();
+    for _ in 0..24 {
+        queue.push(&[7; 1000]).unwrap();
+    }
+    queue.close().unwrap();
+    assert!(!disk.list(Path::new("/b")).unwrap().is_empty());
+    let queue = open_queue(&disk, given().directory("/mistyped"));
+    assert_eq!(queue.pop_many(100, 1 << 20, Duration::ZERO).unwrap().len(), 24);
+    assert!(disk.stat(Path::new("/mistyped")).unwrap().is_none());
 }

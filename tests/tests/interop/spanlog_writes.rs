@@ -33,6 +33,27 @@ fn rocketmq_reads_a_closed_store() {
     }
 }
 
+#[test]
+fn rocketmq_reads_and_recovers_topics_with_dots() {
+    let Some(oracle) = Oracle::find() else { return };
+    let world = World::new();
+    let store = world.open(Placement::Rocketmq);
+    for topic in ["orders.created", "%DLQ%shop.mailer", "a..b."] {
+        store.append(&Message::new(topic, 0, b"tea")).unwrap();
+    }
+    let killed = world.snapshot();
+    let answer = read_contents(&store);
+    assert_eq!(count(&answer), 3);
+    store.close().expect("close failed");
+    for version in Version::ALL {
+        world.check_read(&oracle, version, &answer);
+    }
+    for version in Version::ALL {
+        world.restore(&killed);
+        world.check_recovered(&oracle, version, &answer);
+    }
+}
+
 /// Draining twice leaves a segment that has only a padding, and an empty one after it.
 #[test]
 fn rocketmq_reads_a_store_whose_segments_were_moved() {

@@ -322,7 +322,7 @@ fn a_directory_that_becomes_read_only_is_skipped() {
     // Reopen with the disk still read-only and declared as read-only.
     let path = victim.dir().join("log");
     let mut options = options(&dirs.iter().copied().filter(|dir| *dir != path).collect::<Vec<_>>());
-    options = options.directory(DirectoryOptions::new(&path).role(Role::ReadOnly));
+    options = options.directory(DirectoryOptions::new(&path).role(Role::ReadOnly)).adopt(true);
     let store = Store::open(dir.path().join("root"), options).unwrap();
     append(&store, 2400..2800);
     check(&store, 0..2800);

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::OnDamage;
+use spanlog::config::{OnDamage, Role};
 use spanlog::disk::{Clock, Disk, MemDisk, OsDisk};
 use spanlog::embedding::{Next, Task};
-use spanlog::repair::Verification;
+use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
     ReadLimits, Receipt, Result, Store,
@@ -420,4 +420,42 @@ fn crash_at_any_operation_of_growth_loses_no_durable_message() {
             return assert_eq!(durable, 11);
         }
     }
+}
+
+#[test]
+fn small_store_stays_small_when_its_segments_end_early_or_are_copied() {
+    let disk = Arc::new(FaultDisk::new(memory(100 * GIB)));
+    let options = || defaults().segment_size(128 * MIB).cold_after(Duration::ZERO).move_rate(0);
+    let check_small = |step: &str| {
+        let used = disk.space(Path::new("/")).unwrap().used;
+        assert!(used < 64 * MIB, "{used} bytes after {step}");
+    };
+    let store = open(&disk, options().directory("/a:/b:/c:/d")).unwrap();
+    append(&store, 0).unwrap();
+    store.drain("/a").unwrap();
+    append(&store, 1).unwrap();
+    run_tasks(&store);
+    check_small("draining");
+
+    append(&store, 2).unwrap();
+    let last = || store.segments().unwrap().pop().unwrap().path;
+    let failed = last();
+    disk.fail_nth(Operation::Sync, 1, Failure::Io);
+    store.flush().unwrap();
+    assert_ne!(last(), failed);
+    append_all(&store, 3..12);
+    check_small("a failover");
+
+    store.set_role("/a", Role::Cold).unwrap();
+    run_tasks(&store);
+    store.rebalance().unwrap();
+    assert_eq!(count(&store), 12);
+    check_small("moving");
+
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let backup = Store::open_on(Arc::clone(&disk) as _, clock, "/backup", options()).unwrap();
+    let mut copy = StoreCopy::new(&store, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    check_small("copying a trimmed store");
 }

@@ -1734,8 +1734,8 @@ export class Delivery implements Iterable<Message> {
  */
 export interface Options {
   /**
-   * Directories for segment files; for an existing store, give either none or all that it has.
-   * Default: the registered directories, or `commitlog` in the root of a new store.
+   * Directories for the segment files of a new store. An existing store uses its saved ones, and
+   * warns of others. Default: `commitlog` in the root.
    */
   directories?: readonly (string | URL | Directory)[];
   // Generated from Options::LIST (interface):
@@ -1855,7 +1855,8 @@ export interface Options {
   allowOffline?: boolean;
   /**
    * Whether to take over the segment directories if the store's registry is missing or corrupt, or
-   * if the store is a copy whose original still uses them. Default: `false`.
+   * if the store is a copy whose original still uses them. The given directories are added, and get
+   * the given roles. Default: `false`.
    */
   adopt?: boolean;
   /**
@@ -2541,6 +2542,14 @@ export type JobState =
   /** A dead letter that was neither sent back nor purged. */
   | 'dead';
 
+/** What has become of the options with which a client has opened a shared store or queue. */
+export interface Joined {
+  /**  */
+  changes: OptionChange[];
+  /**  */
+  warnings: string[];
+}
+
 /** Lag of a cursor: the messages that it has not acknowledged. */
 export interface Lag {
   /** Number of messages. */
@@ -3045,7 +3054,12 @@ export type Role =
    * For large, slow disks: receives the segments of read-write directories after `coldAfter`, or
    * earlier if their disk is above `clean`. Receives new segments only if those cannot.
    */
-  | 'cold';
+  | 'cold'
+  /**
+   * Receives no new segments, and keeps those that it has until retention deletes them, like a path
+   * in RocketMQ's `readOnlyCommitLogStorePaths`.
+   */
+  | 'retiring';
 
 /** The decision about one segment. */
 export interface SegmentDecision {

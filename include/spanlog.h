@@ -416,6 +416,11 @@ SPANLOG_ENUM(spanlog_role) {
      * or earlier if their disk is above `clean`. Receives new segments only if those cannot.
      */
     SPANLOG_ROLE_COLD = 4,
+    /**
+     * Receives no new segments, and keeps those that it has until retention deletes them, like a
+     * path in RocketMQ's `readOnlyCommitLogStorePaths`.
+     */
+    SPANLOG_ROLE_RETIRING = 5,
 };
 
 /** The state of a job that a cursor has not finished. */
@@ -501,7 +506,7 @@ typedef struct spanlog_property {
 typedef struct spanlog_message {
     /** sizeof(spanlog_message). */
     size_t struct_size;
-    /** The topic: 1 to 255 ASCII letters, digits, '%', '|', '_' and '-'. */
+    /** The topic: 1 to 255 ASCII letters, digits, '%', '|', '_', '-' and '.'. */
     const char *topic;
     /** The body. It may be empty. */
     const void *body;

@@ -442,7 +442,7 @@ impl Store {
     ///     path: Path of one of the store's directories.
     ///     role: How the directory is used. A cold one receives old segments, a draining one is
     ///         emptied in the background, and a read-only one is never changed. One of
-    ///         "read-write", "cold", "draining" and "read-only".
+    ///         "read-write", "cold", "retiring", "draining" and "read-only".
     ///
     /// Raises:
     ///     InvalidError: The store has no such directory or was opened read-only, or the directory

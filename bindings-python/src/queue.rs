@@ -28,8 +28,8 @@ use crate::reports;
 ///
 /// Args:
 ///     root: Root directory of the queue, a path.
-///     directories: Directories for segment files, a list of paths or Directory objects. Default:
-///         the directories that the queue already uses, or `segments` in the root of a new queue.
+///     directories: Directories for segment files, a list of paths or Directory objects. An
+///         existing queue uses its saved ones. Default: `segments` in the root of a new queue.
 // Generated from QueueOptions::LIST (documentation):
 ///     placement: How the directory of each new segment is chosen: `rocketmq` (round-robin),
 ///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default: as
@@ -235,7 +235,7 @@ impl Queue {
     /// Changes saved options, durably and for all processes. The others stay as they are.
     ///
     /// Args:
-    ///     directories: Directories of the queue with a new role or new thresholds, a list of
+    ///     directories: Directories to add, or with a new role or new thresholds, a list of
     ///         Directory objects. Default: None.
     ///     **options: Keywords of Queue, such as capacity="1GiB".
     ///

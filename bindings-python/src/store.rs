@@ -27,9 +27,9 @@ use crate::{arguments, reports};
 ///
 /// Args:
 ///     root: Root directory of the store, a path.
-///     directories: Directories for segment files, a list of paths or Directory objects; for an
-///         existing store, give either none or all that it has. Default: the registered
-///         directories, or `commitlog` in the root of a new store.
+///     directories: Directories for segment files, a list of paths or Directory objects. An
+///         existing store uses its saved ones, and warns of others. Default: `commitlog` in the
+///         root of a new store.
 // Generated from Options::LIST (documentation):
 ///     placement: How the directory of each new segment is chosen: `rocketmq` (round-robin),
 ///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default: as
@@ -87,7 +87,8 @@ use crate::{arguments, reports};
 ///     allow_offline: Whether the store opens although directories or segments are missing; reads
 ///         of the missing ranges then fail with the error `offline`. Default: False.
 ///     adopt: Whether to take over the segment directories if the store's registry is missing or
-///         corrupt, or if the store is a copy whose original still uses them. Default: False.
+///         corrupt, or if the store is a copy whose original still uses them. The given directories
+///         are added, and get the given roles. Default: False.
 ///     read_only: Whether to open the store read-only, even while another process writes to it;
 ///         nothing on disk changes, and `create` is ignored. Default: False.
 ///     create: Whether to create the store if it does not exist. Default: True.

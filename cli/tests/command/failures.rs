@@ -146,7 +146,9 @@ fn file_size_limit_is_a_full_error() {
     words.extend(line.iter().map(String::as_str));
     let output = Command::new("sh").args(words).output().unwrap();
     assert_eq!(output.status.code(), Some(5), "{output:?}");
-    let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
+    // It follows the warning that the store is new.
+    let last = str::from_utf8(&output.stderr).unwrap().lines().last().unwrap();
+    let error: serde_json::Value = serde_json::from_str(last).unwrap();
     let error = &error["error"];
     assert!(error["message"].as_str().unwrap().contains("ulimit -f"), "{error}");
     assert_eq!(error["limit"], 102_400);
@@ -262,6 +264,9 @@ fn conf_option_reads_broker_configuration() {
         cli.text("")
     );
     fs::write(cli.path("broker.conf"), &conf).unwrap();
+    let missing = cli.run("append --conf @/broker.conf --topic t x --json").error(3);
+    assert!(missing["path"].as_str().unwrap().ends_with("/old"), "{missing}");
+    fs::create_dir(cli.path("old")).unwrap();
     let input = "x\n".repeat(3000);
     cli.run_with("append --conf @/broker.conf --topic t --lines", input.as_bytes()).text();
     let found = cli.run("inspect --conf @/broker.conf --json").object();
@@ -270,7 +275,7 @@ fn conf_option_reads_broker_configuration() {
         |path: &serde_json::Value| path.as_str().unwrap().rsplit('/').next().map(str::to_owned);
     let names: Vec<_> = rows.iter().filter_map(|row| name(&row["path"])).collect();
     assert_eq!(names, ["d0", "d1", "d2", "old"]);
-    assert_eq!((&rows[3]["role"], &rows[3]["segments"]), (&json!("draining"), &json!(0)));
+    assert_eq!((&rows[3]["role"], &rows[3]["segments"]), (&json!("retiring"), &json!(0)));
     assert!(rows[..3].iter().all(|row| row["segments"].as_u64() > Some(0)), "{rows:?}");
     assert_eq!(rows[0]["thresholds"]["clean"], 0.7);
     assert_eq!(found["segment_size"], 65_536);

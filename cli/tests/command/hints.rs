@@ -90,9 +90,9 @@ fn segment_directory_as_root_suggests_the_store() {
 }
 
 #[test]
-fn incomplete_path_options_are_explained() {
+fn incomplete_path_options_are_completed() {
     let cli = Cli::filled(100);
-    advice(&cli, "read --directory @/a", 3, "add it, or give none to use all");
+    assert_eq!(cli.run("read --directory @/b --json").objects().len(), 100);
     assert_eq!(cli.run("read --directory @/a --directory @/b --json").objects().len(), 100);
     assert_eq!(cli.run("read --json").objects().len(), 100);
 }

@@ -139,15 +139,14 @@ fn concurrent_calls_move_a_dead_letter_once() {
 }
 
 #[test]
-fn dead_letter_without_a_valid_topic_stays_pending() {
+fn name_that_is_no_topic_gets_a_derived_one_for_dead_letters() {
     let (world, _) = filled(1, quick());
     let cursor = world.store.cursor("orders", "two words", quick()).unwrap();
     poll(&cursor, 1);
-    assert_eq!(
-        cursor.dead_letter(lease(&cursor, 0, 0), None).unwrap_err().kind(),
-        ErrorKind::Invalid
-    );
-    assert_eq!(cursor.lag().unwrap().messages, 1);
+    cursor.dead_letter(lease(&cursor, 0, 0), None).unwrap();
+    world.store.wait_indexed().unwrap();
+    let topic = format!("%DLQ%two_words%{:08x}", spanlog_engine::base::crc::checksum(b"two words"));
+    assert_eq!(world.store.read(&topic, 0, FIRST, ReadLimits::new()).unwrap().len(), 1);
 }
 
 #[test]

@@ -601,11 +601,11 @@ fn a_removed_directory_is_refused_while_it_has_its_old_segments() {
     let (disk, _) = create();
     let store = open(&unplugged(&disk, &["/d1"]), bare_options().allow_offline(true)).unwrap();
     store.remove_directory("/d1").and_then(|()| store.close()).unwrap();
-    let error = open(&disk, options()).unwrap_err();
+    let store = open(&disk, options()).unwrap();
+    assert_eq!(store.disks().unwrap().len(), 2);
+    let error = store.add_directory(&"/d1".into()).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Invalid, Some(Path::new("/d1"))));
     assert!(error.message().contains("was removed"), "{error}");
-    let store = open(&disk, bare_options()).unwrap();
-    assert_eq!(store.add_directory(&"/d1".into()).unwrap_err().message(), error.message());
     assert_eq!(store.restore("/d1").unwrap().missing, []);
     store.close().unwrap();
     files(disk.as_ref(), Path::new("/d1")).iter().for_each(|(path, _)| disk.lose(path));

@@ -328,3 +328,22 @@ fn queue_keeps_the_directory_and_the_capacity_of_an_operator() {
     assert_eq!(queue.pop_many(100, 1 << 20, Duration::ZERO).unwrap().len(), 24);
     assert!(disk.stat(Path::new("/mistyped")).unwrap().is_none());
 }
+
+#[test]
+fn registry_that_is_older_than_the_log_is_refused() {
+    let disk = filled(options());
+    let registry = Path::new("/store/.spanlog/store");
+    let older = disk.read(registry).unwrap().unwrap();
+    let store = open(&disk, options()).unwrap();
+    store.add_directory(&"/d3".into()).unwrap();
+    let mut count = 200;
+    while !store.segments().unwrap().last().unwrap().path.starts_with("/d3") {
+        append(&store, count..count + 1);
+        count += 1;
+    }
+    store.close().unwrap();
+    disk.replace(registry, &older).unwrap();
+    let all = || options().directory("/d3");
+    assert_eq!(open(&disk, all()).unwrap_err().path(), Some(Path::new("/d3")));
+    check(&open(&disk, all().adopt(true)).unwrap(), 0..count);
+}

@@ -353,6 +353,8 @@ fn recovery_from_a_failed_flush_does_not_fill_the_hole_after_a_padding() {
     append_all(&store, 0..10);
     memory.set_capacity(Path::new("/a"), 7 * MIB);
     assert_eq!(append(&store, 10).unwrap().position.get(), 32 * MIB);
+    // No directory has room for a failover.
+    memory.set_capacity(Path::new("/b"), 20 * MIB);
     disk.fail_nth(Operation::Sync, 1, Failure::Io);
     store.flush().unwrap_err();
     drop(store);

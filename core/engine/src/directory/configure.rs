@@ -14,7 +14,7 @@ use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::private_dir;
 use crate::options::table::find;
-use crate::options::{DirectoryOptions, OptionScope, Options, Setting, Table, Thresholds};
+use crate::options::{DirectoryOptions, OptionScope, Options, Role, Setting, Table, Thresholds};
 use crate::retention::Directory;
 
 /// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
@@ -172,7 +172,9 @@ impl Directories {
                 texts.push(format!("the directory {path}: it is not one of the saved ones"));
                 continue;
             };
-            if let Some(role) = directory.role.filter(|&role| role != saved.role) {
+            // The configuration of a broker lists all other roles as read-only paths.
+            let differs = |&role: &Role| role != saved.role && role != Role::Retiring;
+            if let Some(role) = directory.role.filter(differs) {
                 texts.push(format!("the role {role} of {path}: it is saved as {}", saved.role));
             }
             let thresholds = policy.thresholds.get(&saved.id).map_or("", String::as_str);

@@ -146,12 +146,14 @@ fn too_large_error_reports_length_and_limit() {
     let error = encode_error(&Message::new("T", 0, &body), &limits(100, record));
     assert_eq!(
         error.to_string(),
-        "too_large: the body has 101 bytes, expected at most 100 (limit 100)"
+        "too_large: the body has 101 bytes, expected at most 100 (raise the option max_body) \
+         (limit 100)"
     );
     let error = encode_error(&Message::new("T", 0, &body), &limits(101, record - 1));
     assert_eq!(
         error.to_string(),
-        "too_large: the record has 235 bytes, expected at most 234 (limit 234)"
+        "too_large: the record has 235 bytes, expected at most 234 (create the store with a \
+         larger segment_size) (limit 234)"
     );
 }
 

@@ -100,6 +100,7 @@ scenarios! {
     losses,
     metrics,
     moves,
+    names,
     no_index,
     queue_full,
     queue_mode,

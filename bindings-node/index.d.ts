@@ -2542,14 +2542,6 @@ export type JobState =
   /** A dead letter that was neither sent back nor purged. */
   | 'dead';
 
-/** What has become of the options with which a client has opened a shared store or queue. */
-export interface Joined {
-  /**  */
-  changes: OptionChange[];
-  /**  */
-  warnings: string[];
-}
-
 /** Lag of a cursor: the messages that it has not acknowledged. */
 export interface Lag {
   /** Number of messages. */

@@ -441,19 +441,6 @@ JobState = Literal[
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
-    """What has become of the options with which a client has opened a shared store or queue.
-
-    Attributes:
-        changes: 
-        warnings: 
-    """
-
-    changes: list[OptionChange]
-    warnings: list[str]
-
-
-@dataclass(frozen=True, slots=True)
 class Lag:
     """Lag of a cursor: the messages that it has not acknowledged.
 

@@ -28,6 +28,7 @@ const NOT_REPORTS: &[&str] = &[
     "DirectoryOptions",
     "Given",
     "Grant",
+    "Joined",
     "KeyQuery",
     "Lease",
     "Page",

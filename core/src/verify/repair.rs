@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
+use spanlog_engine::directory::{check_ownership, find_aside, is_given, set_aside, split_lists};
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
-use spanlog_engine::segment::{Segment, SegmentList};
+use spanlog_engine::segment::{Segment, SegmentList, create_segment_file, used_bytes};
 
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
@@ -355,9 +355,11 @@ impl RepairPlan {
         dirs.sort();
         dirs.dedup();
         if !options.adopt {
-            let is_requested = !options.directories.is_empty();
-            let check = |dir: &PathBuf| check_ownership(disk.as_ref(), root, dir, is_requested);
-            dirs.iter().try_for_each(check)?;
+            let disk = disk.as_ref();
+            let given = split_lists(disk, &options.directories, None)?;
+            for dir in &dirs {
+                check_ownership(disk, root, dir, is_given(disk, &given, dir))?;
+            }
         }
         [root.join(LOCK)].into_iter().chain(dirs).map(|path| disk.lock(&path)).collect()
     }
@@ -464,8 +466,9 @@ fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
     let dir = path.parent().expect("a segment file is in a directory");
     let aside = find_aside(disk, path)?;
     let old = disk.open(aside.as_deref().unwrap_or(path), Access::Read)?;
-    let new = disk.create_reserved(dir, len)?;
-    copy(old.as_ref(), new.as_ref(), old.len_bytes().min(len))?;
+    let used = used_bytes(old.as_ref())?.min(len);
+    let new = create_segment_file(disk, dir, len, used)?;
+    copy(old.as_ref(), new.as_ref(), used)?;
     new.sync()?;
     let aside = aside.map_or_else(|| set_aside(disk, path), Ok)?;
     new.link(path)?;

@@ -47,6 +47,7 @@ impl Survey {
         }
         let text = "the log is shorter than expected: segments or a directory are missing";
         Err(Error::new(ErrorKind::Offline, text)
+            .with_advice("the option allow_offline opens the store without them")
             .at(&self.root)
             .with_range(end.get()..expected.get()))
     }
@@ -102,8 +103,8 @@ impl Survey {
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());
         let fixed = tail.find(|segment| !self.directories.is_writable(segment.directory()));
         let Some(last) = fixed else { return Ok(()) };
-        let text = "the end of the log is in a read-only directory: change its role, or open \
-                    the store read-only";
+        let text = "the end of the log is in a read-only directory: give it another role together \
+                    with the option adopt, or open the store read-only";
         Err(Error::new(ErrorKind::Invalid, text).at(last.path()).with_offset(end.get()))
     }
 }

@@ -214,10 +214,7 @@ test('messages deleted by retention are reported once', async () => {
   const one = await store.cursor('orders', 'one', { holdBytes: 0 });
   const two = await store.cursor('orders', 'two', { holdBytes: 0 });
   for (let number = 0; number < 100; number += 1) store.append(...tea(number));
-  while (store.bounds('orders').min === 0n) {
-    store.cleanNow();
-    store.run('clean');
-  }
+  await store.clean();
   const { min } = store.bounds('orders');
   const delivery = one.pollNow();
   assert.deepEqual(delivery.missed, [{ queue: 0, offsets: { start: 0n, end: min } }]);

@@ -9,11 +9,16 @@ const { SMALL, folder } = require('./folder');
 
 /** `log(count)` deletes segments without returning to the event loop. Each one is logged. */
 const LOGGING = `
-  const store = spanlog.open(root, { segmentSize: 4096, retention: '0ms', background: false });
+  const deleteHours = [...Array(24).keys()].join(';');
+  const cleaning = { retention: '0ms', cleanInterval: '10ms', deleteHours };
+  const store = spanlog.open(root, { segmentSize: 4096, background: false, ...cleaning });
   const append = () => store.append('orders', Buffer.alloc(3000));
   append();
   function log(count) {
-    for (; count > 0; count -= 1) { append(); store.cleanNow(); store.run('clean'); }
+    for (; count > 0; count -= 1) {
+      const { position } = append();
+      while (store.watermarks().start < position) store.run('clean');
+    }
   }
   const print = (level, text) => text.startsWith('deleted segment') && console.log(level);
 `;

@@ -353,7 +353,7 @@ test('directories can have their own thresholds', async () => {
   await assert.rejects(store.removeDirectory(c), invalid(SpanlogError));
   await assert.rejects(store.setRole(a, 'resting'), invalid(SpanlogError));
   assert.equal(store.inspect().directories.length, 2);
-  store.cleanNow();
+  assert.deepEqual(await store.clean(), []);
   assert.equal(store.planClean({ manual: true }).deleteCount, 0);
   await store.close();
 });

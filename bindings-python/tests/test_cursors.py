@@ -293,9 +293,7 @@ def test_iteration_raises_gone_error_once_and_continues(root: Path) -> None:
         cursor = store.cursor("orders", "slow", hold_bytes=0)
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
-        while store.watermarks().start == 0:
-            store.clean_now()
-            store.run("clean")
+        assert store.clean()
         bounds = store.bounds("orders")
         assert bounds is not None and bounds.min > 0
         with pytest.raises(spanlog.GoneError) as caught:

@@ -52,7 +52,7 @@ def test_messages_of_background_threads_reach_logging(
     with spanlog.Store(root, segment_size=4096, retention=0) as store:
         for _ in range(2):
             store.append("orders", bytes(3000))
-        store.clean_now()
+        store.configure(clean_interval=0.01, delete_hours=";".join(map(str, range(24))))
         wait_until(lambda: f"deleted segment {root}" in caplog.text)
 
 

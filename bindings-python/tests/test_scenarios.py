@@ -168,7 +168,7 @@ class World:
     def argument(self, kind: str, value: Any) -> Any:
         if kind == "&Path":
             return self.folder / value
-        if kind == "Duration":
+        if kind in ("Duration", "Option<Duration>"):
             return integer(value) / 1000
         return integer(value) if kind in {"u64", "Position", "QueueOffset"} else value
 

@@ -131,9 +131,7 @@ def test_iterator_skips_messages_that_retention_deleted(root: Path) -> None:
     with spanlog.Store(root, **options) as store:
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
-        while store.watermarks().start == 0:
-            store.clean_now()
-            store.run("clean")
+        assert store.clean()
         bounds = store.bounds("orders")
         assert bounds is not None and 0 < bounds.min < 40
         assert [m.queue_offset for m in store.messages("orders")] == list(range(bounds.min, 40))

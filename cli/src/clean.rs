@@ -111,7 +111,7 @@ fn files(store: &Store) -> Outcome<BTreeMap<Position, PathBuf>> {
 
 fn plan(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
     let store = target.open_read_only(output)?;
-    let plan = store.clean(retention, 0)?;
+    let plan = store.clean_round(retention, 0)?;
     let start = plan.start.unwrap_or(store.watermarks()?.start);
     Ok(Round { deleted: plan.delete_count, start, files: files(&store)?, plan })
 }
@@ -139,14 +139,14 @@ fn clean_round(
     output: &Output,
 ) -> Outcome<Round> {
     let mut files = files(store)?;
-    let mut plan = store.clean(retention, 0)?;
+    let mut plan = store.clean_round(retention, 0)?;
     let last = plan.decisions.last().map(|decision| decision.base);
     let shown = output.shows_progress();
     let bar =
         progress::bar(shown, Unit::Count, Some(plan.delete_count as u64), "deleting segments");
     let mut deleted = 0;
     while !interrupt.is_set() {
-        let step = store.clean(retention, STEP_SEGMENTS)?;
+        let step = store.clean_round(retention, STEP_SEGMENTS)?;
         let count = step.delete_count;
         // The next step moves the messages. Those that were moved by this command stay.
         let has_parked = step.obstacle() == Some(&Reason::KeptForParked) && step.start < last;

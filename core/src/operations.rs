@@ -352,6 +352,16 @@ table::operations! {
     #[bindings(brief, in_c_report, result = segments)]
     fn segments() -> Vec<SegmentReport>;
 
+    /// Returns the names of the topics, sorted.
+    ///
+    /// A topic exists from its first message until it is deleted, even if all its messages have
+    /// expired. The system topics, in which delayed and prepared messages wait, are omitted.
+    ///
+    /// # Errors
+    /// - `Closed`: the store was closed.
+    #[bindings(result = topics)]
+    fn topics() -> Vec<String>;
+
     /// Returns the consume queues, ordered by topic and number.
     ///
     /// # Errors
@@ -403,21 +413,40 @@ table::operations! {
 
     // Cleaning
 
-    /// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
+    /// Deletes the segments that retention no longer keeps, and returns them, oldest first.
     ///
-    /// Returns immediately. The background task for cleaning deletes the segments.
+    /// A store also cleans by itself. This call does it now, regardless of `delete_hours`, and
+    /// returns when it is done. It keeps the last segment and those that a cursor holds;
+    /// [`Store::plan_clean`] has the reason for each.
+    ///
+    /// # Arguments
+    /// - `retention`: the age at which segments expire in this call; with 0, all have expired. It
+    ///   is not saved. Without it, the option of the store applies.
     ///
     /// # Errors
     /// - `Invalid`: the store was opened read-only.
+    /// - `Io`, `Full`, `Poisoned`: the queue offsets or the new start cannot be saved. Some of the
+    ///   segments may have been deleted.
     /// - `NotLeader`: the store is a follower.
     /// - `Closed`: the store was closed.
-    #[bindings(brief)]
-    fn clean_now() -> ();
+    ///
+    /// # Examples
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = spanlog::Store::open(dir.path(), spanlog::Options::new())?;
+    /// for segment in store.clean(None)? {
+    ///     println!("{}: {}", segment.path.display(), segment.reason);
+    /// }
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    #[sharing(long)]
+    #[bindings(blocking, result = segments)]
+    fn clean(#[named] retention: Option<Duration> = None) -> Vec<DeletedSegment>;
 
     /// Returns what a round of cleaning would do with each segment now, and why. Deletes nothing.
     ///
     /// # Arguments
-    /// - `manual`: whether to plan a round requested with [`Store::clean_now`] rather than a
+    /// - `manual`: whether to plan a round requested with [`Store::clean`] rather than a
     ///   scheduled one.
     ///
     /// # Errors
@@ -426,7 +455,8 @@ table::operations! {
     #[bindings(in_c_report)]
     fn plan_clean(#[named] manual: bool = false) -> CleanPlan;
 
-    /// Runs a round of cleaning like [`Store::clean_now`], and waits for it. Returns its plan.
+    /// Runs one limited round of cleaning, and returns its plan. This is for a caller that shows
+    /// progress; others use [`Store::clean`].
     ///
     /// # Arguments
     /// - `retention`: the age at which segments expire in this round, instead of the option
@@ -438,7 +468,7 @@ table::operations! {
     /// - Any error of [`Store::trim`].
     #[sharing(long)]
     #[bindings(rust_only)]
-    fn clean(retention: Option<Duration>, max_segments: usize) -> CleanPlan;
+    fn clean_round(retention: Option<Duration>, max_segments: usize) -> CleanPlan;
 
     /// Returns the segments that retention has deleted since the store was opened, oldest first.
     /// Only the last 1000 are kept.

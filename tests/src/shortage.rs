@@ -121,7 +121,7 @@ fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage)
                 store.query("orders", "key", &all).map(drop),
                 store.wait_indexed(),
                 store.flush(),
-                store.clean_now(),
+                store.clean(None).map(drop),
             ]
         };
         let (ok, errors) = write(shortage, before, write_one, others);

@@ -160,3 +160,9 @@ fn number_in(bytes: &[u8]) -> u32 {
     assert_eq!(text, body(number), "undetected corruption");
     number
 }
+
+/// Lets scheduled rounds of cleaning delete expired segments at any hour.
+pub fn cleaning_all_day(options: Options) -> Options {
+    let hours: Vec<_> = (0..24).map(|hour| hour.to_string()).collect();
+    options.delete_hours(hours.join(";").parse().unwrap())
+}

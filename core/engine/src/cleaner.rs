@@ -17,7 +17,6 @@ use std::cell::OnceCell;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -100,8 +99,6 @@ pub struct VacateRequest {
 pub struct Cleaner {
     engine: Arc<Engine>,
     holds: Vec<Arc<dyn Hold>>,
-    /// A caller has requested a round of cleaning.
-    is_requested: AtomicBool,
     /// Held while a segment is deleted: callers that trim the log do so in their own threads.
     deleting: Mutex<Schedule>,
     /// What writers that need space wait for.
@@ -124,7 +121,6 @@ impl Cleaner {
         Self {
             engine: Arc::clone(engine),
             holds,
-            is_requested: AtomicBool::new(false),
             deleting: Mutex::default(),
             progress: Progress::default(),
             in_use: Mutex::default(),
@@ -137,12 +133,6 @@ impl Cleaner {
     /// See [`Hold::check_leading`].
     pub fn check_leading(&self) -> Result<()> {
         self.holds.iter().try_for_each(|hold| hold.check_leading())
-    }
-
-    /// Requests a round of cleaning now.
-    pub fn request(&self) {
-        self.is_requested.store(true, Ordering::Release);
-        self.engine.notifiers.clean.notify_always();
     }
 
     /// Returns the segments that were deleted, oldest first. Only the last ones are kept.
@@ -164,14 +154,37 @@ impl Cleaner {
         self.plan_with_holds(&self.engine.policy(), now_ms, manual, Position::ZERO).0
     }
 
+    /// Runs requested rounds until nothing more can be deleted, and returns the deleted segments.
+    /// `retention` replaces the option of that name.
+    pub fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
+        let log = &self.engine.log;
+        // Records that this call moves land after this position, and are not moved again.
+        let last = log.snapshot().segments().last().map(|segment| segment.base());
+        let mut all = Vec::new();
+        loop {
+            let (plan, deleted) = self.clean_round(retention, usize::MAX)?;
+            let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
+            let continues = is_parked && !deleted.is_empty() && plan.start < last;
+            all.extend(deleted);
+            if !continues {
+                return Ok(all);
+            }
+        }
+    }
+
     /// Plans a requested round, and deletes up to `max_segments` of its segments. `retention`
     /// replaces the option of that name for this round. If records that can be moved keep the
     /// oldest segment, moves them first.
-    pub fn clean(&self, retention: Option<Duration>, max_segments: usize) -> Result<CleanPlan> {
+    pub fn clean_round(
+        &self,
+        retention: Option<Duration>,
+        max_segments: usize,
+    ) -> Result<(CleanPlan, Vec<DeletedSegment>)> {
         let mut schedule = self.deleting.lock();
         let engine = &self.engine;
         // Checked under the lock: `close` waits for it.
         engine.check_open()?;
+        self.unmap_released();
         engine.directories.probe();
         let now_ms = engine.clock.now_ms();
         let policy = engine.policy();
@@ -179,7 +192,7 @@ impl Cleaner {
         let options = Options::clone(&policy).retention(retention).forced_clean(policy.may_force());
         let plan = || self.plan_with_holds(&options, now_ms, true, Position::ZERO);
         if max_segments == 0 {
-            return Ok(plan().0);
+            return Ok((plan().0, Vec::new()));
         }
         self.check_leading()?;
         self.remove_files()?;
@@ -192,11 +205,12 @@ impl Cleaner {
                 break plan;
             }
         };
+        let mut deleted = Vec::new();
         for decision in plan.deleted().iter().take(max_segments) {
-            self.delete_first(decision, now_ms)?;
+            deleted.extend(self.delete_first(decision, now_ms)?);
         }
         engine.probe();
-        Ok(plan)
+        Ok((plan, deleted))
     }
 
     /// Deletes the segments that end at or before `before`, unless a [`Hold`] keeps them.
@@ -261,6 +275,11 @@ impl Cleaner {
     /// Blocks until a deletion that began before the call has ended.
     pub fn wait_for_deletion(&self) {
         drop(self.deleting.lock());
+    }
+
+    /// Frees the space of deleted segments that readers no longer use.
+    fn unmap_released(&self) {
+        self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
     }
 
     /// Returns true if a hold has moved records.
@@ -429,30 +448,37 @@ impl Cleaner {
         jump
     }
 
-    fn remember(&self, segment: &Arc<Segment>, decision: &SegmentDecision, now_ms: i64) {
+    fn remember(
+        &self,
+        segment: &Arc<Segment>,
+        decision: &SegmentDecision,
+        now_ms: i64,
+    ) -> DeletedSegment {
         let mut deleted = self.deleted.lock();
         if deleted.len() == MAX_REMEMBERED {
             deleted.remove(0);
         }
-        deleted.push(DeletedSegment {
+        let report = DeletedSegment {
             base: segment.base(),
             path: segment.path().to_owned(),
             at_ms: now_ms,
             is_forced: matches!(decision.reason, Reason::Forced { .. }),
             reason: decision.text.clone(),
-        });
+        };
+        deleted.push(report.clone());
         if segment.is_held() {
             self.in_use.lock().push(Arc::clone(segment));
         }
+        report
     }
 
     /// Deletes the first segment. The start of the log moves first: a crash may leave queue entries
     /// and files below it, and readers ignore those.
-    fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<()> {
+    fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<Vec<DeletedSegment>> {
         let engine = &self.engine;
         let start = end_of(decision);
         if start > engine.log.acknowledged_end() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let persisted = engine.persist_below(start);
         let is_persisted = persisted.is_ok();
@@ -468,10 +494,11 @@ impl Cleaner {
             }
             Err(error) => return Err(error),
         };
+        let mut reports = Vec::new();
         for segment in deleted {
             assert!(segment.end() <= engine.log.start(), "a deleted segment is below the start");
             log::info!("deleted segment {}: {}", segment.path().display(), decision.text);
-            self.remember(&segment, decision, now_ms);
+            reports.push(self.remember(&segment, decision, now_ms));
             self.to_remove.lock().push(segment);
         }
         // Saved before any file is removed: a reader in another process learns from the watermarks
@@ -488,14 +515,14 @@ impl Cleaner {
         saved?;
         self.try_remove_files();
         if is_persisted {
-            return trimmed;
+            return trimmed.map(|()| reports);
         }
         // There may be room now for the queue entries of the deleted records. If another process
         // has taken it, deleting the next segment frees some more.
         let persisted = engine.persist_below(start);
         match trim_derived(engine).and(persisted) {
-            Err(error) if error.kind() == ErrorKind::Full => Ok(()),
-            outcome => outcome,
+            Err(error) if error.kind() != ErrorKind::Full => Err(error),
+            _ => Ok(reports),
         }
     }
 

@@ -73,12 +73,9 @@ impl World {
         self.store.cursor("orders", "billing", options).unwrap()
     }
 
-    fn clean(&self, times: u32) {
-        self.store.clean_now().unwrap();
-        for _ in 0..times {
-            self.clock.advance(1_000_000);
-            self.store.run(Task::Clean).unwrap();
-        }
+    fn clean(&self, segments: usize) {
+        self.clock.advance(1_000_000);
+        self.store.clean_round(None, segments).unwrap();
     }
 }
 

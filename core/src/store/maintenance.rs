@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::error::Result;
 use spanlog_engine::retention::CleanPlan;
 
@@ -28,14 +29,12 @@ impl LocalStore {
         self.engine.wait_keys_indexed()
     }
 
-    pub(crate) fn clean_now(&self) -> Result<()> {
+    pub(crate) fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
         self.engine.check_writable()?;
-        self.cleaner.check_leading()?;
-        self.cleaner.request();
-        Ok(())
+        self.cleaner.clean(retention)
     }
 
-    pub(crate) fn clean(
+    pub(crate) fn clean_round(
         &self,
         retention: Option<Duration>,
         max_segments: usize,
@@ -43,7 +42,8 @@ impl LocalStore {
         if max_segments > 0 {
             self.engine.check_writable()?;
         }
-        self.cleaner.clean(retention, max_segments)
+        let (plan, _) = self.cleaner.clean_round(retention, max_segments)?;
+        Ok(plan)
     }
 
     pub(crate) fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {

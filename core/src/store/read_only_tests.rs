@@ -55,13 +55,9 @@ impl Both {
         self.writer.wait_indexed().unwrap();
     }
 
-    fn clean(&self, segments: u32) {
+    fn clean(&self, segments: usize) {
         self.clock.advance(1_000_000);
-        self.writer.clean_now().unwrap();
-        for _ in 0..segments {
-            self.writer.run(Task::Clean).unwrap();
-            self.clock.advance(1000);
-        }
+        self.writer.clean_round(None, segments).unwrap();
     }
 
     /// Checks that the reader sees the same messages as the writer in every queue.

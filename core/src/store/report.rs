@@ -9,6 +9,7 @@ use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::Result;
 use spanlog_engine::losses::Loss;
 use spanlog_engine::read::retry_reading;
+use spanlog_engine::record::is_system_topic;
 use spanlog_engine::retention::{Directory, Usage};
 use spanlog_engine::segment::Segment;
 
@@ -57,6 +58,14 @@ impl LocalStore {
             is_listed.then(|| QueueReport { bounds: queue.bounds(), ..report })
         };
         Ok(self.indexed_queues().into_iter().filter_map(readable).collect())
+    }
+
+    pub(crate) fn topics(&self) -> Result<Vec<String>> {
+        self.engine.check_open()?;
+        let mut topics: Vec<_> = self.queues()?.into_iter().map(|queue| queue.topic).collect();
+        topics.retain(|topic| !is_system_topic(topic));
+        topics.dedup();
+        Ok(topics)
     }
 
     pub(crate) fn deleted_segments(&self) -> Result<Vec<DeletedSegment>> {

@@ -101,7 +101,7 @@ impl Writer {
     fn clean(&self) -> Outcome {
         let began = Instant::now();
         loop {
-            self.store.clean_now()?;
+            self.store.clean(None)?;
             thread::sleep(Duration::from_millis(2));
             let marks = self.store.watermarks().unwrap();
             if marks.appended.get() - marks.start.get() < MAX_SEGMENTS * SEGMENT_BYTES {

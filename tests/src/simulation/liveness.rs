@@ -113,13 +113,12 @@ fn check_cleaning(world: &mut World) -> Checked {
     world.limit_retention()?;
     let segments = world.owner().segments()?;
     let last = segments.last().map_or(0, |segment| segment.base.get());
-    // Each step deletes a segment, or moves up to half a segment of parked messages.
+    // Each round deletes at most one segment, and moved messages may fill new ones.
     for _ in 0..6 * segments.len() {
         if world.owner().watermarks()?.start.get() < last {
             // Longer than any retention.
             world.wait(80 * HOUR_MS);
-            world.owner().clean_now()?;
-            world.owner().run(Task::Clean)?;
+            world.owner().clean_round(None, 1)?;
         }
     }
     world.check_guarantees()?;

@@ -387,8 +387,10 @@ fn trim(world: &mut World) -> Checked {
 fn wait_and_clean(world: &mut World) -> Checked {
     let time_ms = [100, 2000, 100_000, 2 * HOUR_MS, 80 * HOUR_MS][world.rng.usize(..5)];
     world.wait(time_ms);
-    if world.rng.u32(..4) > 0 {
-        world.any_store().clean_now()?;
+    match world.rng.u32(..4) {
+        0 => {}
+        1 => drop(world.any_store().clean(None)?),
+        _ => drop(world.any_store().clean_round(None, 2)?),
     }
     world.owner().run(Task::Probe)?;
     for _ in 0..world.rng.usize(1..5) {

@@ -21,8 +21,7 @@ fn write(disk: &Arc<MemDisk>, now_ms: i64, numbers: Range<u32>) {
 
 /// Runs a round of cleaning, and returns true if it has deleted a segment.
 fn deletes(store: &Store) -> bool {
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     store.watermarks().unwrap().start > Position::ZERO
 }
 

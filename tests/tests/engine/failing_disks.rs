@@ -394,8 +394,7 @@ fn an_undeletable_segment_does_not_prevent_opening() {
     store.flush().unwrap();
     let first = store.segments().unwrap()[0].path.clone();
     mem.set_read_only(first.parent().unwrap(), true);
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     let start = store.watermarks().unwrap().start;
     assert!(start.get() > 0 && mem.stat(&first).unwrap().is_some());
     store.close().unwrap();

@@ -41,10 +41,7 @@ fn a_store_can_be_opened_and_cleaned_on_a_full_disk() {
 
         let store = open(&disk, options().retention(Duration::ZERO)).unwrap();
         assert_eq!(store.recovery().was_clean, is_closed);
-        store.clean_now().unwrap();
-        for _ in 0..3 {
-            store.run(Task::Clean).unwrap();
-        }
+        store.clean_round(None, 3).unwrap();
         assert!(store.watermarks().unwrap().start.get() >= 2 * 4096, "no segment was deleted");
         append(&store, 60..70);
         store.wait_indexed().unwrap();

@@ -383,11 +383,8 @@ fn keys_expire_with_their_messages() {
     store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();
     let before = machine.index_files().len();
-    store.clean_now().unwrap();
-    for _ in 0..30 {
-        machine.clock.advance(1000);
-        store.run(Task::Clean).unwrap();
-    }
+    machine.clock.advance(1000);
+    store.clean_round(None, 30).unwrap();
     let start = store.watermarks().unwrap().start;
     assert!(start.get() > 0);
     let bounds =
@@ -667,10 +664,7 @@ fn lookups_by_time_match_a_linear_search() {
             store.close().unwrap();
             store = machine.try_open(options().retention(Duration::ZERO)).unwrap();
             machine.clock.set(now + 1_000_000);
-            store.clean_now().unwrap();
-            for _ in 0..rng.usize(1..4) {
-                store.run(Task::Clean).unwrap();
-            }
+            store.clean_round(None, rng.usize(1..4)).unwrap();
         }
         let min = store.bounds("t", 0).unwrap().unwrap().min.get();
         let max = times.len() as u64;

@@ -259,8 +259,7 @@ fn segments_do_not_expire_after_the_clock_stepped_back() {
         store.close().unwrap();
     }
     let store = open_at(&disk, options(), NOW_MS + 120_000).unwrap();
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     assert_eq!(store.watermarks().unwrap().start, Position::ZERO);
     check(&store, 0..90);
 }

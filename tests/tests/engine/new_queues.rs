@@ -155,8 +155,7 @@ fn offsets_of_new_queues_survive_the_expiry_of_their_messages() {
     let end = store.watermarks().unwrap().appended;
     small_store::append(&store, 0..50);
     for _ in 0..10 {
-        store.clean_now().unwrap();
-        store.run(Task::Clean).unwrap();
+        store.clean_round(None, 1).unwrap();
     }
     assert!(store.watermarks().unwrap().start >= end, "the messages have not expired");
     let crashed = Arc::new(mem.crash(&mut || false));

@@ -72,8 +72,7 @@ fn reads_outside_of_the_bounds_return_the_next_valid_offset() {
     for task in [Task::Index, Task::Flush, Task::Checkpoint] {
         store.run(task).unwrap();
     }
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     let bounds = store.bounds(TOPIC, 0).unwrap().unwrap();
     let min = bounds.min.get();
     let max = bounds.max.get();
@@ -106,8 +105,7 @@ fn a_log_with_deleted_segments_survives_a_power_failure() {
     append(&store, 0..60);
     store.wait_indexed().unwrap();
     store.flush().unwrap();
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     store.close().unwrap();
     let store = open(&disk, options()).unwrap();
     let retained = store.bounds(TOPIC, 0).unwrap().unwrap();

@@ -56,10 +56,7 @@ impl Machine {
     }
 
     fn clean(&self) -> Result<()> {
-        self.store.clean_now()?;
-        // A segment takes up to three steps: two that move messages, and one that deletes it.
-        (0..3 * self.store.segments().unwrap().len())
-            .try_for_each(|_| self.store.run(Task::Clean).map(drop))
+        self.store.clean(None).map(drop)
     }
 
     fn fill(&self) -> Result<Receipt> {
@@ -237,7 +234,7 @@ fn full_store_recovers_despite_parked_messages() {
         machine.clock.advance(1);
         for _ in 0..5 * count {
             machine.store.run(Task::Deliver).unwrap();
-            machine.store.clean_now().unwrap();
+            machine.store.clean(None).unwrap();
             machine.store.run(Task::Clean).unwrap();
         }
         assert!(machine.store.watermarks().unwrap().start >= end);

@@ -12,7 +12,7 @@ use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOptions, ReadLimits, Store,
 };
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, TOPIC, append, bare_options, check, open, open_at, options,
+    NOW_MS, QUEUES, TOPIC, append, bare_options, check, cleaning_all_day, open, open_at, options,
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -23,10 +23,7 @@ fn parsed(texts: &[&str]) -> Options {
 
 /// Runs a requested round of cleaning to its end, and returns the start of the log.
 fn clean(store: &Store) -> u64 {
-    store.clean_now().unwrap();
-    for _ in 0..store.segments().unwrap().len() {
-        store.run(Task::Clean).unwrap();
-    }
+    store.clean(None).unwrap();
     store.watermarks().unwrap().start.get()
 }
 
@@ -87,13 +84,13 @@ fn invalid_changes_change_nothing() {
 
 #[test]
 fn longer_retention_stops_a_round_that_has_begun() {
-    let disk = filled(options());
+    let disk = filled(cleaning_all_day(options()));
     let store = open_at(&disk, bare_options(), NOW_MS + 10 * DAY_MS).unwrap();
-    store.clean_now().unwrap();
     store.run(Task::Clean).unwrap();
     assert_eq!(store.watermarks().unwrap().start.get(), 4096);
     let changes = store.configure(&parsed(&["retention=30d"])).unwrap();
     assert_eq!(changes[0].to_string(), "retention changed from 3d to 30d");
+    store.run(Task::Clean).unwrap();
     assert_eq!(clean(&store), 4096);
 }
 

@@ -9,7 +9,9 @@ use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
 use spanlog::report::Usage;
 use spanlog::{ErrorKind, Store};
-use spanlog_tests::small_store::{append, bare_options, check, open, options, try_append};
+use spanlog_tests::small_store::{
+    append, bare_options, check, cleaning_all_day, open, options, try_append,
+};
 
 const SEGMENT: usize = 4096;
 const MESSAGES: u32 = 45;
@@ -167,11 +169,10 @@ fn a_disk_above_its_threshold_gets_no_new_segment() {
 #[test]
 fn appends_are_refused_before_cleaning_has_ended() {
     let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options().retention(Duration::ZERO)).unwrap();
+    let store = open(&disk, cleaning_all_day(options().retention(Duration::ZERO))).unwrap();
     append(&store, 0..10 * MESSAGES);
     store.wait_indexed().unwrap();
     let before = store.segments().unwrap().len();
-    store.clean_now().unwrap();
     store.run(Task::Clean).unwrap();
     assert!(
         store.segments().unwrap().len() > before / 2,

@@ -84,8 +84,7 @@ fn unindexed_segments_may_expire() {
     let mem = Arc::new(MemDisk::new());
     let store = open(&mem, options().retention(Duration::ZERO)).unwrap();
     append(&store, 0..60);
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     assert!(store.watermarks().unwrap().start.get() > 0, "no segment was deleted");
     store.wait_indexed().unwrap();
     let bounds = store.bounds(TOPIC, 0).unwrap().unwrap();
@@ -101,10 +100,7 @@ fn offsets_of_expired_messages_are_not_reused() {
     let store = open(&mem, options().retention(Duration::ZERO)).unwrap();
     store.append(&Message::new("silent", 0, b"only one")).unwrap();
     append(&store, 0..60);
-    store.clean_now().unwrap();
-    for _ in 0..5 {
-        store.run(Task::Clean).unwrap();
-    }
+    store.clean_round(None, 5).unwrap();
     assert!(store.watermarks().unwrap().start.get() > 0, "the message has not expired");
     let crashed = Arc::new(mem.crash(&mut lose_all_changes()));
     let store = open(&crashed, options()).unwrap();
@@ -122,10 +118,7 @@ fn offsets_of_messages_expired_on_a_full_disk_are_not_reused() {
     store.append(&Message::new("silent", 0, b"only one")).unwrap();
     append(&store, 0..60);
     mem.set_capacity(Path::new("/"), 0);
-    store.clean_now().unwrap();
-    for _ in 0..3 {
-        store.run(Task::Clean).unwrap();
-    }
+    store.clean_round(None, 3).unwrap();
     assert!(store.watermarks().unwrap().start.get() >= 2 * 4096, "no segment was deleted");
     let killed = mem.kill();
     let crashed = mem.crash(&mut lose_all_changes());
@@ -297,8 +290,7 @@ fn queues_follow_the_start_of_the_log_after_a_crash() {
     append(&store, 0..60);
     store.run(Task::Index).unwrap();
     store.run(Task::Checkpoint).unwrap();
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     let before = store.bounds(TOPIC, 0).unwrap().unwrap();
     assert!(before.min.get() > 0);
     let killed = Arc::new(mem.kill());
@@ -369,8 +361,7 @@ fn a_descriptor_shortage_does_not_end_a_cursors_hold() {
                 break;
             }
             let store = opened.unwrap();
-            store.clean_now().unwrap();
-            store.run(Task::Clean).unwrap();
+            store.clean_round(None, 1).unwrap();
             assert_eq!(store.watermarks().unwrap().start.get(), 0, "{operation:?} {nth}");
         }
     }
@@ -428,12 +419,11 @@ fn cleaning_deletes_nothing_at_the_file_size_limit() {
     let (_mem, disk) = disks();
     let store = open(&disk, options().retention(Duration::ZERO)).unwrap();
     append(&store, 0..60);
-    store.clean_now().unwrap();
     disk.fail_nth(Operation::Replace, 1, Failure::Length);
-    let error = store.run(Task::Clean).unwrap_err();
+    let error = store.clean(None).unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::EFBIG));
     assert_eq!(store.watermarks().unwrap().start.get(), 0);
-    store.run(Task::Clean).unwrap();
+    store.clean(None).unwrap();
     assert!(store.watermarks().unwrap().start.get() > 0);
 }
 

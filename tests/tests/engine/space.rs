@@ -213,7 +213,7 @@ fn parked_messages_are_not_rewritten_for_nothing() {
     let before = store.watermarks().unwrap().appended;
     for _ in 0..20 {
         store.append(&Message::new("ticks", 0, b"x")).unwrap();
-        store.clean_now().unwrap();
+        store.clean(None).unwrap();
         store.run(Task::Clean).unwrap();
     }
     assert!(store.watermarks().unwrap().appended.since(before) < BODY.len() as u64);
@@ -237,7 +237,10 @@ fn a_store_without_any_one_file_can_be_cleaned_on_a_full_disk() {
             disk.set_capacity(Path::new("/"), used(&disk) + left);
             let what = format!("{} with {left} bytes left", path.display());
             let store = open(&disk, Options::new().background(false)).expect(&what);
-            assert!(store.clean(Some(Duration::ZERO), 9).expect(&what).delete_count > 0, "{what}");
+            assert!(
+                store.clean_round(Some(Duration::ZERO), 9).expect(&what).delete_count > 0,
+                "{what}"
+            );
         }
     }
 }

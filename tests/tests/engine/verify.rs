@@ -233,8 +233,7 @@ fn valid_stores_have_no_findings() {
         append(&store, 0..messages);
         store.wait_indexed().unwrap();
         check_valid(&disk, messages);
-        store.clean_now().unwrap();
-        while store.run(Task::Clean).unwrap() == Next::Again {}
+        store.clean_round(None, 1).unwrap();
         let start = store.watermarks().unwrap().start;
         assert!(messages < 500 || start > spanlog::Position::ZERO);
         store.close().unwrap();
@@ -397,8 +396,7 @@ fn an_outdated_key_index_has_no_findings() {
         if is_written {
             store.run(Task::Checkpoint).unwrap();
         }
-        store.clean_now().unwrap();
-        while store.run(Task::Clean).unwrap() == Next::Again {}
+        store.clean_round(None, 1).unwrap();
         let verification = verify(&Arc::new(disk.kill())).unwrap();
         assert_eq!(descriptions(&verification), [""; 0], "round {round}");
     }
@@ -425,10 +423,7 @@ fn concurrent_cleaning_causes_no_findings() {
     let before = index();
     let mut verification =
         Verification::on(Arc::clone(&disk) as Arc<_>, ROOT, &Options::new()).unwrap();
-    store.clean_now().unwrap();
-    for _ in 0..500 {
-        store.run(Task::Clean).unwrap();
-    }
+    store.clean_round(None, 500).unwrap();
     assert!(index() < before / 2, "{before} files");
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", descriptions(&verification));

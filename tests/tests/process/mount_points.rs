@@ -214,10 +214,7 @@ fn a_completely_full_disk_can_be_cleaned() {
     let _ballast = disk.fill();
     store.run(Task::Probe).unwrap();
     assert!(store.metrics().unwrap().is_full);
-    store.clean_now().unwrap();
-    for _ in 0..20 {
-        store.run(Task::Clean).unwrap();
-    }
+    store.clean_round(None, 20).unwrap();
     let start = store.watermarks().unwrap().start.get();
     assert!(start > MIB / 2, "the log starts at {start}");
     disk.wait_for_space(MIB / 2);

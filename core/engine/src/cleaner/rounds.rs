@@ -1,8 +1,7 @@
-//! When cleaning runs. A round begins every `clean_interval`, on request, and at once when space is
-//! short or the previous round has left work. Each step deletes one segment, or moves records.
+//! When cleaning runs. A round begins every `clean_interval`, and at once when space is short or
+//! the previous round has left work. Each step deletes one segment, or moves records.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::background::{Next, Step};
 use crate::base::offsets::Position;
@@ -77,24 +76,19 @@ impl Cleaner {
         let latest_ms = now_ms.saturating_add_unsigned(interval);
         // A clock that was set back must not delay cleaning.
         let is_due = schedule.next_round_ms.is_none_or(|ms| now_ms >= ms || ms > latest_ms);
-        let is_requested = self.is_requested.swap(false, Ordering::AcqRel);
         let continues = std::mem::take(&mut schedule.continues);
-        if !(shortage.take_request() || continues || is_due || is_requested) {
+        if !(shortage.take_request() || continues || is_due) {
             return false;
         }
-        if is_due || is_requested {
+        if is_due {
             schedule.next_round_ms = Some(latest_ms);
             schedule.awaited_room = None;
             self.holds.iter().for_each(|hold| hold.catch_up());
         }
-        schedule.manual_end.take_if(|end| !continues || *end <= self.engine.log.start());
-        if is_requested {
-            schedule.manual_end = Some(self.engine.log.appended());
-        }
         if let Err(error) = self.remove_files() {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
-        self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
+        self.unmap_released();
         if shortage.is_short() {
             self.engine.probe();
             // This round answers the request of that probe.
@@ -109,9 +103,8 @@ impl Cleaner {
     /// Selects the segments of a round. If only records that can be moved keep the oldest one,
     /// moves some, and returns true.
     fn select(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
-        let manual = schedule.manual_end.is_some();
         let policy = self.engine.policy();
-        let (plan, holders) = self.plan_with_holds(&policy, now_ms, manual, Position::ZERO);
+        let (plan, holders) = self.plan_with_holds(&policy, now_ms, false, Position::ZERO);
         let is_allowed =
             |decision: &&SegmentDecision| schedule.awaited_room.is_none() || !is_forced(decision);
         schedule.remaining = plan.deleted().iter().take_while(is_allowed).cloned().collect();
@@ -122,7 +115,7 @@ impl Cleaner {
             schedule.continues = is_parked || self.engine.directories.shortage.is_short();
             return false;
         }
-        let request = || self.vacate_request(&policy, now_ms, schedule.manual_end, &holders);
+        let request = || self.vacate_request(&policy, now_ms, None, &holders);
         schedule.continues = plan.awaits_moves() && self.vacate(request());
         if !schedule.continues {
             self.progress.set_idle(plan.decisions.first().map(|first| first.reason.clone()));

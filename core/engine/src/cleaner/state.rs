@@ -18,8 +18,6 @@ pub(super) struct Schedule {
     pub(super) next_round_ms: Option<i64>,
     /// Whether the last round has left work, so that the next one follows at once.
     pub(super) continues: bool,
-    /// While a caller's request takes several rounds, the end of the log when it began.
-    pub(super) manual_end: Option<Position>,
     /// The value of `Cleaner::room` that shows that deleted files have given back their space.
     pub(super) awaited_room: Option<u64>,
 }

@@ -98,8 +98,8 @@ fn a_follower_deletes_what_its_leader_has_deleted_whatever_its_clock_says() {
     assert_eq!(plan.obstacle().unwrap().name(), "kept_for_leader");
     let middle = Position::new(8192);
     assert_eq!(follower.trim(middle).unwrap_err().kind(), ErrorKind::NotLeader);
-    assert_eq!(follower.clean(None, 1).unwrap_err().kind(), ErrorKind::NotLeader);
-    assert_eq!(follower.clean_now().unwrap_err().kind(), ErrorKind::NotLeader);
+    assert_eq!(follower.clean_round(None, 1).unwrap_err().kind(), ErrorKind::NotLeader);
+    assert_eq!(follower.clean(None).unwrap_err().kind(), ErrorKind::NotLeader);
     assert_eq!(leader.trim(middle).unwrap(), middle);
     append(&leader, 90..91);
     wait_for(&follower, |_| start(&follower) == middle);

@@ -12,7 +12,9 @@ use spanlog::read::{Boundary, KeyQuery};
 use spanlog::record::{escape_topic, offset_id, unescape_topic};
 use spanlog::repair::{FindingKind, StoreCopy};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, Store};
-use spanlog_tests::small_store::{TOPIC, append, check, files, open, options, try_append};
+use spanlog_tests::small_store::{
+    TOPIC, append, check, cleaning_all_day, files, open, options, try_append,
+};
 
 use super::{close_and_verify, filled, verified};
 
@@ -32,8 +34,7 @@ fn trim_keeps_held_segments_and_the_last_one() {
 #[test]
 fn trim_deletes_nothing_after_its_position_during_a_round_of_cleaning() {
     let (disk, _) = filled(90);
-    let store = open(&disk, options().retention(Duration::ZERO)).unwrap();
-    store.clean_now().unwrap();
+    let store = open(&disk, cleaning_all_day(options().retention(Duration::ZERO))).unwrap();
     store.run(Task::Clean).unwrap();
     assert_eq!(store.trim(Position::new(3 * 4096)).unwrap().get(), 3 * 4096);
     for _ in 0..10 {

@@ -21,8 +21,7 @@ fn retention_keeps_the_state_and_destroy_removes_it() {
     store.set_state("vote", Some(b"7")).unwrap();
     append(&store, 0..60);
     store.delete_topic("orders", false).unwrap();
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     assert!(store.watermarks().unwrap().start.get() > 0);
     drop(store);
     assert_eq!(Store::open(&root, bare_options()).unwrap().state("vote").unwrap().unwrap(), b"7");

@@ -160,6 +160,20 @@ const ARGUMENTS: &[ArgumentType] = &[
         ..NUMBER
     },
     ArgumentType {
+        rust: "Option<Duration>",
+        unit: "_ms",
+        c: converted("i64", "u64::try_from($).ok().map(Duration::from_millis)")
+            .noted("Can be -1 for none."),
+        cpp: converted("std::optional<std::chrono::milliseconds>", "$ ? $->count() : -1"),
+        python: converted("Option<f64>", r#"$.map(|time| duration("$", time)).transpose()?"#)
+            .noted("In seconds."),
+        stub: "_Duration | None",
+        node: converted("number", "toDuration('$', $)"),
+        node_field: "duration",
+        rust_step: r#"step["$"].as_u64().map(Duration::from_millis)"#,
+        c_step: r#"field(step, "$") ? (int64_t)number(step, "$", 0) : -1"#,
+    },
+    ArgumentType {
         rust: "bool",
         unit: "",
         c: converted("i32", "$ != 0").noted("0 means false."),

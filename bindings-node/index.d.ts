@@ -532,6 +532,9 @@ export class Store {
    * {@link Batch.status} tells why a batch is empty. If a message after the first one is corrupt,
    * the batch ends before it, and {@link Batch.error} describes it.
    *
+   * This is one batch; {@link Store.messages} iterates over the whole queue. Without `offset`, it
+   * begins at the oldest message that is left. At the offset of a deleted one, it is empty.
+   *
    * Like `fs.readFileSync`, this blocks the event loop while data is read from disk. Use small
    * limits for messages that are no longer in the page cache.
    *

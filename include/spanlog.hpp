@@ -703,6 +703,74 @@ struct ReadOptions {
     std::string where;
     /// Whether to verify the checksums of each message.
     bool verify = true;
+
+    /// Returns the C structure, which points into this object.
+    spanlog_read_options raw() const noexcept {
+        spanlog_read_options raw = SPANLOG_READ_OPTIONS_INIT;
+        raw.max_messages = max_messages == 0 ? SPANLOG_ZERO : max_messages;
+        raw.max_bytes = max_bytes == 0 ? SPANLOG_ZERO : max_bytes;
+        raw.verify = verify ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
+        raw.tags = tags.c_str();
+        raw.where = where.empty() ? nullptr : where.c_str();
+        return raw;
+    }
+};
+
+/// The messages of a queue, for one pass of a loop. Each is valid until the loop advances.
+class Messages {
+public:
+    /// An input iterator. Advancing it throws the errors of Store::read().
+    class Iterator {
+    public:
+        using iterator_category = std::input_iterator_tag;
+        using value_type = MessageView;
+        using difference_type = std::ptrdiff_t;
+        using pointer = const MessageView *;
+        using reference = MessageView;
+        explicit Iterator(Messages *messages = nullptr) noexcept : messages_(messages) {}
+        MessageView operator*() const noexcept { return (*messages_->batch_)[messages_->at_]; }
+        Iterator &operator++() {
+            ++messages_->at_;
+            return *this = messages_->begin();
+        }
+        void operator++(int) { ++*this; }
+        bool operator==(Iterator other) const noexcept { return messages_ == other.messages_; }
+        bool operator!=(Iterator other) const noexcept { return messages_ != other.messages_; }
+
+    private:
+        Messages *messages_;
+    };
+
+    /// Returns the current message, and reads a batch if necessary.
+    Iterator begin() & {
+        if (batch_ && at_ < batch_->size()) return Iterator(this);
+        batch_.reset();
+        at_ = 0;
+        const spanlog_read_options raw = options_.raw();
+        const char *topic = detail::without_nul(topic_);
+        spanlog_batch *batch = nullptr;
+        detail::called([&](auto error) {
+            return spanlog_store_read_next(store_, topic, queue_, &next_, &raw, &batch, error);
+        }).value();
+        if (batch == nullptr) return end();
+        batch_.emplace(batch);
+        return Iterator(this);
+    }
+    Iterator end() const noexcept { return Iterator(); }
+
+private:
+    friend class Store;
+    Messages(spanlog_store *store, const std::string &topic, std::uint32_t queue,
+             std::uint64_t from, const ReadOptions &options)
+        : store_(store), topic_(topic), queue_(queue), next_(from), options_(options) {}
+
+    spanlog_store *store_;
+    std::string topic_;
+    std::uint32_t queue_;
+    std::uint64_t next_;
+    ReadOptions options_;
+    std::optional<Batch> batch_;
+    std::size_t at_ = 0;
 };
 
 /// An open store. The destructor closes it, but only close() reports errors.
@@ -776,7 +844,13 @@ public:
         return appended(spanlog_store_append_many_durable, messages);
     }
 
-    /// Reads messages of a queue, starting at offset `from`.
+    /// Iterates over a queue from offset `from` to its end, and passes over deleted messages. The
+    /// limits of `options` apply to each read.
+    Messages messages(const std::string &topic, std::uint32_t queue = 0, std::uint64_t from = 0,
+                      const ReadOptions &options = {}) {
+        return Messages(store_.get(), topic, queue, from, options);
+    }
+    /// Reads one batch of a queue, starting at offset `from`.
     Batch read(const std::string &topic, std::uint32_t queue, std::uint64_t from,
                const ReadOptions &options = {}) {
         return try_read(topic, queue, from, options).value();
@@ -784,12 +858,7 @@ public:
     /// Like read(), but returns errors.
     Result<Batch> try_read(const std::string &topic, std::uint32_t queue, std::uint64_t from,
                            const ReadOptions &options = {}) {
-        spanlog_read_options raw = SPANLOG_READ_OPTIONS_INIT;
-        raw.max_messages = options.max_messages == 0 ? SPANLOG_ZERO : options.max_messages;
-        raw.max_bytes = options.max_bytes == 0 ? SPANLOG_ZERO : options.max_bytes;
-        raw.verify = options.verify ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
-        raw.tags = options.tags.c_str();
-        raw.where = options.where.empty() ? nullptr : options.where.c_str();
+        const spanlog_read_options raw = options.raw();
         spanlog_batch *batch = nullptr;
         auto outcome = detail::called([&](auto error) {
             return spanlog_store_read(store_.get(), topic.c_str(), queue, from, &raw, &batch,

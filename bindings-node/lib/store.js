@@ -131,7 +131,7 @@ class Store {
     return parseReport(await nativeAsync(() => this.#native.callAsync(method, json)));
   }
 
-  read(topic, queue, offset = 0, options = {}) {
+  read(topic, queue, offset, options = {}) {
     const { tags, where, maxMessages, maxBytes, verify = true } =
       checkOptions('read', options, FIELDS.ReadOptions);
     checkString('topic', topic);
@@ -140,10 +140,11 @@ class Store {
     checkBoolean('verify', verify);
     const number = toInteger('queue', queue, 0, MAX_U32);
     const numbers = this.#numbers;
-    numbers[0] = toOffset('offset', offset);
+    numbers[0] = offset === undefined ? 0n : toOffset('offset', offset);
     numbers[1] = BigInt(toInteger('maxMessages', maxMessages, 256, MAX_U32));
     numbers[2] = BigInt(toInteger('maxBytes', maxBytes, 1 << 20));
     numbers[3] = verify ? 1n : 0n;
+    numbers[4] = offset === undefined ? 0n : 1n;
     try {
       this.#calls.read(topic, number, tags, where);
       return createBatch(numbers, this.#calls);

@@ -89,7 +89,8 @@ impl Calls<Store> {
     /// them for `fill`.
     ///
     /// The numbers contain further arguments: first offset, maximum number of messages, maximum
-    /// number of bytes, and whether to verify checksums. It returns [`Messages::numbers`] in them.
+    /// number of bytes, whether to verify checksums, and whether the offset is given. It returns
+    /// [`Messages::numbers`] in them.
     pub fn read<'env>(self: &Rc<Self>, env: &'env Env) -> Result<Function<'env, ReadArgs, ()>> {
         let calls = Rc::clone(self);
         env.create_function_from_closure("read", move |call| {
@@ -98,11 +99,12 @@ impl Calls<Store> {
             let tags: Option<String> = call.get(2)?;
             let condition: Option<String> = call.get(3)?;
             guarded(|| {
-                let [from, max_messages, max_bytes, verify] = calls.numbers.borrow().read()?;
+                let [from, max_messages, max_bytes, verify, has_from] =
+                    calls.numbers.borrow().read()?;
                 let max_bytes = max_bytes.min(MAX_BATCH_BYTES);
                 let limits =
                     ReadLimits::new().max_messages(max_messages as usize).max_bytes(max_bytes);
-                let start = (&*topic, queue, QueueOffset::new(from));
+                let start = (&*topic, queue, (has_from != 0).then_some(QueueOffset::new(from)));
                 let filters = (tags.as_deref(), condition.as_deref());
                 let read = |store: &Store| requests::read(store, start, filters, limits);
                 calls.keep(calls.handle.with(read)?, verify != 0)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use spanlog::config::Thresholds;
 use spanlog::embedding::Next;
+use spanlog::internal::read_next;
 use spanlog::read::{PropertyFilter, TagFilter};
 use spanlog::{Error, QueueOffset, ReadLimits, Result, Store};
 
@@ -26,14 +27,19 @@ pub fn find(store: &Store, method: &str, args: &Arguments) -> Result<Messages> {
 /// Reads messages of a queue, filtered by tags and by a condition on their properties.
 pub fn read(
     store: &Store,
-    (topic, queue, from): (&str, u32, QueueOffset),
+    (topic, queue, from): (&str, u32, Option<QueueOffset>),
     (tags, condition): (Option<&str>, Option<&str>),
     limits: ReadLimits,
 ) -> Result<Messages> {
     let tags = tags.map_or(Ok(TagFilter::all()), TagFilter::parse)?;
-    Ok(Messages::Batch(match condition.map(PropertyFilter::parse).transpose()? {
-        None => store.read_filtered(topic, queue, from, &tags, limits)?,
-        Some(condition) => store.read_where(topic, queue, from, &tags, &condition, limits)?,
+    let condition = condition.map(PropertyFilter::parse).transpose()?;
+    let read = |from| match &condition {
+        None => store.read_filtered(topic, queue, from, &tags, limits),
+        Some(condition) => store.read_where(topic, queue, from, &tags, condition, limits),
+    };
+    Ok(Messages::Batch(match from {
+        Some(from) => read(from)?,
+        None => read_next(QueueOffset::ZERO, read)?,
     }))
 }
 

@@ -216,6 +216,8 @@ test('messages deleted by retention are reported once', async () => {
   for (let number = 0; number < 100; number += 1) store.append(...tea(number));
   await store.clean();
   const { min } = store.bounds('orders');
+  assert.equal(store.read('orders').at(0).queueOffset, min);
+  assert.equal(store.read('orders', 0, 0).status, 'too_small');
   const delivery = one.pollNow();
   assert.deepEqual(delivery.missed, [{ queue: 0, offsets: { start: 0n, end: min } }]);
   assert.equal(delivery.at(0).queueOffset, min);

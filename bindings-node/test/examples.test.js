@@ -48,7 +48,7 @@ test('examples have at most 60 lines', () => {
 test('quickstart', async () => {
   const text = await run(path.join(HOME, 'quickstart.mjs'), folder());
   assert.match(text, /coffee is message 1 at position \d+\n0: tea \[drink\]\n/);
-  assert.match(text, /3: milk \[drink\]\ncontinue reading at offset 4\n/);
+  assert.match(text, /3: milk \[drink\]\n$/);
 });
 
 test('durable', async () => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
+use spanlog::internal::read_next;
 use spanlog::read::{Boundary, KeyKind, KeyQuery, PropertyFilter, TagFilter};
 use spanlog::{Position, QueueOffset, ReadLimits};
 
@@ -52,7 +53,7 @@ impl Filter {
 
 #[pymethods]
 impl Store {
-    /// Reads messages of a queue: as many as the limits allow, but at least one if there is any.
+    /// Reads one batch of a queue, as large as the limits allow. To read all of it, use messages.
     ///
     /// This includes all messages appended before the call. Messages keep the file of their segment
     /// mapped while they exist.
@@ -60,7 +61,8 @@ impl Store {
     /// Args:
     ///     topic: The topic.
     ///     queue: Number of the queue within the topic. Default: 0.
-    ///     offset: Queue offset of the first message. Default: 0.
+    ///     offset: Queue offset of the first message. If that was deleted, the batch is empty.
+    ///         Default: None (the oldest message that is left).
     ///     max_messages: Maximum number of messages, at least 1. Default: 256.
     ///     max_bytes: Maximum total length of the records, in bytes. Default: 1 MiB.
     ///     tags: Return only messages with one of these tags, such as "a || b". Default: None
@@ -79,7 +81,7 @@ impl Store {
     ///     FullError: Messages in use hold all mappings (see the option max_maps).
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
-        topic, queue=0, offset=0, *, max_messages=256, max_bytes=1048576, tags=None, r#where=None,
+        topic, queue=0, offset=None, *, max_messages=256, max_bytes=1048576, tags=None, r#where=None,
         verify=true, copy=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
@@ -88,7 +90,7 @@ impl Store {
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
         #[pyo3(from_py_with = arguments::queue)] queue: u32,
-        #[pyo3(from_py_with = arguments::offset)] offset: u64,
+        #[pyo3(from_py_with = arguments::offset)] offset: Option<u64>,
         #[pyo3(from_py_with = arguments::max_messages)] max_messages: usize,
         #[pyo3(from_py_with = arguments::max_bytes)] max_bytes: u64,
         #[pyo3(from_py_with = arguments::tags)] tags: Option<&str>,
@@ -98,14 +100,15 @@ impl Store {
     ) -> PyResult<Batch> {
         let store = self.inner()?;
         let filter = Filter::new(tags, r#where)?;
-        let read_arguments = (
-            topic,
-            queue,
-            offset,
-            ReadLimits::new().max_messages(max_messages).max_bytes(max_bytes),
-        );
-        let batch =
-            call(py, || Ok(CheckedBatch::new(filter.read(store, read_arguments)?, verify, copy)))?;
+        let limits = ReadLimits::new().max_messages(max_messages).max_bytes(max_bytes);
+        let read = |from| filter.read(store, (topic, queue, from, limits));
+        let batch = call(py, || {
+            let batch = match offset {
+                Some(offset) => read(offset)?,
+                None => read_next(QueueOffset::ZERO, |from| read(from.get()))?,
+            };
+            Ok(CheckedBatch::new(batch, verify, copy))
+        })?;
         Ok(Batch(Arc::new(batch)))
     }
 

@@ -135,6 +135,8 @@ def test_iterator_skips_messages_that_retention_deleted(root: Path) -> None:
         bounds = store.bounds("orders")
         assert bounds is not None and 0 < bounds.min < 40
         assert [m.queue_offset for m in store.messages("orders")] == list(range(bounds.min, 40))
+        assert [m.queue_offset for m in store.read("orders")] == list(range(bounds.min, 40))
+        assert store.read("orders", offset=0).status == "too_small"
         deleted = store.deleted_segments()
         assert deleted[0].base == 0 and "expired" in deleted[0].reason
         with pytest.raises(spanlog.GoneError) as caught:

@@ -9,7 +9,7 @@ pub use spanlog_engine::disk::{
 pub use spanlog_engine::options::Options as EngineOptions;
 pub use spanlog_engine::{record, retention};
 
-pub use crate::handle::PerProcess;
+pub use crate::handle::{PerProcess, read_next};
 pub use crate::journal::write_file as write_journal;
 pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
 pub use crate::sharing::{is_interrupted, wait_in_slices};

@@ -28,16 +28,21 @@ int main(int argc, char **argv) {
                (unsigned long long)receipt.queue_offset, (unsigned long long)receipt.position);
     }
 
-    spanlog_batch *batch = NULL;
-    if (spanlog_store_read(store, "orders", 0, 0, NULL, &batch, &error) < 0) return fail(error);
-    size_t count = 0;
-    const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
-    for (size_t at = 0; at < count; at++) {
-        const spanlog_message_view *message = messages[at];
-        printf("%llu: %.*s [%.*s]\n", (unsigned long long)message->queue_offset,
-               (int)message->body.len, message->body.data, (int)message->tags.len,
-               message->tags.data);
+    for (uint64_t offset = 0;;) {
+        spanlog_batch *batch = NULL;
+        spanlog_status status =
+            spanlog_store_read_next(store, "orders", 0, &offset, NULL, &batch, &error);
+        if (status < 0) return fail(error);
+        if (status == SPANLOG_STATUS_END) break;
+        size_t count = 0;
+        const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
+        for (size_t at = 0; at < count; at++) {
+            const spanlog_message_view *message = messages[at];
+            printf("%llu: %.*s [%.*s]\n", (unsigned long long)message->queue_offset,
+                   (int)message->body.len, message->body.data, (int)message->tags.len,
+                   message->tags.data);
+        }
+        spanlog_batch_free(batch);
     }
-    spanlog_batch_free(batch);
     return spanlog_store_close(store, &error) < 0 ? fail(error) : 0;
 }

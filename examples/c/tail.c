@@ -17,18 +17,14 @@ static spanlog_status check(spanlog_status status) {
 /* Prints all messages from offset `from` on. Returns the offset at which to continue. */
 static unsigned long long print(spanlog_store *store, const char *topic, uint64_t from) {
     spanlog_batch *batch = NULL;
-    spanlog_batch_info info = SPANLOG_BATCH_INFO_INIT;
-    while (check(spanlog_store_read(store, topic, 0, from, NULL, &batch, &error)) == 0) {
+    while (check(spanlog_store_read_next(store, topic, 0, &from, NULL, &batch, &error)) == 0) {
         size_t count = 0;
         const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
         for (size_t at = 0; at < count; at++) {
             printf("%.*s\n", (int)messages[at]->body.len, messages[at]->body.data);
         }
-        check(spanlog_batch_get_info(batch, &info, &error));
-        from = info.next;
         spanlog_batch_free(batch);
     }
-    spanlog_batch_free(batch);
     return from;
 }
 

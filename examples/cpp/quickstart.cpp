@@ -16,7 +16,7 @@ int main(int argc, char **argv) try {
         std::cout << "refused: " << outcome.error().what() << '\n';
     }
 
-    for (const auto message : store.read("orders", 0, 0)) {
+    for (const auto message : store.messages("orders")) {
         std::cout << message.queue_offset() << ": " << message.body();
         if (!message.tags().empty()) std::cout << " [" << message.tags() << ']';
         std::cout << '\n';

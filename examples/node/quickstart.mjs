@@ -9,9 +9,7 @@ const coffee = store.append('orders', 'coffee', { tags: 'drink' });
 console.log(`coffee is message ${coffee.queueOffset} at position ${coffee.position}`);
 store.appendMany('orders', ['cocoa', 'milk'], { tags: 'drink' });
 
-const batch = store.read('orders');
-for (const message of batch) {
+for (const message of store.messages('orders')) {
   console.log(`${message.queueOffset}: ${message.text()} [${message.tags}]`);
 }
-console.log(`continue reading at offset ${batch.next}`);
 await store.close();

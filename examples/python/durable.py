@@ -31,7 +31,8 @@ def main(root: str) -> None:
             print("rejected batch:", error.kind, "limit", error.limit)
 
     with spanlog.Store(f"{root}/group") as store:
-        print("payments kept:", sum(len(store.read("payments", queue)) for queue in range(4)))
+        kept = sum(1 for queue in range(4) for _ in store.messages("payments", queue))
+        print("payments kept:", kept)
 
 
 if __name__ == "__main__":

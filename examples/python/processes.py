@@ -32,7 +32,8 @@ def main(root: str) -> None:
         for worker in workers:
             worker.join()
         crashed = sum(worker.exitcode != 0 for worker in workers)
-        print(f"{len(store.read('squares'))} jobs done, {crashed} worker crashed")
+        done = sum(1 for _ in store.messages("squares"))
+        print(f"{done} jobs done, {crashed} worker crashed")
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ def main(root: str) -> None:
             print(message.queue_offset, message.tags, message.body.decode())
 
         (found,) = store.query("orders", "order-1")
-        furniture = store.read("orders", tags="furniture").bodies()
+        furniture = [message.body for message in store.messages("orders", tags="furniture")]
         print("order-1 is", found.body.decode(), "and furniture is", furniture)
 
 

@@ -24,7 +24,8 @@ def main(root: str) -> None:
         leader.append("orders", b"two teapots")
         # The follower shows a message when it has learned that the message was acknowledged.
         follower.wait("orders", 0, 0, timeout=300)
-        print("the follower has", follower.read("orders").bodies())
+        orders = [message.body for message in follower.messages("orders")]
+        print("the follower has", orders)
         try:
             follower.append("orders", b"a saucer")
         except spanlog.NotLeaderError:
@@ -34,7 +35,8 @@ def main(root: str) -> None:
         # Use force only if the old leader has certainly ended.
         follower.promote(force=True)
         follower.append("orders", b"a saucer")
-        print(follower.replication().state, "with", follower.read("orders").bodies())
+        orders = [message.body for message in follower.messages("orders")]
+        print(follower.replication().state, "with", orders)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 //! Appends a few messages and reads them back: `quickstart DIRECTORY`.
 
-use spanlog::{Message, Options, QueueOffset, ReadLimits, Result, Store};
+use spanlog::{Message, Options, QueueOffset, Result, Store};
 
 fn main() -> Result<()> {
     let root = std::env::args().nth(1).unwrap_or_else(|| "quickstart-store".into());
@@ -14,12 +14,10 @@ fn main() -> Result<()> {
         println!("{item} is message {} at {}", receipt.queue_offset, receipt.position);
     }
 
-    let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::new())?;
-    for stored in &batch {
-        let message = stored.decode_verified()?;
-        let body = message.body()?;
-        let body = String::from_utf8_lossy(&body);
-        println!("{}: {body} [{}]", stored.queue_offset(), message.tags().unwrap_or("-"));
+    for message in store.messages("orders", 0, QueueOffset::ZERO) {
+        let message = message?;
+        let body = String::from_utf8_lossy(message.body());
+        println!("{}: {body} [{}]", message.queue_offset(), message.view().tags().unwrap_or("-"));
     }
     store.close()
 }

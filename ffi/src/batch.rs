@@ -157,6 +157,16 @@ pub fn write(
     batch: Batch,
     verify: bool,
 ) -> Result<spanlog_status> {
+    let info = write_described(out, batch, verify)?;
+    Ok(if info.count == 0 { spanlog_status::End } else { spanlog_status::Ok })
+}
+
+/// Like [`write()`], but returns the result of the read.
+pub fn write_described(
+    out: Out<'_, *mut spanlog_batch>,
+    batch: Batch,
+    verify: bool,
+) -> Result<spanlog_batch_info> {
     let batch = Box::new(batch);
     let mut info = spanlog_batch_info::new(&batch);
     let mut views = Vec::with_capacity(batch.len());
@@ -181,11 +191,10 @@ pub fn write(
         views.push(message);
     }
     info.count = views.len() as u64;
-    let status = if views.is_empty() { spanlog_status::End } else { spanlog_status::Ok };
     let views = Rows::new(views);
     let content = Content { views, info, _bodies: bodies, _source: Source::Batch(batch) };
     out.write(BATCHES.put(Box::new(content))?);
-    Ok(status)
+    Ok(info)
 }
 
 /// Writes the handle of a batch with one record to `out`.

@@ -94,6 +94,15 @@ impl<'a, T> Out<'a, T> {
     }
 }
 
+impl Out<'_, u64> {
+    /// Returns a number that the caller has set, and that the call updates.
+    pub fn read(self, name: &str) -> Result<u64> {
+        let from = self.required(name)?.0;
+        // SAFETY: the pointer is aligned and not NULL, and C code has set the number.
+        Ok(unsafe { from.read() })
+    }
+}
+
 impl Out<'_, c_void> {
     /// Copies bytes to a buffer, which can be NULL if there are none.
     ///

@@ -2,8 +2,9 @@
 
 use std::ffi::c_char;
 
+use spanlog_core::internal::read_next;
 use spanlog_core::read::{Bounds, PropertyFilter, TagFilter};
-use spanlog_core::{QueueOffset, ReadLimits, Result};
+use spanlog_core::{Batch, QueueOffset, ReadLimits, Result, Store};
 
 use crate::batch::{self, spanlog_batch};
 use crate::error::spanlog_error;
@@ -61,6 +62,14 @@ impl ReadRequest {
         (request.tags, request.condition) = filters(given.tags, given.r#where)?;
         Ok(request)
     }
+
+    fn read(&self, store: &Store, topic: &str, queue: u32, from: QueueOffset) -> Result<Batch> {
+        let Self { limits, tags, .. } = self;
+        match &self.condition {
+            Some(condition) => store.read_where(topic, queue, from, tags, condition, *limits),
+            None => store.read_filtered(topic, queue, from, tags, *limits),
+        }
+    }
 }
 
 /// Parses the options `tags` and `where`.
@@ -74,7 +83,7 @@ pub fn filters(
 }
 
 /// Reads messages of a queue, starting at offset `from`, and returns them as a batch. `options` can
-/// be NULL.
+/// be NULL. To read all messages of a queue, use spanlog_store_read_next().
 ///
 /// Returns as many messages as the options allow, but at least one if there is any. If there is
 /// none, returns SPANLOG_STATUS_END and an empty batch, which has to be freed too;
@@ -106,14 +115,48 @@ pub extern "C" fn spanlog_store_read(
         let out = batch.required("batch")?;
         let open = self::store(store)?;
         let topic = topic.text("topic")?;
-        let from = QueueOffset::new(from);
-        let ReadRequest { limits, skip_checksums, tags, condition } = ReadRequest::new(options)?;
-        let store = open.store();
-        let found = match &condition {
-            Some(condition) => store.read_where(topic, queue, from, &tags, condition, limits),
-            None => store.read_filtered(topic, queue, from, &tags, limits),
+        let request = ReadRequest::new(options)?;
+        let found = request.read(open.store(), topic, queue, QueueOffset::new(from))?;
+        batch::write(out, found, !request.skip_checksums)
+    })
+}
+
+/// Iterates over a queue: returns the next batch at or after `*offset`, and advances `*offset` past
+/// it. Start with 0, and call it until it returns SPANLOG_STATUS_END. `options` can be NULL.
+///
+/// It passes over messages that were deleted or lost, or do not match the filter, so a batch is
+/// never empty. At the end, the batch is NULL; a later call continues with new messages.
+///
+/// Errors: as spanlog_store_read(). `*offset` is then where the read failed.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_read_next(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    queue: u32,
+    offset: Out<'_, u64>,
+    options: In<'_, spanlog_read_options<'_>>,
+    batch: Out<'_, *mut spanlog_batch>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let out = batch.required("batch")?;
+        let open = self::store(store)?;
+        let topic = topic.text("topic")?;
+        let start = QueueOffset::new(offset.read("offset")?);
+        let request = ReadRequest::new(options)?;
+        let found = read_next(start, |from| {
+            offset.write(from.get());
+            request.read(open.store(), topic, queue, from)
+        })?;
+        let Some(first) = found.get(0) else {
+            offset.write(found.next().max(start).get());
+            out.write(std::ptr::null_mut());
+            return Ok(spanlog_status::End);
         };
-        batch::write(out, found?, !skip_checksums)
+        // It may be corrupt.
+        offset.write(first.queue_offset().get());
+        offset.write(batch::write_described(out, found, !request.skip_checksums)?.next);
+        Ok(spanlog_status::Ok)
     })
 }
 

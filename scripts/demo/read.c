@@ -15,18 +15,18 @@ int main(int argc, char **argv) {
     if (argc != 3) return fputs("usage: read ROOT TOPIC\n", stderr), 2;
     if (spanlog_store_open(argv[1], options, &store, &error) < 0) return fail(error);
 
-    uint64_t next = 0;
-    for (size_t count = 1; count > 0;) {
+    for (uint64_t offset = 0;;) {
         spanlog_batch *batch = NULL;
-        if (spanlog_store_read(store, argv[2], 0, next, NULL, &batch, &error) < 0) return fail(error);
+        spanlog_status status =
+            spanlog_store_read_next(store, argv[2], 0, &offset, NULL, &batch, &error);
+        if (status < 0) return fail(error);
+        if (status == SPANLOG_STATUS_END) break;
+        size_t count = 0;
         const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
         for (size_t at = 0; at < count; at++) {
             fwrite(messages[at]->body.data, 1, messages[at]->body.len, stdout);
             putchar('\n');
         }
-        spanlog_batch_info info = SPANLOG_BATCH_INFO_INIT;
-        if (spanlog_batch_get_info(batch, &info, &error) < 0) return fail(error);
-        next = info.next;
         spanlog_batch_free(batch);
     }
     return spanlog_store_close(store, &error) < 0 ? fail(error) : 0;

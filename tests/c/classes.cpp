@@ -235,6 +235,21 @@ static void unacknowledged_records_are_popped_again(const std::string &folder) {
     CHECK(first[0].body() == "tea");
 }
 
+static void iteration_returns_all_messages_that_are_left(const std::string &folder) {
+    spanlog::Store store(folder + "/iteration", {"segment_size=64KiB"});
+    for (int count = 0; count < 1000; count++) store.append({"orders", 0, "tea"});
+    CHECK(store.trim(65536) == 65536);
+    std::uint64_t next = store.read("orders", 0, 0).min();
+    CHECK(next > 0 && next + 256 < 1000);
+    auto messages = store.messages("orders");
+    for (const auto message : messages) CHECK(message.queue_offset() == next++);
+    CHECK(next == 1000);
+    store.append({"orders", 0, "coffee"});
+    CHECK((*messages.begin()).body() == "coffee");
+    auto none = store.messages("nothing");
+    CHECK(none.begin() == none.end());
+}
+
 static void lookups_find_messages(const std::string &folder) {
     spanlog::Store store(folder + "/lookups", SMALL);
     store.append(spanlog::Message("orders", 0, "tea").tags("drink").key("k1").property(
@@ -411,6 +426,7 @@ int main(int argc, char **argv) {
     rejected_jobs_become_dead_letters(argv[1]);
     unacknowledged_records_are_popped_again(argv[1]);
     messages_are_delayed_and_prepared(argv[1]);
+    iteration_returns_all_messages_that_are_left(argv[1]);
     lookups_find_messages(argv[1]);
     cursors_are_listed_and_deleted(argv[1]);
     reports_describe_the_store(argv[1]);

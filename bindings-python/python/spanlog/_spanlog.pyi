@@ -298,7 +298,7 @@ class Store:
         self,
         topic: str,
         queue: int = 0,
-        offset: int = 0,
+        offset: int | None = None,
         *,
         max_messages: int = 256,
         max_bytes: int = 1048576,

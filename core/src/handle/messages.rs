@@ -118,6 +118,26 @@ impl Store {
     }
 }
 
+/// Repeats `read` past deleted, lost and unwanted messages. The result is empty only if the queue
+/// had no further message when the call began.
+///
+/// # Errors
+/// Those of `read`.
+pub fn read_next(
+    mut from: QueueOffset,
+    read: impl Fn(QueueOffset) -> Result<Batch>,
+) -> Result<Batch> {
+    let mut batch = read(from)?;
+    let end = batch.bounds().max;
+    while batch.is_empty() && from < batch.next() && batch.next() < end {
+        from = batch.next();
+        // First, because the next batch may need its mappings.
+        drop(batch);
+        batch = read(from)?;
+    }
+    Ok(batch)
+}
+
 /// Repeats a call that waits for an item, until the store or queue is closed.
 pub(super) fn until_closed<T>(
     mut wait: impl FnMut() -> Result<Option<T>>,

@@ -20,7 +20,7 @@ mod watch;
 pub(crate) use backend::Backend;
 pub use cursor::Cursor;
 pub use jobs::Job;
-pub use messages::{Messages, OwnedMessage};
+pub use messages::{Messages, OwnedMessage, read_next};
 pub use observer::Observer;
 pub use per_process::PerProcess;
 pub use queue::Queue;

@@ -18,7 +18,8 @@ use crate::handle::watch::{Watch, WatchBackend};
 use crate::sharing::{CursorRequest, OpenRequest, RemoteCursor, Request};
 
 impl Store {
-    /// Reads messages of a queue, starting at offset `from`.
+    /// Reads one batch of a queue, starting at offset `from`. To read all its messages, use
+    /// [`Store::messages`].
     ///
     /// Returns as many messages as `limits` allow, but at least one if there is any.
     /// [`Batch::status`] returns the reason why a batch is empty. The messages stay valid for as

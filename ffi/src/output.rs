@@ -26,8 +26,9 @@ pub struct spanlog_bytes {
 impl spanlog_bytes {
     pub const NONE: Self = Self { data: std::ptr::null(), len: 0 };
 
+    /// Empty bytes get a real address, because NULL means that they are absent.
     pub fn new(bytes: &[u8]) -> Self {
-        Self { data: bytes.as_ptr().cast(), len: bytes.len() }
+        Self { data: address(bytes).map_or(c"".as_ptr(), <*const u8>::cast), len: bytes.len() }
     }
 
     /// Returns bytes that C code passed.
@@ -41,6 +42,12 @@ impl spanlog_bytes {
         // SAFETY: `len` is the length of `data`.
         unsafe { data.array(self.len, name) }
     }
+}
+
+/// Returns the address of an array for C code, unless it is empty. Rust gives an empty slice a
+/// dangling address such as 8, and Go ends a process that holds one.
+fn address<T>(array: &[T]) -> Option<*const T> {
+    if array.is_empty() { None } else { Some(array.as_ptr()) }
 }
 
 /// A `T *` from C for a result: NULL, or memory that can be written for `'a`.
@@ -210,9 +217,9 @@ impl<T> Rows<T> {
         Self { addresses: rows.iter().map(std::ptr::from_ref).collect(), _rows: rows }
     }
 
-    /// Returns the array and its length.
+    /// Returns the array, which is NULL if it is empty, and its length.
     pub fn array(&self) -> (*const *const T, usize) {
-        (self.addresses.as_ptr(), self.addresses.len())
+        (address(&self.addresses).unwrap_or(std::ptr::null()), self.addresses.len())
     }
 }
 
@@ -244,6 +251,12 @@ mod tests {
     // SAFETY: the fields are three numbers of 8 bytes.
     unsafe impl Versioned for Report {
         const NAME: &'static str = "report";
+    }
+
+    #[test]
+    fn empty_results_have_no_dangling_address() {
+        assert_eq!(Rows::<u64>::new(Vec::new()).array(), (std::ptr::null(), 0));
+        assert!(spanlog_bytes::new(&Vec::new()).data.addr() >= 4096);
     }
 
     #[test]

@@ -176,7 +176,11 @@ pub extern "C" fn spanlog_store_scan_state(
             unsafe { place.write_bytes(&bytes, "buffer") }?;
             let key = place.as_ptr().cast::<c_char>();
             let data = key.wrapping_add(entry.key.len() + 1);
-            let value = spanlog_bytes { data, len: entry.value.len() };
+            let value = match entry.value.len() {
+                // `data` may be past the end of the buffer.
+                0 => spanlog_bytes::new(&[]),
+                len => spanlog_bytes { data, len },
+            };
             // SAFETY: the key was written there, with its NUL.
             let key = unsafe { In::new(key) };
             // SAFETY: `entries` has `max_entries` elements.

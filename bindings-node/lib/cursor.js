@@ -3,12 +3,12 @@
 
 const binding = require('../binding');
 const { Message, createDelivery } = require('./batch');
-const { SpanlogError, closed, endIfClosed, native, nativeAsync, wrongType } = require('./errors');
+const { SpanlogError, closed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
 const {
   MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
 } = require('./numbers');
-const { CloseOnce, ITEMS_PER_TURN, yieldToEventLoop } = require('./waiting');
+const { CloseOnce, ITEMS_PER_TURN, Iteration, yieldToEventLoop } = require('./waiting');
 
 /** Checks the target of a seek and converts it for the native module. */
 function toSeek(call, to) {
@@ -137,12 +137,19 @@ class Cursor {
     return this.#next(checkOptions('get', options, FIELDS.WaitOptions));
   }
 
-  async *messages(options) {
+  messages(options) {
+    return Iteration.of((iteration) => this.#iterate(iteration, options));
+  }
+
+  async *#iterate(iteration, options) {
     const checked = checkOptions('messages', options, FIELDS.CursorMessagesOptions);
+    const waiting = { ...checked, signal: iteration.begin(checked.signal) };
     try {
-      for (;;) yield this.#next(checked);
+      for (;;) yield this.#next(waiting);
     } catch (error) {
-      endIfClosed(error);
+      iteration.rethrow(error);
+    } finally {
+      iteration.end();
     }
   }
 

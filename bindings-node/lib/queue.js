@@ -5,13 +5,13 @@ const { inspect } = require('node:util');
 const binding = require('../binding');
 const { allocateBlock } = require('./batch');
 const { Batcher } = require('./batcher');
-const { endIfClosed, native, nativeAsync, toPublicError, wrongType } = require('./errors');
+const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkOptions } = require('./fields');
 const { pickFields } = require('./json');
 const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { checkString, optionsToJson, toPath } = require('./options');
 const { RecordPacker } = require('./packing');
-const { CloseOnce, ITEMS_PER_TURN, Waiters, yieldToEventLoop } = require('./waiting');
+const { CloseOnce, ITEMS_PER_TURN, Iteration, Waiters, yieldToEventLoop } = require('./waiting');
 
 /** Number of 64-bit values per row. `src/queue.rs` describes them. */
 const COLUMNS = 4;
@@ -153,16 +153,23 @@ class QueueReader {
     return this.#call('skipDamaged');
   }
 
-  async *records(options) {
-    const { signal, persistent } = checkOptions('records', options, FIELDS.IterationOptions);
+  records(options) {
+    return Iteration.of((iteration) => this.#iterate(iteration, options));
+  }
+
+  async *#iterate(iteration, options) {
+    const { signal: given, persistent } = checkOptions('records', options, FIELDS.IterationOptions);
+    const signal = iteration.begin(given);
     try {
       for (let count = 1; ; count += 1) {
         if (count % ITEMS_PER_TURN === 0) await yieldToEventLoop();
-        signal?.throwIfAborted();
+        signal.throwIfAborted();
         yield this.popNow() ?? await this.pop({ signal, persistent });
       }
     } catch (error) {
-      endIfClosed(error);
+      iteration.rethrow(error);
+    } finally {
+      iteration.end();
     }
   }
 

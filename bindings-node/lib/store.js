@@ -6,7 +6,7 @@ const binding = require('../binding');
 const { createBatch, createMessage } = require('./batch');
 const { Batcher } = require('./batcher');
 const { Cursor } = require('./cursor');
-const { endIfClosed, native, nativeAsync, toPublicError, wrongType } = require('./errors');
+const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
 const { Receipt } = require('./json');
 const {
@@ -16,7 +16,7 @@ const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = requir
 const { Packer, toBody } = require('./packing');
 const { checkName } = require('./topics');
 const verification = require('./verification');
-const { CloseOnce, Waiters, yieldToEventLoop } = require('./waiting');
+const { CloseOnce, Iteration, Waiters, yieldToEventLoop } = require('./waiting');
 
 /** Converts a Map or an object to pairs of a key and bytes. `missing` replaces undefined. */
 function toEntries(name, entries, missing) {
@@ -274,16 +274,22 @@ class Store {
     return this.#waiters.waitUntil({ watch, isMet }, options);
   }
 
-  async *follow(topic, queue, offset = 0, options = {}) {
-    const { signal, persistent, ...limits } = checkOptions('follow', options, FIELDS.FollowOptions);
+  follow(topic, queue, offset = 0, options = {}) {
+    return Iteration.of((iteration) => this.#follow(iteration, topic, queue, offset, options));
+  }
+
+  async *#follow(iteration, topic, queue, offset, options) {
+    const { signal: given, persistent, ...limits } =
+      checkOptions('follow', options, FIELDS.FollowOptions);
     let next = toOffset('offset', offset);
+    const signal = iteration.begin(given);
     try {
       for (;;) {
-        signal?.throwIfAborted();
+        signal.throwIfAborted();
         const batch = this.read(topic, queue, next, limits);
         for (const message of batch) {
           yield message;
-          signal?.throwIfAborted();
+          signal.throwIfAborted();
         }
         if (batch.next > next) {
           next = batch.next;
@@ -293,7 +299,9 @@ class Store {
         }
       }
     } catch (error) {
-      endIfClosed(error);
+      iteration.rethrow(error);
+    } finally {
+      iteration.end();
     }
   }
 

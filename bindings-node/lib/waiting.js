@@ -7,7 +7,7 @@
 const { clearInterval, clearTimeout, setInterval, setTimeout } = require('node:timers');
 const { setImmediate: nextTurn } = require('node:timers/promises');
 const binding = require('../binding');
-const { closed, native, wrongType } = require('./errors');
+const { closed, endIfClosed, native, wrongType } = require('./errors');
 const { toDuration } = require('./numbers');
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
@@ -132,6 +132,51 @@ class CloseOnce {
   }
 }
 
+/**
+ * The end of an asynchronous iterator. A generator queues `return` and `throw` after a pending
+ * `next`, so a stream that is destroyed would wait for one more message, and take it.
+ */
+class Iteration {
+  #controller = new AbortController();
+  #signal;
+  #isStopped = false;
+  #onAbort = () => this.#controller.abort(this.#signal.reason);
+
+  /** Returns the generator `create(iteration)`, whose `return` and `throw` first end its wait. */
+  static of(create) {
+    const iteration = new Iteration();
+    const generator = create(iteration);
+    for (const name of ['return', 'throw']) {
+      const inherited = generator[name];
+      generator[name] = (value) => {
+        iteration.#isStopped = true;
+        iteration.#controller.abort();
+        return inherited.call(generator, value);
+      };
+    }
+    return generator;
+  }
+
+  /** Returns the signal for the generator's waits, which follows the caller's `signal`. */
+  begin(signal) {
+    checkWaitOptions({ signal });
+    signal?.throwIfAborted();
+    signal?.addEventListener('abort', this.#onAbort);
+    this.#signal = signal;
+    return this.#controller.signal;
+  }
+
+  /** Throws the error, unless it means that the iterator was stopped or its handle closed. */
+  rethrow(error) {
+    if (this.#isStopped && error === this.#controller.signal.reason) return;
+    endIfClosed(error);
+  }
+
+  end() {
+    this.#signal?.removeEventListener('abort', this.#onAbort);
+  }
+}
+
 /** Number of items after which an iteration over single items yields to the event loop. */
 const ITEMS_PER_TURN = 256;
 
@@ -141,4 +186,4 @@ const ITEMS_PER_TURN = 256;
  */
 const yieldToEventLoop = () => nextTurn();
 
-module.exports = { CloseOnce, ITEMS_PER_TURN, Waiters, yieldToEventLoop };
+module.exports = { CloseOnce, ITEMS_PER_TURN, Iteration, Waiters, yieldToEventLoop };

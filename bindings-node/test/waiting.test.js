@@ -3,6 +3,8 @@
 
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
+const { getEventListeners } = require('node:events');
+const { Readable } = require('node:stream');
 const { stat } = require('node:fs/promises');
 const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises');
 const { open, openQueue } = require('spanlog');
@@ -133,4 +135,27 @@ test('iterating over a backlog does not block the event loop', async () => {
   }
   await store.close();
   await queue.close();
+});
+
+test('a destroyed stream ends the wait of its iterator, which takes nothing more', async () => {
+  const store = open(folder(), SMALL);
+  const queue = openQueue(folder(), { segmentSize: '4KiB', capacity: '16KiB' });
+  const cursor = await store.cursor('orders', 'billing');
+  const reader = queue.reader();
+  const { signal } = new AbortController();
+  for (const error of [undefined, new Error('the client went away')]) {
+    for (const source of [store.follow('orders', 0, 0, { signal }), cursor, reader]) {
+      const errors = [];
+      const stream = Readable.from(source).on('error', (found) => errors.push(found)).resume();
+      await turn();
+      await new Promise((resolve) => { stream.on('close', resolve).destroy(error); });
+      assert.deepEqual(errors, error ? [error] : []);
+    }
+  }
+  assert.deepEqual(getEventListeners(signal, 'abort'), []);
+  store.append(...tea());
+  queue.push('tea');
+  assert.equal((await cursor.get()).attempt, 1);
+  assert.equal(reader.popNow().text(), 'tea');
+  await Promise.all([store.close(), queue.close()]);
 });

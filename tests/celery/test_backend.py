@@ -9,7 +9,7 @@ import pytest
 import tasks
 from celery.app.task import Context
 from celery.exceptions import ChordError, TimeoutError
-from conftest import wait_until
+from conftest import PATIENCE, wait_until
 
 
 def finish_part(app, index, group="group"):
@@ -85,3 +85,24 @@ def test_chord_fails_if_a_result_has_expired(store, app):
     store.update_state({key: None for key in store.scan_state("chord") if key.endswith("part-0")})
     finish_part(app, 1)
     assert isinstance(app.AsyncResult("callback").result, ChordError)
+
+
+@pytest.mark.parametrize("is_group", [False, True])
+def test_on_message_gets_every_state_once_and_in_order(store, app, is_group):
+    seen = []
+
+    def on_message(meta):
+        seen.append((meta["status"], meta["result"]))
+        if len(seen) == 1:
+            app.backend.store_result("task", 2, "PROGRESS")
+            app.backend.store_result("task", 3, "PROGRESS")
+            app.backend.mark_as_done("task", 4)
+
+    app.backend.store_result("task", 1, "PROGRESS")
+    result = app.AsyncResult("task")
+    if is_group:
+        result = app.GroupResult("group", [result])
+    result.get(timeout=PATIENCE, on_message=on_message)
+    assert seen == [("PROGRESS", 1), ("PROGRESS", 2), ("PROGRESS", 3), ("SUCCESS", 4)]
+    result.forget()
+    assert store.scan_state() == {}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import subprocess
+import sys
 import time
 
 import pytest
@@ -133,3 +135,20 @@ def test_worker_starts_on_a_full_store_and_empties_it(site, tmp_path):
                 return get(tasks.length.delay("x" * 200_000))
 
         wait_until(is_accepted)
+
+
+def test_expired_task_is_revoked_and_ends_its_chord(site, url, app):
+    late = echo.apply_async([1], expires=0.001)
+    whole = chord([echo.s(2).set(expires=0.001), echo.s(3)], collect.s()).delay()
+    site.start(url)
+    with pytest.raises(TaskRevokedError):
+        get(late)
+    with pytest.raises(ChordError):
+        get(whole)
+    assert site.notes("started") == ["3"]
+
+
+def test_command_needs_only_the_url(url, app):
+    echo.delay(1)
+    command = [sys.executable, "-P", "-m", "celery", "--broker", url, "purge", "--force"]
+    assert "Purged 1 message" in subprocess.check_output(command, text=True)

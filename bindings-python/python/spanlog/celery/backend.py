@@ -10,7 +10,7 @@ import itertools
 import json
 import time
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from celery import states
@@ -24,6 +24,11 @@ from kombu.utils.encoding import ensure_bytes
 from .. import errors
 from .._spanlog import Store
 from .stores import SharedStore, logger, open_store
+
+# Time for which each unfinished state of a task is kept, so that a caller that polls misses none.
+_PROGRESS_SECONDS = 10.0
+
+_OnMessage = Callable[[Any], object]
 
 
 class Backend(KeyValueStoreBackend):
@@ -77,27 +82,69 @@ class Backend(KeyValueStoreBackend):
     def delete(self, key: str) -> None:
         self._write({key: None}, None)
 
+    def _set_with_state(self, key: str, value: bytes | str, state: str) -> None:
+        if state not in states.READY_STATES:
+            entry = f"{key}/progress/{time.time_ns():020}"
+            self._write({entry: ensure_bytes(value)}, _PROGRESS_SECONDS)
+        self.set(key, value)
+
+    def _progress(self, task_id: str, after: str | None = None) -> dict[str, bytes]:
+        """Returns the recent unfinished states of a task, oldest first."""
+        prefix = f"{self.get_key_for_task(task_id)}/progress/"
+        with self._use() as store:
+            return store.scan_state(prefix, after=after)
+
+    def _forget(self, task_id: str) -> None:
+        super()._forget(task_id)
+        for key in self._progress(task_id):
+            self.delete(key)
+
     def get_many(
         self,
         task_ids: Iterable[str],
         timeout: float | None = None,
         interval: float | None = None,
         max_iterations: int | None = None,
+        on_message: _OnMessage | None = None,
         **options: Any,
     ) -> Iterator[tuple[str, Any]]:
         """Polls often at first, so that the result of a short task is not `interval` late."""
         missing = set(task_ids)
+        reported: dict[str, str] = {}
         start = time.monotonic()
         for iteration in itertools.count(1):
             elapsed = time.monotonic() - start
-            for found in super().get_many(set(missing), interval=0, max_iterations=1, **options):
-                missing.remove(found[0])
-                yield found
+            for task_id, meta in super().get_many(
+                set(missing), interval=0, max_iterations=1, **options
+            ):
+                missing.remove(task_id)
+                if on_message is not None:
+                    self._report_progress([task_id], reported, on_message)
+                    on_message(meta)
+                yield task_id, meta
+            if on_message is not None:
+                self._report_progress(missing, reported, on_message)
             if not missing or iteration == max_iterations:
                 return
             if timeout is not None and elapsed >= timeout:
                 raise ResultTimeoutError("The operation timed out.")
             time.sleep(min(max(elapsed / 10, 0.001), interval or 0.5))
+
+    def _report_progress(
+        self, task_ids: Iterable[str], reported: dict[str, str], on_message: _OnMessage
+    ) -> None:
+        """Passes on the new states. `reported` has the key of the last one of each task."""
+        for task_id in task_ids:
+            for key, value in self._progress(task_id, reported.get(task_id)).items():
+                reported[task_id] = key
+                on_message(self.decode_result(value))
+
+    def wait_for_pending(
+        self, result: Any, *, callback: Any = None, propagate: bool = True, **options: Any
+    ) -> Any:
+        """Unlike the inherited method, this accepts `on_message`."""
+        result._maybe_set_cache(self.wait_for(result.id, **options))
+        return result.maybe_throw(propagate=propagate, callback=callback)
 
     def wait_for(self, task_id: str, **options: Any) -> Any:
         self._ensure_not_eager()

@@ -217,9 +217,13 @@ class Channel(StdChannel):
 
     def _append(self, route: Route, record: bytes, envelope: dict[str, Any]) -> None:
         properties = envelope["properties"]
-        delay = _delay(envelope["headers"])
+        headers = envelope["headers"]
+        delay = _delay(headers)
         ttl = route.ttl
-        if (expiration := _seconds(properties.get("expiration"))) is not None:
+        expiration = _seconds(properties.get("expiration"))
+        # A worker must receive an expired task to revoke it. Otherwise its result never ends.
+        is_revoked_by_worker = "task" in headers and headers.get("expires")
+        if expiration is not None and not is_revoked_by_worker:
             # The store counts it from the end of the delay.
             ttl = min(max(expiration - delay, 0.001), ttl or math.inf)
         id_ = properties.get("deduplication_id")

@@ -6,7 +6,7 @@ const { Message, createDelivery } = require('./batch');
 const { SpanlogError, closed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
 const {
-  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
+  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toSearchTime,
 } = require('./numbers');
 const { CloseOnce, ITEMS_PER_TURN, Iteration, yieldToEventLoop } = require('./waiting');
 
@@ -17,7 +17,7 @@ function toSeek(call, to) {
     throw wrongType(`${call} expects 'start', 'end', { queue, offset } or { timeMs }`);
   }
   checkFields(call, to, FIELDS.Seek);
-  if (to.timeMs !== undefined) return { timeMs: toTime('timeMs', to.timeMs) };
+  if (to.timeMs !== undefined) return { timeMs: toSearchTime('timeMs', to.timeMs) };
   return {
     queue: toInteger('queue', to.queue, 0, MAX_U32), offset: toOffset('offset', to.offset),
   };

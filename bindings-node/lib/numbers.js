@@ -33,10 +33,15 @@ function toDuration(name, value, preset, max, min) {
   return toInteger(name, isPositive ? Math.ceil(value) : value, preset, max, min);
 }
 
-/** Checks a time in milliseconds since 1970. A fraction is rounded down, like the store's clock. */
-function toTime(name, value) {
-  const whole = typeof value === 'number' ? Math.floor(value) : value;
-  return toInteger(name, whole);
+/** Checks a time in milliseconds since 1970. By default it rounds down, like the store's clock. */
+function toTime(name, value, round = Math.floor) {
+  return toInteger(name, typeof value === 'number' ? round(value) : value);
+}
+
+/** Like `toTime`, for a time to search for. An infinite one is before or after all messages. */
+function toSearchTime(name, value) {
+  if (value === Infinity) return Number.MAX_SAFE_INTEGER;
+  return value === -Infinity ? 0 : toTime(name, value);
 }
 
 /** Fields of results that are bigints. */
@@ -88,5 +93,6 @@ const MAX_I32 = 2 ** 31 - 1;
 const MIN_I32 = -(2 ** 31);
 
 module.exports = {
-  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
+  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, toDuration, toInteger, toJson, toOffset,
+  toSearchTime, toTime,
 };

@@ -284,7 +284,9 @@ class Packer extends Writer {
     const { delayMs, deliverAtMs, ttlMs } = message;
     if (bornMs !== undefined) this.#wide(head + 4, toTime('bornMs', bornMs));
     if (delayMs !== undefined) this.#wide(head + 14, toDuration('delayMs', delayMs));
-    if (deliverAtMs !== undefined) this.#wide(head + 16, toTime('deliverAtMs', deliverAtMs));
+    if (deliverAtMs !== undefined) {
+      this.#wide(head + 16, toTime('deliverAtMs', deliverAtMs, Math.ceil));
+    }
     if (ttlMs !== undefined && ttlMs !== Infinity) {
       this.#wide(head + 18, toDuration('ttlMs', ttlMs, 0, Number.MAX_SAFE_INTEGER, 1));
     }

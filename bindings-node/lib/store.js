@@ -10,7 +10,7 @@ const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
 const { Receipt } = require('./json');
 const {
-  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
+  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toSearchTime,
 } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer, toBody } = require('./packing');
@@ -171,8 +171,8 @@ class Store {
     checkString('topic', topic);
     checkString('key', key);
     const args = { ...checkOptions('query', options, FIELDS.QueryOptions), topic, key };
-    args.fromMs = toTime('fromMs', args.fromMs);
-    args.toMs = toTime('toMs', args.toMs);
+    args.fromMs = toSearchTime('fromMs', args.fromMs);
+    args.toMs = toSearchTime('toMs', args.toMs);
     return this.#find('query', args, createBatch);
   }
 
@@ -184,7 +184,7 @@ class Store {
   offsetAt(topic, queue, options) {
     const checked = checkOptions('offsetAt', options, FIELDS.OffsetAtOptions);
     const number = toInteger('queue', queue, 0, MAX_U32);
-    const timeMs = toTime('timeMs', checked.timeMs);
+    const timeMs = toSearchTime('timeMs', checked.timeMs);
     return this.#call('offsetAt', { ...checked, timeMs, topic, queue: number }).offset;
   }
 

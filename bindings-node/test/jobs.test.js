@@ -93,15 +93,15 @@ test('several workers share the jobs', async () => {
   await store.close();
 });
 
-test('a fraction rounds a duration up, as in a random backoff, and a time down', async () => {
+test('a fraction rounds a duration up, as in a random backoff, and a delivery time too', async () => {
   const store = open(folder(), { ...SMALL, testClock: true });
   const times = { visibilityMs: HANG_TIMEOUT_MS + 0.25, holdAgeMs: 86_400_000.25 };
   const jobs = await store.cursor('jobs', 'workers', times);
   assert.equal(jobs.report().visibilityMs, HANG_TIMEOUT_MS + 1);
   assert.equal(jobs.report().holdAgeMs, 86_400_001);
   const dueMs = Date.now() + 3_600_000;
-  jobs.put('wash', { deliverAtMs: dueMs + 0.75 });
-  assert.equal(store.delayed('jobs')[0].timeMs, dueMs);
+  jobs.put('wash', { deliverAtMs: dueMs + 0.25 });
+  assert.equal(store.delayed('jobs')[0].timeMs, dueMs + 1);
   store.advanceClock({ timeMs: 3_601_000.5 });
   const job = await jobs.get({ timeoutMs: HANG_TIMEOUT_MS + 0.5 });
   jobs.nack(job, { delayMs: 3_600_000.25 });
@@ -120,6 +120,11 @@ test('an upper bound with a fraction excludes the next millisecond', async () =>
   assert.equal(store.offsetAt('jobs', 0, { timeMs, boundary: 'upper' }), 0n);
   const found = store.query('jobs', 'k', { fromMs: 0.5, toMs: timeMs });
   assert.deepEqual([...found].map((message) => message.text()), ['early']);
+  assert.equal(store.query('jobs', 'k', { fromMs: -Infinity, toMs: Infinity }).length, 2);
+  assert.equal(store.offsetAt('jobs', 0, { timeMs: Infinity }), 2n);
+  for (const bound of ['fromMs', 'toMs']) {
+    assert.throws(() => store.query('jobs', 'k', { [bound]: timeMs / 1000 }), /like seconds/);
+  }
   assert.throws(() => store.query('jobs', 'k', { fromMs: new Date() }), TypeError);
   await store.close();
 });

@@ -9,7 +9,7 @@ use crate::calls::call;
 use crate::new_message::{MessageArgument, PropertyLists, delay_ms, ttl_ms};
 use crate::receipt::Receipt;
 use crate::store::Store;
-use crate::time::Time;
+use crate::time::DueTime;
 
 /// Longer bodies are appended without the interpreter lock: copying them takes longer than
 /// releasing the lock.
@@ -21,7 +21,7 @@ pub struct Keywords<'a> {
     pub keys: Option<Vec<PyBackedStr>>,
     pub properties: Option<Properties>,
     pub delay: Option<f64>,
-    pub deliver_at: Option<Time>,
+    pub deliver_at: Option<DueTime>,
     pub id: Option<&'a str>,
     pub ttl: Option<f64>,
 }
@@ -142,7 +142,7 @@ impl Store {
         #[pyo3(from_py_with = arguments::keys)] keys: Option<Vec<PyBackedStr>>,
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
-        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<Time>,
+        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<DueTime>,
         #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
         #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,

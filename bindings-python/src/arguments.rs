@@ -9,11 +9,12 @@ use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError, PyValueEr
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyDateTime, PyDelta, PyDict, PyList, PyString};
+use spanlog::internal::{TimeUnit, unit_of_time};
 use spanlog::{Error, ErrorKind, Lease, Position};
 
 use crate::errors::into_exception;
 use crate::message::{Message, QueueRecord};
-use crate::time::{Time, floor_ms};
+use crate::time::{DueTime, Time, floor_ms};
 
 /// Maximum number of characters of a value that an error message shows.
 const SHOWN_CHARS: usize = 60;
@@ -60,20 +61,38 @@ impl<'a, 'py, T: Argument<'a, 'py>> Argument<'a, 'py> for Option<T> {
 
 impl Argument<'_, '_> for Time {
     fn convert(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
-        const EXPECTED: &str = "a number of seconds since 1970, or a datetime with a time zone";
-        let seconds: f64 = if !value.is_instance_of::<PyDateTime>() {
-            value.extract().map_err(|error| argument_error(name, EXPECTED, value, error))?
-        } else if value.call_method0("utcoffset")?.is_none() {
-            f64::NAN
-        } else {
-            value.call_method0("timestamp")?.extract()?
-        };
-        if seconds.is_nan() {
-            return Err(PyValueError::new_err(format!("{name} is {value}: it must be {EXPECTED}")));
-        }
         // Down, like the store's clock: a message is not older than a time taken before its append.
-        Ok(Self(floor_ms(seconds)))
+        Ok(Self(floor_ms(timestamp(name, value)?)))
     }
+}
+
+impl Argument<'_, '_> for DueTime {
+    fn convert(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        // Up, so that a message is never early.
+        Ok(Self(floor_ms(-timestamp(name, value)?).saturating_neg()))
+    }
+}
+
+/// Converts a point in time to seconds since 1970.
+fn timestamp(name: &str, value: &Bound<'_, PyAny>) -> PyResult<f64> {
+    const EXPECTED: &str = "a number of seconds since 1970, or a datetime with a time zone";
+    let seconds: f64 = if !value.is_instance_of::<PyDateTime>() {
+        value.extract().map_err(|error| argument_error(name, EXPECTED, value, error))?
+    } else if value.call_method0("utcoffset")?.is_none() {
+        f64::NAN
+    } else {
+        value.call_method0("timestamp")?.extract()?
+    };
+    if seconds.is_nan() {
+        return Err(PyValueError::new_err(format!("{name} is {value}: it must be {EXPECTED}")));
+    }
+    if let Some(unit) = unit_of_time(seconds as i64)
+        && unit != TimeUnit::Seconds
+    {
+        let text = format!("{name} is {value}, which looks like {unit}: it must be {EXPECTED}");
+        return Err(into_exception(Error::new(ErrorKind::Invalid, text)));
+    }
+    Ok(seconds)
 }
 
 /// Every argument that is a float is a duration in seconds.

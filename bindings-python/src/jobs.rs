@@ -9,7 +9,7 @@ use crate::calls::call;
 use crate::cursors::Cursor;
 use crate::message::Message;
 use crate::receipt::Receipt;
-use crate::time::{Time, duration};
+use crate::time::{DueTime, duration};
 
 #[pymethods]
 impl Cursor {
@@ -49,7 +49,7 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::keys)] keys: Option<Vec<PyBackedStr>>,
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
-        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<Time>,
+        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<DueTime>,
         #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
         #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,

@@ -12,7 +12,7 @@ use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyList, PyString};
 use spanlog::Message;
 
 use crate::arguments::{self, Properties, argument_error};
-use crate::time::{Time, milliseconds};
+use crate::time::{DueTime, Time, milliseconds};
 
 /// A body that cannot change while other Python code runs: `bytes` and `str` are borrowed, other
 /// buffers are copied.
@@ -134,7 +134,7 @@ impl NewMessage {
         #[pyo3(from_py_with = arguments::reconsume_times)] reconsume_times: i32,
         #[pyo3(from_py_with = arguments::prepared_position)] prepared_position: u64,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
-        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<Time>,
+        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<DueTime>,
         #[pyo3(from_py_with = arguments::id)] id: Option<PyBackedStr>,
         #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
     ) -> PyResult<Self> {

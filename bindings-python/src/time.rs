@@ -9,6 +9,10 @@ use pyo3::prelude::*;
 #[derive(Clone, Copy)]
 pub struct Time(pub i64);
 
+/// A time before which nothing may happen, in milliseconds since 1970.
+#[derive(Clone, Copy)]
+pub struct DueTime(pub i64);
+
 /// Converts milliseconds to seconds.
 pub fn to_seconds(ms: i64) -> f64 {
     ms as f64 / 1000.0

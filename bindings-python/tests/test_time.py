@@ -91,3 +91,23 @@ def test_options_in_force_can_be_given_again(tmp_path: Path) -> None:
         assert options["owner_timeout"] == 1.5
         with kind(tmp_path / kind.__name__, **options) as second:
             assert second.options() == options
+
+
+def test_delivery_time_is_rounded_up(store: spanlog.Store) -> None:
+    due = int(time.time()) + 3600
+    store.append("orders", b"", deliver_at=due + 0.0002)
+    assert round(store.delayed()[0].time * 1000) == due * 1000 + 1
+
+
+def test_message_for_the_next_millisecond_is_not_early(store: spanlog.Store) -> None:
+    for _ in range(100):
+        due = time.time() + 0.0005
+        store.append("orders", repr(due), deliver_at=due)
+    assert store.wait("orders", 0, 99)
+    assert all(message.store_time >= message.json() for message in store.messages("orders"))
+
+
+@pytest.mark.parametrize("scale", [10**3, 10**6, 10**9])
+def test_time_in_another_unit_is_refused(store: spanlog.Store, scale: int) -> None:
+    with pytest.raises(spanlog.InvalidError, match=r"from_time is .* looks like"):
+        store.query("orders", "k", from_time=time.time() * scale)

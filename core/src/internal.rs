@@ -3,8 +3,8 @@
 
 pub use spanlog_engine::base::bytes;
 pub use spanlog_engine::disk::{
-    Deadline, EventFd, is_out_of_resources, process_number, slots, start_thread, wait_readable,
-    without_signals,
+    Deadline, EventFd, TimeUnit, is_out_of_resources, process_number, slots, start_thread,
+    unit_of_time, wait_readable, without_signals,
 };
 pub use spanlog_engine::options::Options as EngineOptions;
 pub use spanlog_engine::{record, retention};

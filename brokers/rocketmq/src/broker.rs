@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rocketmq_proxy::ClientSessionRegistry;
 use rocketmq_proxy::v2::Code;
+use spanlog::internal::{TimeUnit, unit_of_time};
 use spanlog::{Cursor, Store};
 use tokio::sync::{RwLock, broadcast};
 use tokio_util::sync::CancellationToken;
@@ -270,5 +271,15 @@ impl Broker {
         drop(open);
         // One flush includes all cursors of the store.
         Ok(any.map_or(Ok(()), |subscription| subscription.cursor.flush())?)
+    }
+}
+
+/// Converts a client's time. RocketMQ takes one in the wrong unit for the distant past or future,
+/// whereas a store refuses it.
+pub fn client_time_ms(time: i64) -> i64 {
+    match unit_of_time(time) {
+        None | Some(TimeUnit::Milliseconds) => time,
+        Some(TimeUnit::Seconds) => 1,
+        Some(TimeUnit::Microseconds | TimeUnit::Nanoseconds) => i64::MAX,
     }
 }

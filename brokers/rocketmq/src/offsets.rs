@@ -10,7 +10,7 @@ use spanlog::read::{Boundary, Bounds, ReadStatus};
 use spanlog::{Batch, QueueOffset, ReadLimits};
 use tokio::time::Instant;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, client_time_ms};
 use crate::connection::CONNECTION;
 use crate::statistics::now_ms;
 use crate::status::{Refusal, Reply};
@@ -120,7 +120,7 @@ impl Broker {
     /// Returns the offset of the first message at or after a time, or else the end of the queue.
     /// May wait for the disk.
     pub fn offset_at(&self, topic: &str, queue: u32, time_ms: i64) -> Reply<QueueOffset> {
-        Ok(self.store.offset_at(topic, queue, time_ms, Boundary::Lower)?)
+        Ok(self.store.offset_at(topic, queue, client_time_ms(time_ms), Boundary::Lower)?)
     }
 
     /// Returns the first offset of a queue that a group has not acknowledged.

@@ -6,7 +6,7 @@ use rocketmq_proxy::v2::Code;
 use spanlog::record::property::{DELAY, ID_MS, KEYS, RECORD_CHECKSUM, TAGS};
 use spanlog::{Message, Receipt, Result};
 
-use crate::broker::Broker;
+use crate::broker::{Broker, client_time_ms};
 use crate::status::{Refusal, Reply};
 
 /// The property that marks a transactional message.
@@ -67,7 +67,7 @@ impl Broker {
                 DELAY => parsed.delay_ms = self.level_ms(number()?),
                 "TIMER_DELAY_SEC" => parsed.delay_ms = duration()?.saturating_mul(1000),
                 "TIMER_DELAY_MS" => parsed.delay_ms = duration()?,
-                TIMER_MS => parsed.deliver_at_ms = number()?,
+                TIMER_MS => parsed.deliver_at_ms = client_time_ms(number()?),
                 _ if UNSUPPORTED.contains(&name) => {
                     let text = "lite and priority messages are not supported";
                     return Err(Refusal::new(Code::Unsupported, text));

@@ -187,7 +187,8 @@ impl Member {
     }
 
     pub(super) fn time_after(&self, time: &CursorTime, delay: Duration) -> i64 {
-        time.after(&self.engine.clock, u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
+        let delay_ms = delay.as_nanos().div_ceil(1_000_000);
+        time.after(&self.engine.clock, u64::try_from(delay_ms).unwrap_or(u64::MAX))
     }
 
     /// Like [`Member::change`], for the queue of a lease.

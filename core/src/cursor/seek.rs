@@ -63,6 +63,7 @@ pub fn targets(
         Seek::Start => each(&|queue| Ok(queue.bounds().min)),
         Seek::End => each(&|queue| Ok(queue.bounds().max)),
         Seek::Time { time_ms } => {
+            engine.clock.check_unit("the time", time_ms)?;
             each(&|queue| offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower))
         }
         Seek::Offset { queue, offset } => {

@@ -64,6 +64,8 @@ impl LocalStore {
     }
 
     pub(crate) fn query(&self, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
+        self.engine.clock.check_unit("the start of the time range", query.from_ms)?;
+        self.engine.clock.check_unit("the end of the time range", query.to_ms)?;
         self.read_batch(|| read::query(&self.engine, topic, key, query))
     }
 
@@ -117,6 +119,7 @@ impl LocalStore {
         boundary: Boundary,
     ) -> Result<QueueOffset> {
         self.engine.check_open()?;
+        self.engine.clock.check_unit("the time", time_ms)?;
         self.with_refresh(|| offset_at(&self.engine, topic, queue, time_ms, boundary))
     }
 

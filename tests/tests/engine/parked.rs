@@ -365,3 +365,8 @@ fn shuffled_messages_are_delivered_in_order_without_reading_their_blocks_again()
     let delivered = machine.after(0);
     assert!(delivered.len() == count as usize && delivered.is_sorted());
 }
+
+#[test]
+fn a_fraction_of_a_millisecond_prolongs_a_delay() {
+    assert_eq!(message("soon").delay(Duration::from_micros(1001)).delay_ms, 2);
+}

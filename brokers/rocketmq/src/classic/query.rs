@@ -6,7 +6,7 @@ use spanlog::read::{KeyKind, KeyQuery};
 use spanlog::{Position, QueueOffset};
 
 use crate::acl::{ANY, SUB};
-use crate::broker::Broker;
+use crate::broker::{Broker, client_time_ms};
 use crate::classic::frame::{BY_UNIQUE_ID, Request, Response};
 use crate::classic::service::Classic;
 use crate::connection::CONNECTION;
@@ -29,8 +29,8 @@ impl Classic {
             _ => KeyKind::Key,
         };
         let query = KeyQuery::new()
-            .from_ms(request.parse("beginTimestamp")?)
-            .to_ms(request.parse("endTimestamp")?)
+            .from_ms(client_time_ms(request.parse("beginTimestamp")?))
+            .to_ms(client_time_ms(request.parse("endTimestamp")?))
             .max_messages(request.parse::<usize>("maxNum")?.min(MAX_MESSAGES))
             .kind(kind);
         let permit = CONNECTION.get().begin_read().await?;

@@ -1,10 +1,45 @@
 //! The clock of a store or a record queue.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use super::os::{local_hour, steady_ms, wall_ms};
+use crate::error::{Error, ErrorKind, Result};
 
 const HOUR_MS: i64 = 3_600_000;
+
+/// The years 2010 to 2099, in seconds since 1970. In no unit does this include 0 or the largest
+/// value of a type, which stand for "always" and "never".
+const PLAUSIBLE_SECONDS: Range<i64> = 1_262_304_000..4_102_444_800;
+
+/// Returns the unit in which a number is a plausible time since 1970.
+#[must_use]
+pub fn unit_of_time(time: i64) -> Option<TimeUnit> {
+    let units = [
+        (1, TimeUnit::Seconds),
+        (1000, TimeUnit::Milliseconds),
+        (1_000_000, TimeUnit::Microseconds),
+        (1_000_000_000, TimeUnit::Nanoseconds),
+    ];
+    let found = units.iter().find(|(scale, _)| PLAUSIBLE_SECONDS.contains(&(time / scale)));
+    found.map(|&(_, unit)| unit)
+}
+
+/// A unit in which programs count the time since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeUnit {
+    /// That of Python and of C's `time`.
+    Seconds,
+    /// That of a store.
+    Milliseconds,
+    /// That of many databases.
+    Microseconds,
+    /// That of most system clocks.
+    Nanoseconds,
+}
+
+crate::choices!(TimeUnit, "unit": Seconds = "seconds", Milliseconds = "milliseconds",
+    Microseconds = "microseconds", Nanoseconds = "nanoseconds");
 
 /// The current time: that of the operating system, or one that only the caller changes, for tests
 /// and simulations.
@@ -52,6 +87,20 @@ impl Clock {
             Some(time) => time.load(Ordering::Relaxed),
         };
         source_ms.saturating_add(self.skipped_ms())
+    }
+
+    /// Fails if a caller's time is evidently not in milliseconds. It would be decades away, and
+    /// silently select all messages or none.
+    #[doc(hidden)]
+    pub fn check_unit(&self, name: &str, time_ms: i64) -> Result<()> {
+        let Some(unit) = unit_of_time(time_ms) else { return Ok(()) };
+        // A clock that was never set really is in 1970.
+        let is_set = || unit_of_time(self.now_ms()) == Some(TimeUnit::Milliseconds);
+        if unit == TimeUnit::Milliseconds || !is_set() {
+            return Ok(());
+        }
+        let text = format!("{name} is {time_ms}, which looks like {unit}: expected milliseconds");
+        Err(Error::new(ErrorKind::Invalid, text))
     }
 
     /// Rounds up once time was skipped. Otherwise, skipping exactly a delay would not end it.

@@ -24,7 +24,7 @@ mod throttle;
 
 pub use access::store_dir_exists;
 pub use access::{is_denied, open_or_take_over};
-pub use clock::Clock;
+pub use clock::{Clock, TimeUnit, unit_of_time};
 pub use gauge::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES, WriteGauge};
 pub use map::{HEAD_BYTES, Map, MapWriter, Slice};
 pub use mem::MemDisk;

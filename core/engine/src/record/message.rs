@@ -159,7 +159,7 @@ impl<'a> Message<'a> {
     /// Sets the time from the append until the message appears in its topic.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.delay_ms = delay.as_millis().try_into().unwrap_or(u64::MAX);
+        self.delay_ms = delay.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
         self
     }
 

@@ -210,15 +210,20 @@ fn write_row(row: &mut [u64], item: &Item<'_>, view: &MessageView<'_>, start: us
         Item::Stored(stored) => (stored.queue_offset().get(), stored.attempt()),
         Item::Record(_) => (view.queue_offset().get(), 0),
     };
+    let (topic, queue) = match view.destination() {
+        // The lease of a delivery is made from the queue in which the record is stored.
+        Some((topic, queue)) if attempt == 0 => (location(topic.as_bytes()), queue),
+        _ => (pair((start + view.topic_start()) as u32, view.topic().len() as u32), view.queue()),
+    };
     row.copy_from_slice(&[
         offset,
         view.position().get(),
         view.born_ms() as u64,
         view.store_ms() as u64,
-        pair(view.queue(), view.flag() as u32),
+        pair(queue, view.flag() as u32),
         location(record),
         location(view.stored_body()),
-        pair((start + view.topic_start()) as u32, view.topic().len() as u32),
+        topic,
         tags,
         keys,
         unique_id,

@@ -93,6 +93,12 @@ impl Message {
         let body = call(py, || self.view().body().map(Cow::into_owned))?;
         Ok(self.decompressed.get_or_init(|| body.into()))
     }
+
+    /// Returns the topic and the queue to which the message was appended, even if it is parked.
+    fn queue_name(&self) -> (&str, u32) {
+        let view = self.view();
+        view.destination().unwrap_or((view.topic(), view.queue()))
+    }
 }
 
 #[pymethods]
@@ -125,13 +131,13 @@ impl Message {
     /// The topic.
     #[getter]
     fn topic(&self) -> &str {
-        self.view().topic()
+        self.queue_name().0
     }
 
     /// Number of the queue within the topic.
     #[getter]
     fn queue(&self) -> u32 {
-        self.view().queue()
+        self.queue_name().1
     }
 
     /// Position of the record in the log, in bytes.
@@ -281,8 +287,8 @@ impl Message {
         let view = self.view();
         format!(
             "<spanlog.Message {}/{} queue_offset={} position={} stored_body={} bytes>",
-            view.topic(),
-            view.queue(),
+            self.topic(),
+            self.queue(),
             self.queue_offset,
             view.position().get(),
             view.stored_body().len()

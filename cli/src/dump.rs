@@ -127,7 +127,9 @@ fn record_fields(view: &MessageView<'_>) -> Vec<(&'static str, String)> {
         };
         fields.push(("decompressed", text));
     }
-    fields.extend(view.properties().map(|(name, value)| ("property", format!("{name}={value}"))));
+    fields.extend(
+        view.stored_properties().map(|(name, value)| ("property", format!("{name}={value}"))),
+    );
     fields
 }
 

@@ -80,7 +80,7 @@ impl<'a> Line<'a> {
     /// Creates the JSON form of a message, with the given body and system flags.
     pub fn new(view: &MessageView<'_>, bytes: &'a [u8], sys_flag: i32) -> Self {
         let body = std::str::from_utf8(bytes).ok();
-        let others = view.properties().filter(|(name, _)| !OWN.contains(name));
+        let others = view.stored_properties().filter(|(name, _)| !OWN.contains(name));
         Self {
             topic: view.topic().to_owned(),
             queue: view.queue(),
@@ -135,7 +135,7 @@ fn text_line(view: &MessageView<'_>, body: &[u8], output: &Output) -> String {
     }
     // Omit the ID, which the store adds to each message.
     let is_shown = |name: &str| !OWN.contains(&name) && name != property::UNIQ_KEY;
-    for (name, value) in view.properties().filter(|(name, _)| is_shown(name)) {
+    for (name, value) in view.stored_properties().filter(|(name, _)| is_shown(name)) {
         add(name, value);
     }
     line + "  " + &body_text(body)

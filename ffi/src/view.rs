@@ -81,9 +81,10 @@ impl spanlog_message_view {
         let [tags, keys, unique_id] = values.map(|value| {
             value.map_or(spanlog_bytes::NONE, |value| spanlog_bytes::new(value.as_bytes()))
         });
+        let (topic, queue) = view.destination().unwrap_or((view.topic(), view.queue()));
         Self {
             struct_size: size_of::<Self>(),
-            topic: spanlog_bytes::new(view.topic().as_bytes()),
+            topic: spanlog_bytes::new(topic.as_bytes()),
             body: body.map_or(spanlog_bytes::NONE, spanlog_bytes::new),
             stored_body: spanlog_bytes::new(view.stored_body()),
             tags,
@@ -95,7 +96,7 @@ impl spanlog_message_view {
             prepared_position: view.prepared_position(),
             born_ms: view.born_ms(),
             store_ms: view.store_ms(),
-            queue: view.queue(),
+            queue,
             flag: view.flag(),
             sys_flag: view.sys_flag(),
             reconsume_times: view.reconsume_times(),

@@ -150,7 +150,7 @@ impl Member {
         let attempts = attempts.to_string();
         let origin = ORIGIN.into_iter().zip([self.topic(), &id, self.topic(), &id]);
         let origin = origin.filter(|(name, _)| view.property(name).is_none());
-        let kept = view.properties().filter(|(name, _)| !REPLACED.contains(name));
+        let kept = view.stored_properties().filter(|(name, _)| !REPLACED.contains(name));
         let mark = view.verify().is_err().then_some((CORRUPT, "true"));
         let kept: Vec<_> = kept.chain(mark).collect();
         let essential = [(SOURCE, &*source), (ATTEMPTS, &*attempts)];

@@ -97,7 +97,7 @@ pub fn send_back(
     let is_intact = letter.verify().is_ok() && letter.property(CORRUPT).is_none();
     let Some(queue) = source_queue(letter, topic).filter(|_| is_intact) else { return Ok(false) };
     let recipient = format!("{topic}/{name}");
-    let kept = letter.properties().filter(|(name, _)| is_sent_back(name));
+    let kept = letter.stored_properties().filter(|(name, _)| is_sent_back(name));
     let properties: Vec<_> = kept.chain([(RECIPIENT, &*recipient)]).collect();
     let keys: Vec<_> = letter.keys().collect();
     let job = letter

@@ -6,6 +6,8 @@ use std::time::Duration;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{DELAY_TOPIC, Message, MessageView, property};
 
+pub use spanlog_engine::record::parking::{DELIVER_MS, MOVES, REAL_QUEUE, REAL_TOPIC, SLOT_MS};
+
 /// Topic of messages with a delivery time, and of their cancellations.
 pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// Topic of prepared messages, which RocketMQ calls half messages.
@@ -15,16 +17,8 @@ pub const END_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 /// Topic to which a broker moves transactions that their producer never decides.
 const ABANDONED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
-pub const REAL_TOPIC: &str = "REAL_TOPIC";
-pub const REAL_QUEUE: &str = "REAL_QID";
-/// The exact delivery time.
-pub const DELIVER_MS: &str = "TIMER_DELIVER_MS";
-/// The start of the slot of a broker's timer wheel that contains the delivery time.
-pub const SLOT_MS: &str = "TIMER_OUT_MS";
 /// In a cancellation, the unique id of the canceled message.
 pub const CANCELS: &str = "TIMER_DEL_UNIQKEY";
-/// How many times a parked message was moved to the end of the log.
-pub const MOVES: &str = "TIMER_ROLL_TIMES";
 /// Properties of which a moved message has at least one. A broker adds the last two.
 const MOVED: [&str; 3] = [MOVES, "TRANSACTION_CHECK_TIMES", "TRAN_PREPARED_QUEUE_OFFSET"];
 

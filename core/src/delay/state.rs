@@ -277,7 +277,8 @@ pub fn append_copy(
     keeps: fn(&str) -> bool,
 ) -> Result<()> {
     let written = [property::KEYS, property::TAGS, property::RECORD_CHECKSUM];
-    let kept = parked.properties().filter(|(name, _)| keeps(name) && !written.contains(name));
+    let kept =
+        parked.stored_properties().filter(|(name, _)| keeps(name) && !written.contains(name));
     let properties: Vec<_> = kept.chain(message.properties.iter().copied()).collect();
     let keys: Vec<_> = parked.keys().collect();
     let copy = message.keys(&keys).properties(&properties);

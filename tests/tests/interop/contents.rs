@@ -113,7 +113,7 @@ fn queue_of(store: &Store, queue: &QueueReport) -> Value {
 
 fn message(view: &MessageView<'_>, offset: QueueOffset) -> Value {
     assert_eq!(view.queue_offset(), offset);
-    let properties: BTreeMap<_, _> = view.properties().collect();
+    let properties: BTreeMap<_, _> = view.stored_properties().collect();
     json!({
         "position": view.position().get(),
         "size": view.size(),

@@ -22,7 +22,7 @@ pub const DELIVER_MS: &str = "__SPANLOG_DELIVER_MS";
 /// Copies a message, and decompresses its body.
 pub fn convert(view: &MessageView<'_>) -> Result<ProxyMessageExt> {
     let mut message = ProxyMessage::new(view.topic(), view.body()?.into_owned());
-    view.properties().for_each(|(name, value)| message.put_property(name, value));
+    view.stored_properties().for_each(|(name, value)| message.put_property(name, value));
     if let Some(ms) = view.property(TIMER_MS) {
         message.put_property(DELIVER_MS, ms);
     }

@@ -30,7 +30,7 @@ pub use layout::{
 };
 pub use message::{Message, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
-pub use properties::{find_properties, property, split_properties};
+pub use properties::{find_properties, parking, property, split_properties};
 pub use scan::{Content, classify, classify_structure, is_padding, resync, resync_within};
 pub use topic::{DELAY_TOPIC, check_topic, escape_topic, is_system_topic, unescape_topic};
 pub use unique_id::{UniqueId, UniqueIds};

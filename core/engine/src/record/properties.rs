@@ -23,6 +23,22 @@ pub mod property {
     pub const RECORD_CHECKSUM: &str = "__CRC32#";
 }
 
+/// Names of the properties that a delayed message gets, and keeps when it is delivered.
+pub mod parking {
+    /// The topic for which the message was parked.
+    pub const REAL_TOPIC: &str = "REAL_TOPIC";
+    /// The queue for which the message was parked.
+    pub const REAL_QUEUE: &str = "REAL_QID";
+    /// The exact delivery time.
+    pub const DELIVER_MS: &str = "TIMER_DELIVER_MS";
+    /// The start of the slot of a broker's timer wheel that contains the delivery time.
+    pub const SLOT_MS: &str = "TIMER_OUT_MS";
+    /// How many times a parked message was moved to the end of the log.
+    pub const MOVES: &str = "TIMER_ROLL_TIMES";
+    /// All of these names.
+    pub const ALL: &[&str] = &[REAL_TOPIC, REAL_QUEUE, DELIVER_MS, SLOT_MS, MOVES];
+}
+
 /// Ends a name.
 pub(super) const NAME_END: u8 = 1;
 /// Ends a value.

@@ -14,10 +14,10 @@ use super::layout::{
 };
 use super::message::{Message, sys_flag};
 use super::properties::{
-    digits, find_properties, has_record_checksum, has_torn_end, property, split_keys,
+    digits, find_properties, has_record_checksum, has_torn_end, parking, property, split_keys,
     split_properties, split_record_checksum,
 };
-use super::topic::{DELAY_TOPIC, is_directory_name};
+use super::topic::{DELAY_TOPIC, is_directory_name, is_system_topic};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
 use crate::base::crc::{CHECKSUM_MASK, checksum_around, crc};
 use crate::base::hash::java_hash;
@@ -147,7 +147,7 @@ impl<'a> MessageView<'a> {
         self.record.len() as u32
     }
 
-    /// Returns the topic.
+    /// Returns the topic of the record. For a parked message, see [`MessageView::destination`].
     #[must_use]
     pub const fn topic(&self) -> &'a str {
         self.topic
@@ -285,8 +285,28 @@ impl<'a> MessageView<'a> {
         self.i32_at(BODY_CHECKSUM) as u32
     }
 
-    /// Returns all properties in stored order, including tags and keys.
+    /// Returns the topic and the queue of a delayed or prepared message that is still parked in a
+    /// system topic.
+    #[must_use]
+    #[inline]
+    pub fn destination(&self) -> Option<(&'a str, u32)> {
+        if !is_system_topic(self.topic) {
+            return None;
+        }
+        let [topic, queue] = self.property_values([parking::REAL_TOPIC, parking::REAL_QUEUE]);
+        Some((topic?, queue?.parse().ok()?))
+    }
+
+    /// Returns the properties in stored order, including tags and keys. Omits those with which the
+    /// store has delayed the message.
     pub fn properties(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+        let was_delayed = self.property(parking::SLOT_MS).is_some();
+        let hidden = if was_delayed { parking::ALL } else { &[] };
+        self.stored_properties().filter(move |(name, _)| !hidden.contains(name))
+    }
+
+    /// Returns all properties of the record, in stored order.
+    pub fn stored_properties(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         split_properties(self.properties)
     }
 

@@ -68,7 +68,7 @@ fn check_text(view: &MessageView<'_>, row: &Value) {
     } else {
         assert_eq!(sha256(view.stored_body()), row["bodySha256"]);
     }
-    let properties: BTreeMap<_, _> = view.properties().collect();
+    let properties: BTreeMap<_, _> = view.stored_properties().collect();
     let expected = row["properties"].as_object().expect("expected an object").iter();
     assert_eq!(properties, expected.map(|(name, value)| (name.as_str(), text(value))).collect());
 }

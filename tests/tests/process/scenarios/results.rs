@@ -55,9 +55,10 @@ pub fn body(view: &MessageView<'_>) -> Value {
 pub fn message(view: MessageView<'_>) -> Value {
     let properties: Map<String, Value> =
         view.properties().map(|(name, value)| (name.to_owned(), json!(value))).collect();
+    let (topic, queue) = view.destination().unwrap_or((view.topic(), view.queue()));
     json!({
-        "topic": view.topic(),
-        "queue": view.queue(),
+        "topic": topic,
+        "queue": queue,
         "queue_offset": view.queue_offset().get(),
         "position": view.position().get(),
         "body": body(&view),

@@ -19,6 +19,7 @@ test('only the options and thresholds that are given change', async () => {
   const { clean, force } = store.disks()[0].thresholds;
   assert.deepEqual([clean, force, store.options().forcedClean], [0.6, 0.8, false]);
   await assert.rejects(store.configure({ readOnly: true }), { code: 'SPANLOG_INVALID' });
+  assert.deepEqual(await store.configure(store.options()), []);
   await store.close();
 });
 
@@ -29,5 +30,6 @@ test('a queue keeps and changes its options', async () => {
   assert.equal(queue.options().capacity, '16KiB');
   await queue.configure({ capacity: '32KiB' });
   assert.equal(queue.stat().capacitySegments, 8);
+  assert.deepEqual(await queue.configure(queue.options()), []);
   await queue.close();
 });

@@ -6,9 +6,9 @@ use spanlog::CursorOptions;
 use crate::arguments;
 use crate::calls::call;
 use crate::cursors::Cursor;
+use crate::options::{DurationOption, SizeOption};
 use crate::reading::Filter;
 use crate::store::Store;
-use crate::time::duration;
 
 #[pymethods]
 impl Store {
@@ -18,6 +18,7 @@ impl Store {
     ///
     /// The holds, visibility, max_pending, max_attempts, by_priority and ordered are saved with
     /// the cursor. Their defaults apply to a new cursor; an existing one keeps the saved value.
+    /// As in the options of a store, a duration or a size can be text, such as "72h" or "1GiB".
     ///
     /// Args:
     ///     topic: The topic.
@@ -75,10 +76,10 @@ impl Store {
         #[pyo3(from_py_with = arguments::name)] name: &str,
         #[pyo3(from_py_with = arguments::queues)] queues: Option<Vec<u32>>,
         #[pyo3(from_py_with = arguments::from_end)] from_end: bool,
-        #[pyo3(from_py_with = arguments::visibility)] visibility: Option<f64>,
+        #[pyo3(from_py_with = arguments::visibility)] visibility: Option<DurationOption>,
         #[pyo3(from_py_with = arguments::max_pending)] max_pending: Option<usize>,
-        #[pyo3(from_py_with = arguments::hold_age)] hold_age: Option<f64>,
-        #[pyo3(from_py_with = arguments::hold_bytes)] hold_bytes: Option<u64>,
+        #[pyo3(from_py_with = arguments::hold_age)] hold_age: Option<DurationOption>,
+        #[pyo3(from_py_with = arguments::hold_bytes)] hold_bytes: Option<SizeOption>,
         #[pyo3(from_py_with = arguments::max_attempts)] max_attempts: Option<u32>,
         #[pyo3(from_py_with = arguments::by_priority)] by_priority: Option<bool>,
         #[pyo3(from_py_with = arguments::ordered)] ordered: Option<bool>,
@@ -89,11 +90,11 @@ impl Store {
         let Filter { tags, condition } = Filter::new(tags, r#where)?;
         let mut options =
             CursorOptions::new().from_end(from_end).keep_leases(keep_leases).tags(tags);
-        options.visibility = visibility.map(|time| duration("visibility", time)).transpose()?;
-        options.hold_age = hold_age.map(|age| duration("hold_age", age)).transpose()?;
+        options.visibility = visibility.map(|time| time.0);
+        options.hold_age = hold_age.map(|age| age.0);
         options.queues = queues;
         options.max_pending = max_pending;
-        options.hold_bytes = hold_bytes;
+        options.hold_bytes = hold_bytes.map(|size| size.0);
         options.max_attempts = max_attempts;
         options.by_priority = by_priority;
         options.ordered = ordered;

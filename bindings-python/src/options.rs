@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyBool, PyDict, PyInt, PyString};
 use spanlog::config::{DirectoryOptions, OptionInfo, OptionKind, OptionValue, Role, Thresholds};
-use spanlog::quantity::parse_duration;
+use spanlog::quantity::{parse_duration, parse_size_bytes};
+use spanlog::{Error, ErrorKind};
 
 use crate::arguments::{Argument, argument_error, items};
 use crate::errors::into_exception;
-use crate::time::milliseconds;
+use crate::time::{duration, milliseconds};
 
 /// Disk usage thresholds: any object with the attributes of `spanlog.Thresholds`.
 #[derive(FromPyObject)]
@@ -62,6 +64,37 @@ pub fn directory(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Dire
     options.role = role;
     options.thresholds = directory.thresholds.map(Into::into);
     Ok(options)
+}
+
+/// An option of a cursor that is a duration: seconds, a timedelta or text.
+pub struct DurationOption(pub Duration);
+
+impl Argument<'_, '_> for DurationOption {
+    fn convert(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(Self(match value.extract::<&str>() {
+            Ok("unlimited") => Duration::MAX,
+            Ok(text) => parse_duration(text).map_err(|_| invalid_text(name, text, "72h"))?,
+            Err(_) => duration(name, f64::convert(name, value)?)?,
+        }))
+    }
+}
+
+/// An option of a cursor that is a size: bytes or text.
+pub struct SizeOption(pub u64);
+
+impl Argument<'_, '_> for SizeOption {
+    fn convert(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(Self(match value.extract::<&str>() {
+            Ok("unlimited") => u64::MAX,
+            Ok(text) => parse_size_bytes(text).map_err(|_| invalid_text(name, text, "1GiB"))?,
+            Err(_) => u64::convert(name, value)?,
+        }))
+    }
+}
+
+fn invalid_text(name: &str, text: &str, example: &str) -> PyErr {
+    let message = format!("{name} is {text:?}: it must be a number, or text such as {example:?}");
+    into_exception(Error::new(ErrorKind::Invalid, message))
 }
 
 /// Parses the name of a choice.

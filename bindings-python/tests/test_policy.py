@@ -37,3 +37,26 @@ def test_cursor_keeps_its_options(tmp_path: Path) -> None:
         assert (store.cursors()[0].max_attempts, store.cursors()[0].ordered) == (3, True)
         store.cursor("jobs", "workers", ordered=False).close()
         assert not store.cursors()[0].ordered
+
+
+@pytest.mark.parametrize("kind", [spanlog.Store, spanlog.Queue])
+def test_configure_accepts_the_options_in_force(
+    tmp_path: Path, kind: type[spanlog.Store | spanlog.Queue]
+) -> None:
+    with kind(tmp_path, segment_size="64KiB", shared=True) as owner:
+        with kind(tmp_path, shared=True, owner_timeout=77) as client:
+            for handle, capacity in ((owner, "1GiB"), (client, "2GiB")):
+                assert handle.configure(**handle.options()) == []
+                changes = handle.configure(**handle.options() | {"capacity": capacity})
+                assert [change.name for change in changes] == ["capacity"]
+                with pytest.raises(spanlog.InvalidError, match="fixed at creation"):
+                    handle.configure(segment_size="128KiB")
+
+
+def test_cursor_options_accept_text(store: spanlog.Store) -> None:
+    report = store.cursor("jobs", "a", visibility="2m", hold_age="72h", hold_bytes="1MiB").report()
+    assert (report.visibility, report.hold_age, report.hold_bytes) == (120, 72 * 3600, 1 << 20)
+    report = store.cursor("jobs", "a", hold_age="unlimited", hold_bytes="unlimited").report()
+    assert (report.hold_age, report.hold_bytes) == (None, None)
+    with pytest.raises(spanlog.InvalidError, match="hold_age"):
+        store.cursor("jobs", "a", hold_age="72")

@@ -15,7 +15,6 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
-use spanlog_engine::directory::OptionChange;
 use spanlog_engine::losses::{Loss, Restoration};
 use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
@@ -477,39 +476,6 @@ table::operations! {
     /// - In a shared store, any error of a call to the owner.
     #[bindings(brief, in_c_report, result = segments)]
     fn deleted_segments() -> Vec<DeletedSegment>;
-
-    // Options
-
-    /// Changes saved options, durably and for all processes. Those that are not given stay as they
-    /// are.
-    ///
-    /// The options change together or not at all. Then the given directories get their roles and
-    /// thresholds, and those that are new are added. Once this returns, no segment is deleted by
-    /// the old options. It works on a full disk.
-    ///
-    /// # Arguments
-    /// - `changes`: the options to change.
-    ///
-    /// # Errors
-    /// - `Invalid`: a value is invalid, an option is not one that is saved, or the store was opened
-    ///   read-only.
-    /// - `Io`, `Full`: the change cannot be saved. [`Store::options`] shows what is in force.
-    /// - `NotLeader`, `Unreplicated`: as for an append, if the option is one of a group.
-    /// - Any error of [`Store::add_directory`] or [`Store::set_role`].
-    ///
-    /// # Examples
-    /// ```
-    /// # use spanlog::{Options, Store};
-    /// # let dir = tempfile::tempdir().unwrap();
-    /// let store = Store::open(dir.path(), Options::new())?;
-    /// store.configure(&Options::parse(["retention=30d", "thresholds=force:80%"])?)?;
-    /// store.close()?;
-    /// let store = Store::open(dir.path(), Options::new())?;
-    /// assert_eq!(store.options().get("retention").unwrap(), "30d");
-    /// # Ok::<(), spanlog::Error>(())
-    /// ```
-    #[bindings(by_hand(c, python, node))]
-    fn configure(changes: &Options) -> Vec<OptionChange>;
 
     // Directories
 

@@ -11,6 +11,7 @@ use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::with_remedy;
+use spanlog_engine::options::Table;
 
 use crate::finding::VerificationReport;
 use crate::handle::backend::Backend::{self, Local, Remote};
@@ -180,7 +181,9 @@ impl Queue {
     ///   shows what is in force.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
-        match self.backend()? {
+        let backend = self.backend()?;
+        let changes = &changes.without_unsaved_of(&self.options());
+        match backend {
             Local(local) => local.queue.configure(changes),
             Remote(remote) => {
                 remote.call(QueueRequest::Configure(Box::new(SentOptions::new(changes, |_| true)?)))

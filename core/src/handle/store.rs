@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::Table;
 use spanlog_engine::recovery::{Recovery, Rewind};
 
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::options::{Options, check_shared, share_as_saved, with_saved};
 use crate::replication::saved_group;
-use crate::sharing::RemoteStore;
+use crate::sharing::{RemoteStore, Request, SentOptions};
 use crate::store::{LocalStore, Task, destroy, discard_log};
 
 /// An open store.
@@ -208,6 +210,44 @@ impl Store {
                 Local(store) => with_saved(store.engine.disk.as_ref(), self.root(), &store.options),
                 Remote(remote) => remote.options_in_force(),
             },
+        }
+    }
+
+    /// Changes saved options, durably and for all processes. Those that are not given stay as they
+    /// are.
+    ///
+    /// The options change together or not at all. Then the given directories get their roles and
+    /// thresholds, and those that are new are added. Once this returns, no segment is deleted by
+    /// the old options. It works on a full disk.
+    ///
+    /// Options that are not saved may be given with the values of [`Store::options`].
+    ///
+    /// # Errors
+    /// - `Invalid`: a value is invalid, an option that is not saved would change, or the store was
+    ///   opened read-only.
+    /// - `Io`, `Full`: the change cannot be saved. [`Store::options`] shows what is in force.
+    /// - `NotLeader`, `Unreplicated`: as for an append, if the option is one of a group.
+    /// - Any error of [`Store::add_directory`] or [`Store::set_role`].
+    ///
+    /// # Examples
+    /// ```
+    /// # use spanlog::{Options, Store};
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// let store = Store::open(dir.path(), Options::new())?;
+    /// store.configure(&Options::parse(["retention=30d", "thresholds=force:80%"])?)?;
+    /// store.close()?;
+    /// let store = Store::open(dir.path(), Options::new())?;
+    /// assert_eq!(store.options().get("retention").unwrap(), "30d");
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    pub fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
+        let backend = self.backend()?;
+        let changes = &changes.without_unsaved_of(&self.options());
+        match backend {
+            Local(store) => store.configure(changes),
+            Remote(remote) => {
+                remote.call(Request::Configure(Box::new(SentOptions::new(changes, |_| true)?)))
+            }
         }
     }
 

@@ -78,6 +78,7 @@ pub enum Request<'a> {
     WaitSpace(WaitTime),
     UpdateState(StateUpdate<'a>, Call),
     ScanState(&'a str, Option<&'a str>, usize),
+    Configure(Box<SentOptions<Options>>),
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
 }
@@ -237,8 +238,7 @@ impl RemoteStore {
     fn send_given_options(&self) -> Result<()> {
         let changes = SentOptions::new(&self.options, OptionScope::is_saved)?;
         if !changes.is_empty() && !self.client.is_first_owner() {
-            let arguments = encode(&(changes,))?;
-            let request = Request::Operation("configure", Bytes(&arguments));
+            let request = Request::Configure(Box::new(changes));
             match self.client.call::<Vec<OptionChange>>(&request) {
                 // A follower that opens the files also continues with the options of its group.
                 Err(error) if error.kind() == ErrorKind::NotLeader => {

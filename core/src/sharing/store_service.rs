@@ -72,6 +72,7 @@ impl Service for LocalStore {
             Request::ScanState(prefix, after, max_entries) => {
                 encode(&self.scan_state(prefix, after, max_entries)?)
             }
+            Request::Configure(changes) => encode(&self.configure(&changes.0)?),
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

@@ -116,6 +116,19 @@ pub trait Table: Clone + Default {
         Ok(options)
     }
 
+    /// Returns these options without those that are not saved and have the values of `in_force`.
+    /// Repeating such a value changes nothing, and is therefore no error.
+    #[must_use]
+    fn without_unsaved_of(&self, in_force: &Self) -> Self {
+        let mut options = self.clone();
+        for option in Self::OPTIONS.iter().filter(|option| !option.scope.is_saved()) {
+            if self.text(option.name) == in_force.text(option.name) {
+                options.marks_mut().mark(option.name, false);
+            }
+        }
+        options
+    }
+
     /// Returns these options as they are for an opening that changes nothing that is saved.
     #[must_use]
     fn without_changes(&self) -> Self {

@@ -1263,6 +1263,12 @@ export class Batch implements Iterable<Message> {
   readonly error?: SpanlogError;
   /** Returns the message at `index`, starting at 0. A negative index counts from the end. */
   at(index: number): Message | undefined;
+  /** Returns an array with the result of `callback` for each message. */
+  map<T>(callback: (message: Message, index: number) => T): T[];
+  /** Returns an array of the messages that `callback` accepts. */
+  filter(callback: (message: Message, index: number) => unknown): Message[];
+  /** Calls `callback` for each message. */
+  forEach(callback: (message: Message, index: number) => void): void;
   /** Iterates over the messages. */
   [Symbol.iterator](): Generator<Message, void, undefined>;
   /** Returns the messages as an array, for `JSON.stringify`. */
@@ -1725,6 +1731,12 @@ export class Delivery implements Iterable<Message> {
   readonly failures: readonly { queue: number; error: SpanlogError }[];
   /** Returns the message at `index`, starting at 0. A negative index counts from the end. */
   at(index: number): Message | undefined;
+  /** Returns an array with the result of `callback` for each message. */
+  map<T>(callback: (message: Message, index: number) => T): T[];
+  /** Returns an array of the messages that `callback` accepts. */
+  filter(callback: (message: Message, index: number) => unknown): Message[];
+  /** Calls `callback` for each message. */
+  forEach(callback: (message: Message, index: number) => void): void;
   /** Iterates over the messages. */
   [Symbol.iterator](): Generator<Message, void, undefined>;
   /** Returns the messages as an array, for `JSON.stringify`. */

@@ -198,6 +198,18 @@ class Messages {
     return new Message(this.#block, from * COLUMNS);
   }
 
+  map(callback) {
+    return Array.from(this, callback);
+  }
+
+  filter(callback) {
+    return [...this].filter(callback);
+  }
+
+  forEach(callback) {
+    [...this].forEach(callback);
+  }
+
   *[Symbol.iterator]() {
     for (let row = 0; row < this.length * COLUMNS; row += COLUMNS) {
       yield new Message(this.#block, row);

@@ -452,3 +452,17 @@ test('read and follow filter messages by a condition', async () => {
   assert.throws(() => store.read('orders', 0, 0, { where: 5 }), invalid(TypeError));
   await store.close();
 });
+
+test('batches and deliveries have map, filter and forEach', async () => {
+  const store = open(folder(), SMALL);
+  store.appendMany('orders', ['tea', 'milk']);
+  const cursor = await store.cursor('orders', 'billing');
+  for (const messages of [store.read('orders'), cursor.pollNow()]) {
+    assert.deepEqual(messages.map((message, at) => message.text() + at), ['tea0', 'milk1']);
+    assert.equal(messages.filter((message) => message.queueOffset > 0)[0].text(), 'milk');
+    const seen = [];
+    messages.forEach((message) => seen.push(message.text()));
+    assert.deepEqual(seen, ['tea', 'milk']);
+  }
+  await store.close();
+});

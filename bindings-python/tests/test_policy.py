@@ -53,6 +53,13 @@ def test_configure_accepts_the_options_in_force(
                     handle.configure(segment_size="128KiB")
 
 
+def test_options_in_force_do_not_cancel_a_pending_change(tmp_path: Path) -> None:
+    with spanlog.Store(tmp_path, segment_size="64KiB") as store:
+        assert store.configure(key_index=False)[0].needs_reopen
+        assert store.configure(**store.options()) == []
+        assert store.configure(key_index=True)[0].new == "true"
+
+
 def test_cursor_options_accept_text(store: spanlog.Store) -> None:
     report = store.cursor("jobs", "a", visibility="2m", hold_age="72h", hold_bytes="1MiB").report()
     assert (report.visibility, report.hold_age, report.hold_bytes) == (120, 72 * 3600, 1 << 20)

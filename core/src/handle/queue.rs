@@ -161,13 +161,14 @@ impl Queue {
     /// Returns the options in force: the saved ones as they are now, and those of this opening.
     #[must_use]
     pub fn options(&self) -> QueueOptions {
-        match self.inner.existing() {
+        let options = match self.inner.existing() {
             Some(Local(local)) if !self.options.read_only => local.queue.live.options(),
             _ => {
                 let saved = with_saved(self.disk.as_ref(), &self.root, &self.options);
                 QueueOptions { shared: self.options.shared, ..saved }
             }
-        }
+        };
+        options.marked_in_force()
     }
 
     /// Changes saved options, durably and for all processes, and returns the changes. Those that
@@ -182,7 +183,7 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
         let backend = self.backend()?;
-        let changes = &changes.without_unsaved_of(&self.options());
+        let changes = &changes.changes_from(&self.options())?;
         match backend {
             Local(local) => local.queue.configure(changes),
             Remote(remote) => {

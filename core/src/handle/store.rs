@@ -202,7 +202,7 @@ impl Store {
     /// File lengths are those of the existing files, which may differ from the ones requested.
     #[must_use]
     pub fn options(&self) -> Options {
-        match self.0.existing().map(StoreBackend::current) {
+        let options = match self.0.existing().map(StoreBackend::current) {
             Some(Local(store)) => store.options_in_force(),
             Some(Remote(remote)) => remote.options_in_force(),
             // A forked child must not take the locks of its parent.
@@ -210,7 +210,8 @@ impl Store {
                 Local(store) => with_saved(store.engine.disk.as_ref(), self.root(), &store.options),
                 Remote(remote) => remote.options_in_force(),
             },
-        }
+        };
+        options.marked_in_force()
     }
 
     /// Changes saved options, durably and for all processes. Those that are not given stay as they
@@ -220,7 +221,7 @@ impl Store {
     /// thresholds, and those that are new are added. Once this returns, no segment is deleted by
     /// the old options. It works on a full disk.
     ///
-    /// Options that are not saved may be given with the values of [`Store::options`].
+    /// `changes` can be an edited result of [`Store::options`]. Only the edits count then.
     ///
     /// # Errors
     /// - `Invalid`: a value is invalid, an option that is not saved would change, or the store was
@@ -242,7 +243,7 @@ impl Store {
     /// ```
     pub fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
         let backend = self.backend()?;
-        let changes = &changes.without_unsaved_of(&self.options());
+        let changes = &changes.changes_from(&self.options())?;
         match backend {
             Local(store) => store.configure(changes),
             Remote(remote) => {

@@ -75,10 +75,13 @@ fn every_value_is_printed_as_it_is_parsed() {
 fn invalid_changes_change_nothing() {
     let store = open(&filled(options()), bare_options()).unwrap();
     let before = store.options();
-    for wrong in ["segment_size=1MiB", "read_only=false", "leader=none", "thresholds=force:1%"] {
+    for wrong in
+        ["segment_size=1MiB", "read_only=true", "leader=127.0.0.1:1", "thresholds=force:1%"]
+    {
         let error = store.configure(&parsed(&["retention=1s", wrong])).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid, "{wrong}");
     }
+    assert!(store.configure(&before).unwrap().is_empty());
     assert_eq!(store.options(), before);
 }
 

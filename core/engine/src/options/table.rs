@@ -116,17 +116,32 @@ pub trait Table: Clone + Default {
         Ok(options)
     }
 
-    /// Returns these options without those that are not saved and have the values of `in_force`.
-    /// Repeating such a value changes nothing, and is therefore no error.
-    #[must_use]
-    fn without_unsaved_of(&self, in_force: &Self) -> Self {
-        let mut options = self.clone();
-        for option in Self::OPTIONS.iter().filter(|option| !option.scope.is_saved()) {
-            if self.text(option.name) == in_force.text(option.name) {
-                options.marks_mut().mark(option.name, false);
+    /// Returns the changes that these options ask of a handle whose options are `in_force`.
+    ///
+    /// If they include one that is not saved, they are an edited copy of `in_force`, and only the
+    /// edits count. The rest would replace `auto` by its current value, cancel changes that wait
+    /// for a reopening, and add directories that were removed.
+    fn changes_from(&self, in_force: &Self) -> Result<Self> {
+        if self.given_settings(|scope| !scope.is_saved()).is_empty() {
+            return Ok(self.clone());
+        }
+        let mut settings = self.given_settings(|_| true);
+        settings.retain(|(name, _)| self.text(name) != in_force.text(name));
+        let mut changes = Self::from_settings(&settings)?;
+        for directory in self.directory_list() {
+            if !in_force.directory_list().contains(directory) {
+                changes.add_directory(directory.clone());
             }
         }
-        options
+        Ok(changes)
+    }
+
+    /// Marks the options of a handle, so that [`Table::changes_from`] recognizes a copy of them
+    /// even if all that are not saved have their defaults.
+    #[must_use]
+    fn marked_in_force(mut self) -> Self {
+        self.marks_mut().mark("read_only", true);
+        self
     }
 
     /// Returns these options as they are for an opening that changes nothing that is saved.

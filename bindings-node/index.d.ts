@@ -907,6 +907,13 @@ export class Store {
    */
   segments(): SegmentReport[];
   /**
+   * Returns the names of the topics, sorted.
+   *
+   * A topic exists from its first message until it is deleted, even if all its messages have
+   * expired. The system topics, in which delayed and prepared messages wait, are omitted.
+   */
+  topics(): string[];
+  /**
    * Returns the consume queues, ordered by topic and number.
    *
    * @throws In a shared store, any error of a call to the owner.
@@ -936,19 +943,24 @@ export class Store {
    */
   metrics(): Metrics;
   /**
-   * Requests a round of cleaning now. It deletes expired segments regardless of `deleteHours`.
+   * Deletes the segments that retention no longer keeps, and returns them, oldest first.
    *
-   * Returns immediately. The background task for cleaning deletes the segments.
+   * A store also cleans by itself. This call does it now, regardless of `deleteHours`, and returns
+   * when it is done. It keeps the last segment and those that a cursor holds.
    *
+   * @param options.retentionMs The age at which segments expire in this call; with 0, all have
+   * expired. It is not saved. Without it, the option of the store applies.
    * @throws `SPANLOG_INVALID` if the store was opened read-only.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if the queue offsets or the new
+   * start cannot be saved. Some of the segments may have been deleted.
    * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
    */
-  cleanNow(): void;
+  clean(options?: { retentionMs?: number }): Promise<DeletedSegment[]>;
   /**
    * Returns what a round of cleaning would do with each segment now, and why. Deletes nothing.
    *
-   * @param options.manual Whether to plan a round requested with {@link Store.cleanNow} rather than
-   * a scheduled one. Default: false.
+   * @param options.manual Whether to plan a round requested with {@link Store.clean} rather than a
+   * scheduled one. Default: false.
    */
   planClean(options?: { manual?: boolean }): CleanPlan;
   /**

@@ -8,12 +8,12 @@
  *     #include <spanlog.h>
  *     #include <stdio.h>
  *     int main(void) {
- *         spanlog_store *store; spanlog_batch *batch; spanlog_error *error;
+ *         spanlog_store *store; spanlog_batch *batch; spanlog_error *error; uint64_t offset = 0;
  *         spanlog_message message = SPANLOG_MESSAGE_INIT;
  *         message.topic = "orders", message.body = "tea", message.body_len = 3;
  *         if (spanlog_store_open("store", NULL, &store, &error) < 0 ||
  *             spanlog_store_append(store, &message, NULL, &error) < 0 ||
- *             spanlog_store_read(store, "orders", 0, 0, NULL, &batch, &error) < 0)
+ *             spanlog_store_read_next(store, "orders", 0, &offset, NULL, &batch, &error) < 0)
  *             return fprintf(stderr, "%s\n", spanlog_error_message(error)), 1;
  *         printf("%.3s\n", spanlog_batch_messages(batch, NULL)[0]->body.data);
  *         spanlog_batch_free(batch);
@@ -42,7 +42,8 @@
  * otherwise a failed call stores an error object there, to be freed with spanlog_error_free().
  * Other results are only stored if the status is not negative. The descriptions list the errors
  * that are specific to a function. Any function can also return SPANLOG_STATUS_INVALID for an
- * invalid argument and SPANLOG_STATUS_CLOSED for a closed handle.
+ * invalid argument and SPANLOG_STATUS_CLOSED for a closed handle. An empty array is NULL, and
+ * empty bytes are NULL or have a real address, so languages that check pointers can hold them.
  *
  * ARGUMENTS. Strings end with NUL and are UTF-8, except paths, which can contain any other bytes.
  * Pointers must not be NULL unless the description allows it. An array can be NULL if its length
@@ -674,7 +675,7 @@ typedef struct spanlog_batch spanlog_batch;
 
 /**
  * Reads messages of a queue, starting at offset `from`, and returns them as a batch. `options` can
- * be NULL.
+ * be NULL. To read all messages of a queue, use spanlog_store_read_next().
  *
  * Returns as many messages as the options allow, but at least one if there is any. If there is
  * none, returns SPANLOG_STATUS_END and an empty batch, which has to be freed too;
@@ -695,6 +696,19 @@ typedef struct spanlog_batch spanlog_batch;
  */
 SPANLOG_API spanlog_status spanlog_store_read(
     spanlog_store *store, const char *topic, uint32_t queue, uint64_t from,
+    const spanlog_read_options *options, spanlog_batch **batch, spanlog_error **error);
+
+/**
+ * Iterates over a queue: returns the next batch at or after `*offset`, and advances `*offset` past
+ * it. Start with 0, and call it until it returns SPANLOG_STATUS_END. `options` can be NULL.
+ *
+ * It passes over messages that were deleted or lost, or do not match the filter, so a batch is
+ * never empty. At the end, the batch is NULL; a later call continues with new messages.
+ *
+ * Errors: as spanlog_store_read(). `*offset` is then where the read failed.
+ */
+SPANLOG_API spanlog_status spanlog_store_read_next(
+    spanlog_store *store, const char *topic, uint32_t queue, uint64_t *offset,
     const spanlog_read_options *options, spanlog_batch **batch, spanlog_error **error);
 
 /** The range of offsets of a queue. */
@@ -2161,15 +2175,36 @@ SPANLOG_API spanlog_status spanlog_store_redrive(
     uint64_t *count, spanlog_error **error);
 
 /**
- * Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
+ * Returns the names of the topics, sorted.
  *
- * Returns immediately. The background task for cleaning deletes the segments.
+ * A topic exists from its first message until it is deleted, even if all its messages have
+ * expired. The system topics, in which delayed and prepared messages wait, are omitted.
+ *
+ * Arguments:
+ * - `topics`: receives the result. Its JSON text is an array of strings.
+ */
+SPANLOG_API spanlog_status spanlog_store_topics(
+    spanlog_store *store, spanlog_report **topics, spanlog_error **error);
+
+/**
+ * Deletes the segments that retention no longer keeps, and returns them, oldest first.
+ *
+ * A store also cleans by itself. This call does it now, regardless of `delete_hours`, and returns
+ * when it is done. It keeps the last segment and those that a cursor holds.
+ *
+ * Arguments:
+ * - `retention_ms`: the age at which segments expire in this call; with 0, all have expired. It is
+ *   not saved. Without it, the option of the store applies. Can be -1 for none.
+ * - `report`: receives the result. Its JSON text is an array of DeletedSegment.
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the store was opened read-only.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the queue offsets or the new
+ *   start cannot be saved. Some of the segments may have been deleted.
  * - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
  */
-SPANLOG_API spanlog_status spanlog_store_clean_now(spanlog_store *store, spanlog_error **error);
+SPANLOG_API spanlog_status spanlog_store_clean(
+    spanlog_store *store, int64_t retention_ms, spanlog_report **report, spanlog_error **error);
 
 /**
  * Changes the role of a directory. If a flush had failed in it, it is put back into use.

@@ -1215,11 +1215,19 @@ public:
         });
         return count;
     }
-    /// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
-    /// See spanlog_store_clean_now().
-    void clean_now() {
-        call([&](auto error) {
-            return spanlog_store_clean_now(store_.get(), error);
+    /// Returns the names of the topics, sorted. The result is JSON text. See
+    /// spanlog_store_topics().
+    std::string topics() {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_topics(store_.get(), report, error);
+        });
+    }
+    /// Deletes the segments that retention no longer keeps, and returns them, oldest first. The
+    /// result is JSON text. See spanlog_store_clean().
+    std::string clean(std::optional<std::chrono::milliseconds> retention = std::nullopt) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_clean(store_.get(), retention ? retention->count() : -1, report,
+                                       error);
         });
     }
     /// Changes the role of a directory. If a flush had failed in it, it is put back into use. See

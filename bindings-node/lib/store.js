@@ -431,6 +431,10 @@ class Store {
     return this.#call('segments');
   }
 
+  topics() {
+    return this.#call('topics');
+  }
+
   queues() {
     return this.#call('queues');
   }
@@ -447,8 +451,11 @@ class Store {
     return this.#call('metrics');
   }
 
-  cleanNow() {
-    this.#call('cleanNow');
+  async clean(options) {
+    const { retentionMs } = checkOptions('clean', options, fields('retentionMs'));
+    return this.#callAsync('clean', {
+      retentionMs: retentionMs === undefined ? null : toDuration('retentionMs', retentionMs),
+    });
   }
 
   planClean(options) {

@@ -29,11 +29,12 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("watermarks", watermarks),
     ("disks", disks),
     ("segments", segments),
+    ("topics", topics),
     ("queues", queues),
     ("losses", losses),
     ("inspect", inspect),
     ("metrics", metrics),
-    ("cleanNow", clean_now),
+    ("clean", clean),
     ("planClean", plan_clean),
     ("deletedSegments", deleted_segments),
     ("setRole", set_role),
@@ -130,6 +131,10 @@ fn segments(store: &Store, _: &Arguments) -> Result<Value> {
     Ok(json!(store.segments()?))
 }
 
+fn topics(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.topics()?))
+}
+
 fn queues(store: &Store, _: &Arguments) -> Result<Value> {
     Ok(json!(store.queues()?))
 }
@@ -146,8 +151,9 @@ fn metrics(store: &Store, _: &Arguments) -> Result<Value> {
     Ok(json!(store.metrics()?))
 }
 
-fn clean_now(store: &Store, _: &Arguments) -> Result<Value> {
-    Ok(json!(store.clean_now()?))
+fn clean(store: &Store, args: &Arguments) -> Result<Value> {
+    let retention = args.get("retentionMs").map(Field::duration).transpose()?;
+    Ok(json!(store.clean(retention)?))
 }
 
 fn plan_clean(store: &Store, args: &Arguments) -> Result<Value> {

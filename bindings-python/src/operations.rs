@@ -15,7 +15,8 @@ use crate::time::duration;
 
 mod arguments {
     crate::arguments::arguments! {
-        backup before force key manual max_messages min_age name path role state time topic
+        backup before force key manual max_messages min_age name path retention role state time
+        topic
     }
 }
 
@@ -336,6 +337,20 @@ impl Store {
         reports::report(py, &self.handle.call_briefly(|store| store.segments())?)
     }
 
+    /// Returns the names of the topics, sorted.
+    ///
+    /// A topic exists from its first message until it is deleted, even if all its messages have
+    /// expired. The system topics, in which delayed and prepared messages wait, are omitted.
+    ///
+    /// Returns:
+    ///     A list of str.
+    ///
+    /// Raises:
+    ///     ClosedError: The store was closed.
+    fn topics<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.topics())?)
+    }
+
     /// Returns the consume queues, ordered by topic and number.
     ///
     /// Returns:
@@ -391,22 +406,39 @@ impl Store {
         reports::report(py, &self.detached(py, |store| store.metrics())?)
     }
 
-    /// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
+    /// Deletes the segments that retention no longer keeps, and returns them, oldest first.
     ///
-    /// Returns immediately. The background task for cleaning deletes the segments.
+    /// A store also cleans by itself. This call does it now, regardless of `delete_hours`, and
+    /// returns when it is done. It keeps the last segment and those that a cursor holds.
+    ///
+    /// Args:
+    ///     retention: The age at which segments expire in this call; with 0, all have expired. It
+    ///         is not saved. Without it, the option of the store applies. In seconds. Default:
+    ///         None.
+    ///
+    /// Returns:
+    ///     A list of DeletedSegment.
     ///
     /// Raises:
     ///     InvalidError: The store was opened read-only.
+    ///     StorageError, FullError, PoisonedError: The queue offsets or the new start cannot be
+    ///         saved. Some of the segments may have been deleted.
     ///     NotLeaderError: The store is a follower.
     ///     ClosedError: The store was closed.
-    fn clean_now(&self) -> PyResult<()> {
-        self.handle.call_briefly(|store| store.clean_now())
+    #[pyo3(signature = (*, retention=None))]
+    fn clean<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::retention)] retention: Option<f64>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let retention = retention.map(|time| duration("retention", time)).transpose()?;
+        reports::report(py, &self.detached(py, |store| store.clean(retention))?)
     }
 
     /// Returns what a round of cleaning would do with each segment now, and why. Deletes nothing.
     ///
     /// Args:
-    ///     manual: Whether to plan a round requested with clean_now rather than a scheduled one.
+    ///     manual: Whether to plan a round requested with clean rather than a scheduled one.
     ///         Default: False.
     ///
     /// Returns:

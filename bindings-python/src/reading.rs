@@ -81,8 +81,8 @@ impl Store {
     ///     FullError: Messages in use hold all mappings (see the option max_maps).
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
-        topic, queue=0, offset=None, *, max_messages=256, max_bytes=1048576, tags=None, r#where=None,
-        verify=true, copy=false
+        topic, queue=0, offset=None, *, max_messages=256, max_bytes=1048576, tags=None,
+        r#where=None, verify=true, copy=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn read(

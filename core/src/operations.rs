@@ -415,8 +415,7 @@ table::operations! {
     /// Deletes the segments that retention no longer keeps, and returns them, oldest first.
     ///
     /// A store also cleans by itself. This call does it now, regardless of `delete_hours`, and
-    /// returns when it is done. It keeps the last segment and those that a cursor holds;
-    /// [`Store::plan_clean`] has the reason for each.
+    /// returns when it is done. It keeps the last segment and those that a cursor holds.
     ///
     /// # Arguments
     /// - `retention`: the age at which segments expire in this call; with 0, all have expired. It

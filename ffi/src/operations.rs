@@ -329,21 +329,53 @@ pub extern "C" fn spanlog_store_redrive(
     })
 }
 
-/// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
+/// Returns the names of the topics, sorted.
 ///
-/// Returns immediately. The background task for cleaning deletes the segments.
+/// A topic exists from its first message until it is deleted, even if all its messages have
+/// expired. The system topics, in which delayed and prepared messages wait, are omitted.
 ///
-/// Errors:
-/// - SPANLOG_STATUS_INVALID: the store was opened read-only.
-/// - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
+/// Arguments:
+/// - `topics`: receives the result. Its JSON text is an array of strings.
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_clean_now(
+pub extern "C" fn spanlog_store_topics(
     store: *mut spanlog_store,
+    topics: Out<'_, *mut spanlog_report>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
         let open = self::store(store)?;
-        open.change(|store| store.clean_now())
+        let topics = topics.required("topics")?;
+        write(topics, &open.store().topics()?)
+    })
+}
+
+/// Deletes the segments that retention no longer keeps, and returns them, oldest first.
+///
+/// A store also cleans by itself. This call does it now, regardless of `delete_hours`, and returns
+/// when it is done. It keeps the last segment and those that a cursor holds.
+///
+/// Arguments:
+/// - `retention_ms`: the age at which segments expire in this call; with 0, all have expired. It is
+///   not saved. Without it, the option of the store applies. Can be -1 for none.
+/// - `report`: receives the result. Its JSON text is an array of DeletedSegment.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the store was opened read-only.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the queue offsets or the new
+///   start cannot be saved. Some of the segments may have been deleted.
+/// - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_clean(
+    store: *mut spanlog_store,
+    retention_ms: i64,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        let retention = u64::try_from(retention_ms).ok().map(Duration::from_millis);
+        write(report, &open.change(|store| store.clean(retention))?)
     })
 }
 

@@ -239,7 +239,7 @@ static void delivery_outlives_its_store(void) {
     size_t count = 0;
     const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
     CHECK(count == 1 && memcmp(messages[0]->message->body.data, "tea", 3) == 0);
-    CHECK(spanlog_delivery_missed(delivery, &count) != NULL && count == 0);
+    CHECK(spanlog_delivery_missed(delivery, &count) == NULL && count == 0);
     spanlog_delivery_free(delivery);
     CHECK(spanlog_delivery_messages(delivery, &count) == NULL && count == 0);
 }

@@ -83,6 +83,7 @@ static void call_with_null(void) {
     check("spanlog_store_append_many", spanlog_store_append_many(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_append_many_durable", spanlog_store_append_many_durable(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_read", spanlog_store_read(NULL, NULL, 0, 0, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_read_next", spanlog_store_read_next(NULL, NULL, 0, NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_bounds", spanlog_store_bounds(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     (void)spanlog_batch_messages(NULL, NULL);
     spanlog_batch_free(NULL);
@@ -168,7 +169,8 @@ static void call_with_null(void) {
     check("spanlog_store_jobs", spanlog_store_jobs(NULL, NULL, NULL, 0, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_purge", spanlog_store_purge(NULL, NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_redrive", spanlog_store_redrive(NULL, NULL, NULL, 0, NULL, &error), ANY_ERROR);
-    check("spanlog_store_clean_now", spanlog_store_clean_now(NULL, &error), ANY_ERROR);
+    check("spanlog_store_topics", spanlog_store_topics(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_clean", spanlog_store_clean(NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_set_role", spanlog_store_set_role(NULL, NULL, 0, &error), ANY_ERROR);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_restore", spanlog_store_restore(NULL, NULL, NULL, &error), ANY_ERROR);
@@ -209,6 +211,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_append_many", spanlog_store_append_many(freed.store, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_append_many_durable", spanlog_store_append_many_durable(freed.store, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_read", spanlog_store_read(freed.store, "t", 1, 1, &spanlog_read_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_read_next", spanlog_store_read_next(freed.store, "t", 1, &uint64_t_1, &spanlog_read_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_bounds", spanlog_store_bounds(freed.store, "t", 1, &spanlog_bounds_1, &error), SPANLOG_STATUS_CLOSED);
     (void)spanlog_batch_messages(freed.batch, &size_t_1);
     spanlog_batch_free(freed.batch);
@@ -291,7 +294,8 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_jobs", spanlog_store_jobs(freed.store, "t", "t", 1, 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_purge", spanlog_store_purge(freed.store, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_redrive", spanlog_store_redrive(freed.store, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_store_clean_now", spanlog_store_clean_now(freed.store, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_topics", spanlog_store_topics(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_clean", spanlog_store_clean(freed.store, 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_set_role", spanlog_store_set_role(freed.store, "t", 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_restore", spanlog_store_restore(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
@@ -328,6 +332,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_append_many", spanlog_store_append_many((void *)handles.batch, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_append_many_durable", spanlog_store_append_many_durable((void *)handles.batch, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_read", spanlog_store_read((void *)handles.batch, "t", 1, 1, &spanlog_read_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_read_next", spanlog_store_read_next((void *)handles.batch, "t", 1, &uint64_t_1, &spanlog_read_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_bounds", spanlog_store_bounds((void *)handles.batch, "t", 1, &spanlog_bounds_1, &error), SPANLOG_STATUS_INVALID);
     (void)spanlog_batch_messages((void *)handles.store, &size_t_1);
     spanlog_batch_free((void *)handles.store);
@@ -410,7 +415,8 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_jobs", spanlog_store_jobs((void *)handles.batch, "t", "t", 1, 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_purge", spanlog_store_purge((void *)handles.batch, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_redrive", spanlog_store_redrive((void *)handles.batch, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_store_clean_now", spanlog_store_clean_now((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_topics", spanlog_store_topics((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_clean", spanlog_store_clean((void *)handles.batch, 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_set_role", spanlog_store_set_role((void *)handles.batch, "t", 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_restore", spanlog_store_restore((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
@@ -445,6 +451,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_append_many", spanlog_store_append_many(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_append_many_durable", spanlog_store_append_many_durable(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_read", spanlog_store_read(handles.store, NULL, 0, 0, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_store_read_next", spanlog_store_read_next(handles.store, NULL, 0, NULL, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_bounds", spanlog_store_bounds(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     (void)spanlog_batch_messages(handles.batch, NULL);
     check("spanlog_batch_get_info", spanlog_batch_get_info(handles.batch, NULL, &error), ANY_STATUS);
@@ -519,7 +526,8 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_jobs", spanlog_store_jobs(handles.store, NULL, NULL, 0, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_purge", spanlog_store_purge(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_redrive", spanlog_store_redrive(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);
-    check("spanlog_store_clean_now", spanlog_store_clean_now(handles.store, &error), ANY_STATUS);
+    check("spanlog_store_topics", spanlog_store_topics(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_store_clean", spanlog_store_clean(handles.store, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_set_role", spanlog_store_set_role(handles.store, NULL, 0, &error), ANY_STATUS);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_restore", spanlog_store_restore(handles.store, NULL, NULL, &error), ANY_STATUS);

@@ -156,8 +156,21 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         if (status >= 0) put_number(result, "count", out);
         return status;
     }
-    if (IS("clean_now")) {
-        return spanlog_store_clean_now(store, error);
+    if (IS("topics")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_topics(store, &out, error);
+        if (status >= 0) put_json(result, "topics", out);
+        return status;
+    }
+    if (IS("clean")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_clean(
+            store,
+            field(step, "retention_ms") ? (int64_t)number(step, "retention_ms", 0) : -1,
+            &out,
+            error);
+        if (status >= 0) put_json(result, "segments", out);
+        return status;
     }
     if (IS("set_role")) {
         return spanlog_store_set_role(

@@ -143,8 +143,7 @@ def test_expired_task_is_revoked_and_ends_its_chord(site, url, app):
     site.start(url)
     with pytest.raises(TaskRevokedError):
         get(late)
-    with pytest.raises(ChordError):
-        get(whole)
+    wait_until(whole.failed)
     assert site.notes("started") == ["3"]
 
 

@@ -115,7 +115,7 @@ pub struct Notifiers {
     pub checkpoint: Arc<Notifier>,
     /// Wakes the step that measures the disks.
     pub probe: Arc<Notifier>,
-    /// Notified when a caller requests a round of cleaning, or space is short.
+    /// Notified when a round of cleaning is needed early, as when space is short.
     pub clean: Arc<Notifier>,
     /// Notified as the log grows, and when it begins a segment.
     pub prepare: Arc<Notifier>,

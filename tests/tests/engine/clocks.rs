@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
-use spanlog::embedding::Task;
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, Position, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, open_at, options};

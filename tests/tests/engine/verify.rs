@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::MemDisk;
-use spanlog::embedding::{Next, Task};
+use spanlog::embedding::Task;
 use spanlog::repair::{FindingKind, Progress, Verification};
 use spanlog::{CursorOptions, Error, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};

@@ -71,6 +71,7 @@ scenarios! {
     // Generated from the scenarios (names):
     append_and_read,
     batches,
+    clean,
     closed,
     compressed,
     conditions,
@@ -81,6 +82,7 @@ scenarios! {
     cursors_ordered,
     cursors_seek,
     delay,
+    delay_fields,
     delete_topic,
     delete_topic_in_use,
     directories,

@@ -31,11 +31,12 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("watermarks", watermarks),
     ("disks", disks),
     ("segments", segments),
+    ("topics", topics),
     ("queues", queues),
     ("losses", losses),
     ("inspect", inspect),
     ("metrics", metrics),
-    ("clean_now", clean_now),
+    ("clean", clean),
     ("plan_clean", plan_clean),
     ("deleted_segments", deleted_segments),
     ("set_role", set_role),
@@ -139,6 +140,10 @@ fn segments(store: &Store, _: &Value, _: &Path) -> Result<Value> {
     store.segments().map(|response| json!({ "segments": response }))
 }
 
+fn topics(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.topics().map(|response| json!({ "topics": response }))
+}
+
 fn queues(store: &Store, _: &Value, _: &Path) -> Result<Value> {
     store.queues().map(|response| json!({ "queues": response }))
 }
@@ -155,8 +160,9 @@ fn metrics(store: &Store, _: &Value, _: &Path) -> Result<Value> {
     store.metrics().map(|response| json!(response))
 }
 
-fn clean_now(store: &Store, _: &Value, _: &Path) -> Result<Value> {
-    store.clean_now().map(|response| json!(response))
+fn clean(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let retention = step["retention_ms"].as_u64().map(Duration::from_millis);
+    store.clean(retention).map(|response| json!({ "segments": response }))
 }
 
 fn plan_clean(store: &Store, step: &Value, _: &Path) -> Result<Value> {

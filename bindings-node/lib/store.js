@@ -6,17 +6,17 @@ const binding = require('../binding');
 const { createBatch, createMessage } = require('./batch');
 const { Batcher } = require('./batcher');
 const { Cursor } = require('./cursor');
-const { endIfClosed, native, nativeAsync, toPublicError, wrongType } = require('./errors');
+const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
 const { Receipt } = require('./json');
 const {
-  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toTime,
+  MAX_U32, MAX_U64, parseReport, toDuration, toInteger, toJson, toOffset, toSearchTime,
 } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer, toBody } = require('./packing');
 const { checkName } = require('./topics');
 const verification = require('./verification');
-const { CloseOnce, Waiters, yieldToEventLoop } = require('./waiting');
+const { CloseOnce, Iteration, Waiters, yieldToEventLoop } = require('./waiting');
 
 /** Converts a Map or an object to pairs of a key and bytes. `missing` replaces undefined. */
 function toEntries(name, entries, missing) {
@@ -131,7 +131,7 @@ class Store {
     return parseReport(await nativeAsync(() => this.#native.callAsync(method, json)));
   }
 
-  read(topic, queue, offset = 0, options = {}) {
+  read(topic, queue, offset, options = {}) {
     const { tags, where, maxMessages, maxBytes, verify = true } =
       checkOptions('read', options, FIELDS.ReadOptions);
     checkString('topic', topic);
@@ -140,10 +140,11 @@ class Store {
     checkBoolean('verify', verify);
     const number = toInteger('queue', queue, 0, MAX_U32);
     const numbers = this.#numbers;
-    numbers[0] = toOffset('offset', offset);
+    numbers[0] = offset === undefined ? 0n : toOffset('offset', offset);
     numbers[1] = BigInt(toInteger('maxMessages', maxMessages, 256, MAX_U32));
     numbers[2] = BigInt(toInteger('maxBytes', maxBytes, 1 << 20));
     numbers[3] = verify ? 1n : 0n;
+    numbers[4] = offset === undefined ? 0n : 1n;
     try {
       this.#calls.read(topic, number, tags, where);
       return createBatch(numbers, this.#calls);
@@ -170,8 +171,8 @@ class Store {
     checkString('topic', topic);
     checkString('key', key);
     const args = { ...checkOptions('query', options, FIELDS.QueryOptions), topic, key };
-    args.fromMs = toTime('fromMs', args.fromMs);
-    args.toMs = toTime('toMs', args.toMs);
+    args.fromMs = toSearchTime('fromMs', args.fromMs);
+    args.toMs = toSearchTime('toMs', args.toMs);
     return this.#find('query', args, createBatch);
   }
 
@@ -183,7 +184,7 @@ class Store {
   offsetAt(topic, queue, options) {
     const checked = checkOptions('offsetAt', options, FIELDS.OffsetAtOptions);
     const number = toInteger('queue', queue, 0, MAX_U32);
-    const timeMs = toTime('timeMs', checked.timeMs);
+    const timeMs = toSearchTime('timeMs', checked.timeMs);
     return this.#call('offsetAt', { ...checked, timeMs, topic, queue: number }).offset;
   }
 
@@ -273,16 +274,22 @@ class Store {
     return this.#waiters.waitUntil({ watch, isMet }, options);
   }
 
-  async *follow(topic, queue, offset = 0, options = {}) {
-    const { signal, persistent, ...limits } = checkOptions('follow', options, FIELDS.FollowOptions);
+  follow(topic, queue, offset = 0, options = {}) {
+    return Iteration.of((iteration) => this.#follow(iteration, topic, queue, offset, options));
+  }
+
+  async *#follow(iteration, topic, queue, offset, options) {
+    const { signal: given, persistent, ...limits } =
+      checkOptions('follow', options, FIELDS.FollowOptions);
     let next = toOffset('offset', offset);
+    const signal = iteration.begin(given);
     try {
       for (;;) {
-        signal?.throwIfAborted();
+        signal.throwIfAborted();
         const batch = this.read(topic, queue, next, limits);
         for (const message of batch) {
           yield message;
-          signal?.throwIfAborted();
+          signal.throwIfAborted();
         }
         if (batch.next > next) {
           next = batch.next;
@@ -292,7 +299,9 @@ class Store {
         }
       }
     } catch (error) {
-      endIfClosed(error);
+      iteration.rethrow(error);
+    } finally {
+      iteration.end();
     }
   }
 
@@ -422,6 +431,10 @@ class Store {
     return this.#call('segments');
   }
 
+  topics() {
+    return this.#call('topics');
+  }
+
   queues() {
     return this.#call('queues');
   }
@@ -438,8 +451,11 @@ class Store {
     return this.#call('metrics');
   }
 
-  cleanNow() {
-    this.#call('cleanNow');
+  async clean(options) {
+    const { retentionMs } = checkOptions('clean', options, fields('retentionMs'));
+    return this.#callAsync('clean', {
+      retentionMs: retentionMs === undefined ? null : toDuration('retentionMs', retentionMs),
+    });
   }
 
   planClean(options) {

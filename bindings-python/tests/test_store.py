@@ -131,12 +131,12 @@ def test_iterator_skips_messages_that_retention_deleted(root: Path) -> None:
     with spanlog.Store(root, **options) as store:
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
-        while store.watermarks().start == 0:
-            store.clean_now()
-            store.run("clean")
+        assert store.clean()
         bounds = store.bounds("orders")
         assert bounds is not None and 0 < bounds.min < 40
         assert [m.queue_offset for m in store.messages("orders")] == list(range(bounds.min, 40))
+        assert [m.queue_offset for m in store.read("orders")] == list(range(bounds.min, 40))
+        assert store.read("orders", offset=0).status == "too_small"
         deleted = store.deleted_segments()
         assert deleted[0].base == 0 and "expired" in deleted[0].reason
         with pytest.raises(spanlog.GoneError) as caught:

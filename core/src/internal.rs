@@ -3,13 +3,13 @@
 
 pub use spanlog_engine::base::bytes;
 pub use spanlog_engine::disk::{
-    Deadline, EventFd, is_out_of_resources, process_number, slots, start_thread, wait_readable,
-    without_signals,
+    Deadline, EventFd, TimeUnit, is_out_of_resources, process_number, slots, start_thread,
+    unit_of_time, wait_readable, without_signals,
 };
 pub use spanlog_engine::options::Options as EngineOptions;
 pub use spanlog_engine::{record, retention};
 
-pub use crate::handle::PerProcess;
+pub use crate::handle::{PerProcess, read_next};
 pub use crate::journal::write_file as write_journal;
 pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
 pub use crate::sharing::{is_interrupted, wait_in_slices};

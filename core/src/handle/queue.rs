@@ -11,6 +11,7 @@ use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::with_remedy;
+use spanlog_engine::options::Table;
 
 use crate::finding::VerificationReport;
 use crate::handle::backend::Backend::{self, Local, Remote};
@@ -160,13 +161,14 @@ impl Queue {
     /// Returns the options in force: the saved ones as they are now, and those of this opening.
     #[must_use]
     pub fn options(&self) -> QueueOptions {
-        match self.inner.existing() {
+        let options = match self.inner.existing() {
             Some(Local(local)) if !self.options.read_only => local.queue.live.options(),
             _ => {
                 let saved = with_saved(self.disk.as_ref(), &self.root, &self.options);
                 QueueOptions { shared: self.options.shared, ..saved }
             }
-        }
+        };
+        options.marked_in_force()
     }
 
     /// Changes saved options, durably and for all processes, and returns the changes. Those that
@@ -181,7 +183,9 @@ impl Queue {
     ///   shows what is in force.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
-        match self.backend()? {
+        let backend = self.backend()?;
+        let changes = &changes.changes_from(&self.options())?;
+        match backend {
             Local(local) => local.queue.configure(changes),
             Remote(remote) => {
                 remote.call(QueueRequest::Configure(Box::new(SentOptions::new(changes, |_| true)?)))

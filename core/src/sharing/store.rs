@@ -78,6 +78,7 @@ pub enum Request<'a> {
     WaitSpace(WaitTime),
     UpdateState(StateUpdate<'a>, Call),
     ScanState(&'a str, Option<&'a str>, usize),
+    Configure(Box<SentOptions<Options>>),
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
     /// The options with which a client opens the store. Returns [`Joined`].

@@ -75,6 +75,7 @@ impl Service for LocalStore {
             Request::Join(given) => {
                 encode(&self.engine.directories.join(&given.0, |new| self.configure(new))?)
             }
+            Request::Configure(changes) => encode(&self.configure(&changes.0)?),
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

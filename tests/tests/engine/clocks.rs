@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
-use spanlog::embedding::Task;
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, Position, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, open_at, options};
@@ -21,8 +20,7 @@ fn write(disk: &Arc<MemDisk>, now_ms: i64, numbers: Range<u32>) {
 
 /// Runs a round of cleaning, and returns true if it has deleted a segment.
 fn deletes(store: &Store) -> bool {
-    store.clean_now().unwrap();
-    store.run(Task::Clean).unwrap();
+    store.clean_round(None, 1).unwrap();
     store.watermarks().unwrap().start > Position::ZERO
 }
 

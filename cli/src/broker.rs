@@ -22,7 +22,9 @@ fn path(store: &Store, name: &str) -> PathBuf {
 /// Parses a file in `config/`. Like a broker, uses its backup if it is missing or empty.
 pub fn read<T>(store: &Store, name: &str, parse: Parser<T>) -> Result<Option<T>> {
     for path in [path(store, name), path(store, &format!("{name}.bak"))] {
-        if let Some(bytes) = OsDisk::new().read(&path)?.filter(|bytes| !bytes.is_empty()) {
+        if let Some(bytes) =
+            OsDisk::for_store(store.root())?.read(&path)?.filter(|bytes| !bytes.is_empty())
+        {
             return parse(&bytes).map(Some).map_err(|error| error.at(&path));
         }
     }
@@ -39,7 +41,7 @@ pub fn read_live<T>(store: &Store, name: &str, parse: Parser<T>) -> Result<Optio
 /// Replaces a file in `config/` atomically and durably. Requires: the store is locked.
 pub fn write(store: &Store, name: &str, content: &Object) -> Result<()> {
     let text = serde_json::to_vec_pretty(content).expect("the keys are strings");
-    OsDisk::new().replace(&path(store, name), &text)
+    OsDisk::for_store(store.root())?.replace(&path(store, name), &text)
 }
 
 /// Returns the member `key` of `object`, after making it an empty object if it is not an object.

@@ -64,6 +64,9 @@ pub fn init(args: &InitArgs, output: &mut Output) -> Outcome<()> {
     }
     let is_shared = target.options.shared || !args.store.options.has("shared");
     target.options = target.options.exclusive().background(false);
+    for list in &target.options.directories {
+        directory::grant(&target.root, list)?;
+    }
     let store = target.clone().open(output)?;
     store.configure(&Options::new().shared(is_shared))?;
     store.close()?;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
+use spanlog::disk::OsDisk;
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{ErrorKind, Options, Position, Store, quantity};
 
@@ -55,7 +56,13 @@ pub struct CopyArgs {
 /// Runs `spanlog copy`. Fails with [`Failure::damaged`] if the verification of the copy fails.
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
-    let target = Store::open(&args.destination, args.options(&source.options())?.deliver(false));
+    let options = args.options(&source.options())?.deliver(false);
+    // The copy is private, and the owner of the source has to read it in a restore.
+    OsDisk::for_store(source.root())?.grant_dir(&args.destination)?;
+    for list in &options.directories {
+        directory::grant(&args.destination, list)?;
+    }
+    let target = Store::open(&args.destination, options);
     let target = target.inspect_err(|error| {
         if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Offline) {
             log::warn!("to put the messages of a lost disk back, use `spanlog disks restore`");

@@ -1,10 +1,12 @@
 //! The value of `--directory`: a segment directory with an optional role and thresholds.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use spanlog::Result;
 use spanlog::config::{DirectoryOptions, Thresholds};
+use spanlog::disk::OsDisk;
 
 /// Returns a parser that accepts valid directories.
 pub fn parser() -> impl TypedValueParser<Value = OsString> {
@@ -15,4 +17,14 @@ pub fn parser() -> impl TypedValueParser<Value = OsString> {
 /// Returns the options of directories. Missing thresholds are those of the store.
 pub fn options(texts: &[OsString], store: Thresholds) -> Result<Vec<DirectoryOptions>> {
     texts.iter().map(|text| DirectoryOptions::parse(text, store)).collect()
+}
+
+/// Under `sudo`, creates the new directories in `list` for the user who owns the store at `root`.
+/// The store itself has only the rights of that user, who cannot write to a new disk.
+pub fn grant(root: &Path, list: &DirectoryOptions) -> spanlog::Result<()> {
+    let disk = OsDisk::for_store(root)?;
+    for directory in list.split(&Path::exists)? {
+        disk.grant_dir(&directory.path)?;
+    }
+    Ok(())
 }

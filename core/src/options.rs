@@ -195,7 +195,7 @@ impl Options {
     /// # Errors
     /// `Corrupt`, `Version` or `Io` if their file cannot be used.
     pub fn saved(root: impl AsRef<Path>) -> Result<Option<Self>> {
-        saved_options(&OsDisk::new(), root.as_ref()).map_err(with_remedy)
+        saved_options(&OsDisk::for_store(&root)?, root.as_ref()).map_err(with_remedy)
     }
 
     /// Returns options that do not share the store, whatever is saved, and do not change that.

@@ -54,13 +54,16 @@ impl Agent {
     ) -> Result<Self> {
         let group = args.group(options)?;
         // A second agent could end the wait for a follower that the first has just added.
-        let lock = OsDisk::new().lock(store.root()).map_err(|error| match error.kind() {
-            ErrorKind::Locked => {
-                Error::new(ErrorKind::Locked, "another process connects the store to etcd")
-                    .at(store.root())
-            }
-            _ => error,
-        })?;
+        let lock =
+            OsDisk::for_store(store.root())?.lock(store.root()).map_err(|error| {
+                match error.kind() {
+                    ErrorKind::Locked => {
+                        Error::new(ErrorKind::Locked, "another process connects the store to etcd")
+                            .at(store.root())
+                    }
+                    _ => error,
+                }
+            })?;
         let mut options = options.clone();
         let address = join(&store, &options)?.address.unwrap_or_default();
         // The next owner of the store must use the same port, even if the system has chosen it.

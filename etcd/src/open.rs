@@ -35,7 +35,7 @@ impl EtcdArgs {
     ) -> Result<Option<Store>> {
         let group = self.group(options)?.to_owned();
         *options = complete(options.clone())?;
-        let disk = OsDisk::new();
+        let disk = OsDisk::for_store(root)?;
         let name = self.advertise.clone().or(options.peer_listen.map(|at| at.to_string()));
         let mut has_copy = None;
         while !is_canceled() {

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::run::{Cli, SmallDisk, entries_below};
+use crate::run::{Cli, SmallDisk, command, entries_below};
 
 const GROUP: u32 = 61_000;
 const USERS: [u32; 2] = [61_001, 61_002];
@@ -49,7 +49,7 @@ fn users_of_a_group_can_share_a_store() {
     let read = run(dir.path(), USERS[0], &["read", "--topic", "orders", "--json"]);
     assert_eq!(String::from_utf8(read.stdout).unwrap().lines().count(), 4);
     for (path, found) in entries_below(&shared) {
-        let (expected, kind) = if found.is_dir() { (0o2775, "dir") } else { (0o664, "file") };
+        let (expected, kind) = if found.is_dir() { (0o2770, "dir") } else { (0o660, "file") };
         assert_eq!((found.mode() & 0o7777, found.gid()), (expected, GROUP), "{kind} {path:?}");
     }
 }
@@ -69,4 +69,31 @@ fn files_that_root_creates_belong_to_the_owner_of_the_store() {
     let entries = roots.iter().flat_map(|root| entries_below(root));
     let owners: BTreeSet<_> = entries.map(|(_, found)| (found.uid(), found.gid())).collect();
     assert_eq!(owners, BTreeSet::from([(USERS[0], GROUP)]));
+}
+
+/// A new disk belongs to root, so the owner of the store could not create a directory there.
+#[test]
+fn root_gives_new_directories_and_backups_to_the_owner_of_the_store() {
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let Some(_disk) = SmallDisk::mount(dir.path(), "256m") else {
+        println!("skipped: no permission to mount a file system");
+        return;
+    };
+    fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(dir.path().join("store")).unwrap();
+    chown(dir.path().join("store"), Some(USERS[0]), Some(GROUP)).unwrap();
+    for line in [
+        "init --segment-size 64KiB --directory first",
+        "append --topic orders tea",
+        "disks add second",
+        "disks drain first",
+        "copy backup --copy-directory third",
+    ] {
+        let mut command = command(&line.split(' ').collect::<Vec<_>>());
+        let output = command.args(["--root", "store"]).current_dir(&dir).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    for (path, found) in entries_below(dir.path()) {
+        assert_eq!((found.uid(), found.mode() & 0o066), (USERS[0], 0), "{path:?}");
+    }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::bytes::read_i32;
 use spanlog_engine::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
-use spanlog_engine::disk::{Access, File};
+use spanlog_engine::disk::{Access, File, PinnedMap};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::key_index::{IndexHeader, Shape};
 use spanlog_engine::record::{
@@ -61,7 +61,7 @@ pub(super) fn key_index(file: &dyn File, path: &Path, slots: Option<u32>) -> Res
     let shape = slots.map_or(Shape::of_len(len), |slots| Shape::with_slots(slots, len));
     let text = format!("the number of slots does not fit the length of the key index file: {len}");
     let shape = shape.ok_or_else(|| Error::new(ErrorKind::Invalid, text).at(path))?;
-    let map = file.map(Access::Read)?;
+    let map = PinnedMap::new(file.map(Access::Read)?);
     let header = IndexHeader::read(&map)?;
     let mut first = Element::new("key index header", 0, shape.entry_at(1));
     first.add("begin_ms", header.begin_ms);

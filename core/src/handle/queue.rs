@@ -102,7 +102,7 @@ impl Queue {
     /// # Ok::<(), spanlog::Error>(())
     /// ```
     pub fn open(root: impl AsRef<Path>, options: QueueOptions) -> Result<Self> {
-        Self::open_on(Arc::new(OsDisk::new()), Arc::new(Clock::system()), root, options)
+        Self::open_on(Arc::new(OsDisk::for_store(&root)?), Arc::new(Clock::system()), root, options)
     }
 
     /// Opens a queue like [`Queue::open`], with the given disk and clock.

@@ -119,10 +119,11 @@ impl Store {
     /// # Ok::<(), spanlog::Error>(())
     /// ```
     pub fn open(root: impl AsRef<Path>, options: Options) -> Result<Self> {
-        Self::open_on(Arc::new(OsDisk::new()), Arc::new(Clock::system()), root, options)
+        Self::open_on(Arc::new(OsDisk::for_store(&root)?), Arc::new(Clock::system()), root, options)
     }
 
-    /// Like [`Store::open`], with the given disk and clock in place of the operating system's.
+    /// Like [`Store::open`], with the given disk and clock. The real file system is
+    /// [`OsDisk::for_store`].
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -252,7 +253,7 @@ impl Store {
     /// - `Foreign`: `root` is a copy of a store, and a directory belongs to the original.
     /// - `Io`: a file cannot be deleted.
     pub fn destroy(root: impl AsRef<Path>, options: &Options) -> Result<()> {
-        Self::destroy_on(Arc::new(OsDisk::new()), root, options)
+        Self::destroy_on(Arc::new(OsDisk::for_store(&root)?), root, options)
     }
 
     /// Like [`Store::destroy`], with the given disk in place of the operating system's.
@@ -307,7 +308,7 @@ impl Store {
         options: &Options,
         position: Position,
     ) -> Result<()> {
-        Self::truncate_on(Arc::new(OsDisk::new()), root, options, position)
+        Self::truncate_on(Arc::new(OsDisk::for_store(&root)?), root, options, position)
     }
 
     /// Like [`Store::truncate_to`], with the given disk in place of the operating system's.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
-use spanlog_engine::disk::{Map, Slice};
+use spanlog_engine::disk::{Map, PinnedMap, Slice};
 use spanlog_engine::error::Result;
 
 use crate::queue::frame::{FrameHead, RecordBoundary};
@@ -22,7 +22,7 @@ use crate::queue::read_buffer::ReadBuffer;
 /// [`QueueReader::pop_into`](crate::QueueReader::pop_into).
 #[derive(Debug, Default)]
 pub struct QueueBatch {
-    maps: Vec<Arc<Map>>,
+    maps: Vec<PinnedMap>,
     /// The body of each record is a range of the mapping with this index.
     records: Vec<QueueRecord<(usize, Range<u64>)>>,
     /// The bodies of a batch from another process, which has no mappings.
@@ -122,12 +122,12 @@ impl QueueBatch {
         let at = match frames.mapped_body() {
             Some((map, at)) => {
                 if !self.maps.last().is_some_and(|last| Arc::ptr_eq(last, map)) {
-                    self.maps.push(Arc::clone(map));
+                    self.maps.push(PinnedMap::new(Arc::clone(map)));
                 }
                 at
             }
             None => {
-                self.maps.push(Map::from_bytes(&frames.gathered)?);
+                self.maps.push(PinnedMap::new(Map::from_bytes(&frames.gathered)?));
                 0
             }
         };

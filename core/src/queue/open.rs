@@ -12,7 +12,7 @@ use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::base::watermark::{Published, Watermark};
 use spanlog_engine::directory::{
     Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QUEUE_VERSION, Registry,
-    read_registry, refuse_segment_directory,
+    claim_links, read_registry, refuse_segment_directory,
 };
 use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
@@ -133,6 +133,9 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result
         disk.make_dir(root)?;
     }
     let stat = disk.stat(root)?.expect("created above if missing");
+    if !options.read_only {
+        claim_links(disk, &stat.canonical, false)?;
+    }
     Ok(stat.canonical)
 }
 

@@ -241,7 +241,7 @@ impl QueueOptions {
     /// # Errors
     /// `Corrupt`, `Version` or `Io` if their file cannot be used.
     pub fn saved(root: impl AsRef<Path>) -> Result<Option<Self>> {
-        saved_options(&OsDisk::new(), root.as_ref()).map_err(with_remedy)
+        saved_options(&OsDisk::for_store(&root)?, root.as_ref()).map_err(with_remedy)
     }
 
     /// Returns the options of an engine that set up the directories and the disk policy.

@@ -16,7 +16,7 @@ impl<T: Table> SentOptions<T> {
     /// owner has another working directory.
     pub fn new(options: &T, selected: fn(OptionScope) -> bool) -> Result<Self> {
         let mut sent = T::from_settings(&options.given_settings(selected))?;
-        let exists = |path: &Path| OsDisk.stat(path).is_ok_and(|stat| stat.is_some());
+        let exists = |path: &Path| OsDisk::new().stat(path).is_ok_and(|stat| stat.is_some());
         for list in options.directory_list() {
             for mut directory in list.split(&exists)? {
                 let path = path::absolute(&directory.path).map_err(|error| {

@@ -48,6 +48,8 @@ pub type Opener = Box<dyn Fn(&Path, bool) -> Result<Arc<dyn Service>> + Send + S
 /// Sends requests to the owner, which may be this process. Can be shared between threads.
 pub struct Client {
     pub root: PathBuf,
+    /// The file system of the socket and its lock.
+    pub disk: OsDisk,
     /// "store" or "queue".
     noun: &'static str,
     /// Identifies the connections of this client.
@@ -108,9 +110,11 @@ impl Client {
         timeout: Duration,
         opener: Opener,
     ) -> Result<Arc<Self>> {
-        OsDisk.make_dir(&private_dir(&root))?;
+        let disk = OsDisk::for_store(&root)?;
+        disk.make_dir(&private_dir(&root))?;
         let client = Arc::new(Self {
             root,
+            disk,
             noun,
             id: random_number(),
             timeout,
@@ -269,7 +273,7 @@ impl Client {
                 continue;
             }
             is_repeated = true;
-            let response = wait_for_result(&socket, &self.root, self.noun, timer);
+            let response = wait_for_result(&socket, &self.disk, &self.root, self.noun, timer);
             if let Some(response) = none_if_ended(&self.root, response)? {
                 let mut idle = self.idle.lock();
                 idle.push(socket);
@@ -290,14 +294,14 @@ impl Client {
             if let Some(socket) = self.idle.lock().pop() {
                 return Ok(Some(socket));
             }
-            let denied = match try_connect(&self.root, self.noun, self.id, timer) {
+            let denied = match try_connect(&self.disk, &self.root, self.noun, self.id, timer) {
                 Ok(Some(socket)) if !self.may_be_owner() => return Ok(Some(socket)),
                 Ok(_) => None,
                 // Another user may have left the socket behind. Only the lock shows that.
                 Err(error) if is_denied(&error) => Some(error),
                 Err(error) => return Err(error),
             };
-            let obstacle = match OsDisk.lock(&private_dir(&self.root)) {
+            let obstacle = match self.disk.lock(&private_dir(&self.root)) {
                 Ok(lock) => self.take_over(lock).err(),
                 // Another client is opening or closing the files.
                 Err(error) if error.kind() == ErrorKind::Locked => denied,
@@ -331,7 +335,7 @@ impl Client {
     fn become_owner(&self, lock: Lock) -> Result<()> {
         let root = (self.opener)(&self.root, self.was_connected.load(Ordering::Relaxed))?;
         let server = Arc::new(Server::new(root, self.noun, lock));
-        let connections = Connections::start(&server, &self.root)?;
+        let connections = Connections::start(&server, &self.disk, &self.root)?;
         log::info!("this process is the owner of the {}: {}", self.noun, self.root.display());
         let session = server.session(self.id);
         let owner = self.owner.get_or_init(|| Owner { server, connections, session });
@@ -453,9 +457,15 @@ fn none_if_ended<T>(root: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
 }
 
 /// Returns a new connection, or `None` if no owner accepts one before `timer` ends.
-fn try_connect(root: &Path, noun: &str, id: u64, timer: &Timer<'_>) -> Result<Option<Socket>> {
+fn try_connect(
+    disk: &OsDisk,
+    root: &Path,
+    noun: &str,
+    id: u64,
+    timer: &Timer<'_>,
+) -> Result<Option<Socket>> {
     let keep_waiting = || timer.is_running();
-    let socket = none_if_ended(root, Socket::connect(&socket_path(root)))?;
+    let socket = none_if_ended(root, Socket::connect(disk, &socket_path(root)))?;
     let Some(socket) = socket.flatten() else { return Ok(None) };
     let hello = Frame::new(HELLO, id, encode(&(VERSION, noun))?);
     // An owner that cannot serve the connection sends the reason before it closes it.
@@ -469,12 +479,13 @@ fn try_connect(root: &Path, noun: &str, id: u64, timer: &Timer<'_>) -> Result<Op
 /// Receives the response to a call.
 fn wait_for_result(
     socket: &Socket,
+    disk: &OsDisk,
     root: &Path,
     noun: &str,
     timer: &Timer<'_>,
 ) -> io::Result<Frame> {
     // A refused connection is no sign of failure: an owner that is closing completes its calls.
-    let probe = || drop(try_connect(root, noun, random_number(), timer));
+    let probe = || drop(try_connect(disk, root, noun, random_number(), timer));
     Frame::receive_response(socket, &|| timer.is_running_or_renewed(probe))
 }
 
@@ -486,15 +497,16 @@ pub fn ask_owner<T: DeserializeOwned>(
     timeout: Duration,
     request: &impl Serialize,
 ) -> Result<Option<T>> {
+    let disk = &OsDisk::for_store(root)?;
     let is_closed = AtomicBool::new(false);
     let timer = Timer::start(root, timeout, &is_closed);
     let keep_waiting = || timer.is_running();
-    let Some(socket) = try_connect(root, noun, random_number(), &timer)? else {
+    let Some(socket) = try_connect(disk, root, noun, random_number(), &timer)? else {
         timer.check()?;
         return Ok(None);
     };
     let sent = Frame::new(CALL, ROOT, encode(request)?).send(&socket, &keep_waiting);
-    let response = sent.and_then(|()| wait_for_result(&socket, root, noun, &timer));
+    let response = sent.and_then(|()| wait_for_result(&socket, disk, root, noun, &timer));
     let Some(response) = none_if_ended(root, response)? else {
         timer.check()?;
         return Ok(None);

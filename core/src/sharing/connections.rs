@@ -20,6 +20,7 @@ use spanlog_engine::layout::{private_dir, socket_path};
 
 use crate::sharing::server::{Server, Session};
 use crate::sharing::socket::{KeepWaiting, Listener, Socket};
+use crate::sharing::trust::Trust;
 use crate::sharing::wire::{CLOSE, Frame, Incoming};
 
 /// Limit on the connections of all clients, unless the process has few descriptors.
@@ -48,6 +49,7 @@ const LAST_CHECK_MS: i32 = 5000;
 /// Connects a [`Server`] to its clients.
 pub struct Connections {
     server: Arc<Server>,
+    disk: OsDisk,
     root: PathBuf,
     /// Device and inode of the directory of the socket, whose lock the server holds.
     directory: Option<(u64, u64)>,
@@ -67,11 +69,12 @@ struct Connection {
 
 impl Connections {
     /// Creates the socket in `root`, and starts to accept connections.
-    pub fn start(server: &Arc<Server>, root: &Path) -> Result<Arc<Self>> {
+    pub fn start(server: &Arc<Server>, disk: &OsDisk, root: &Path) -> Result<Arc<Self>> {
         let connections = Arc::new(Self {
             server: Arc::clone(server),
+            disk: disk.clone(),
             root: root.to_owned(),
-            directory: directory_id(root)?,
+            directory: directory_id(disk, root)?,
             is_closing: AtomicBool::new(false),
             stop: EventFd::new()?,
             acceptor: Mutex::default(),
@@ -89,7 +92,7 @@ impl Connections {
         let path = socket_path(&self.root);
         let mut listener = None;
         self.server.root.create_file(&mut || {
-            let bound = Listener::bind(&path);
+            let bound = Listener::bind(&self.disk, &path);
             listener = Some(bound.map_err(|error| Error::io("create socket", &path, error))?);
             Ok(())
         })?;
@@ -98,7 +101,7 @@ impl Connections {
 
     /// Returns false if the store was moved or deleted. Its path may now belong to another one.
     fn is_at_root(&self) -> bool {
-        directory_id(&self.root).is_ok_and(|found| found == self.directory)
+        directory_id(&self.disk, &self.root).is_ok_and(|found| found == self.directory)
     }
 
     fn accept(self: &Arc<Self>, mut listener: Listener) {
@@ -128,7 +131,7 @@ impl Connections {
     /// Creates the socket again if it was removed, as scripts do with sockets that look stale.
     fn restore_socket(&self, listener: &mut Listener) -> Result<()> {
         let path = socket_path(&self.root);
-        let is_served = listener.is_usable_at(&path) || listener.is_replaced_at(&path);
+        let is_served = listener.is_usable_at(&path) || listener.is_replaced_at(&self.disk, &path);
         if !is_served && self.is_at_root() {
             *listener = self.bind()?;
             log::warn!("the socket was removed, and has been created again: {}", path.display());
@@ -172,12 +175,13 @@ impl Connections {
             }
         };
         self.send(socket, &Frame::response(Ok(Some(Vec::new()))))?;
-        while self.answer(socket, &session)? {}
+        let trust = Trust::of(socket.peer_user()?, &self.disk);
+        while self.answer(socket, &session, trust)? {}
         Ok(())
     }
 
     /// Answers one request. Returns false if the connection has to end.
-    fn answer(&self, socket: &Socket, session: &Session) -> io::Result<bool> {
+    fn answer(&self, socket: &Socket, session: &Session, trust: Trust) -> io::Result<bool> {
         let is_awaited = socket.wait_idle()?;
         let mut request = match self.receive(socket, self.server.root.max_request_bytes())? {
             Ok(request) => request,
@@ -191,7 +195,9 @@ impl Connections {
             return Ok(false);
         }
         // Without a response, the client repeats the request with the next owner.
-        let Some(response) = self.server.respond(session, &mut request) else { return Ok(false) };
+        let Some(response) = self.server.respond(session, trust, &mut request) else {
+            return Ok(false);
+        };
         if let Err(error) = self.send(socket, &response) {
             self.server.withdraw(session, &request, &response);
             return Err(error);
@@ -241,7 +247,7 @@ impl Connections {
         drop(acceptor.join());
         let outcome = self.server.close(|| {
             if self.is_at_root()
-                && let Err(error) = OsDisk.remove(&socket_path(&self.root))
+                && let Err(error) = self.disk.remove(&socket_path(&self.root))
             {
                 log::debug!("cannot remove the socket: {error}");
             }
@@ -281,6 +287,6 @@ fn make_room(open: &[Connection], process: Option<i32>) -> bool {
     true
 }
 
-fn directory_id(root: &Path) -> Result<Option<(u64, u64)>> {
-    Ok(OsDisk.stat(&private_dir(root))?.map(|found| (found.device, found.inode)))
+fn directory_id(disk: &OsDisk, root: &Path) -> Result<Option<(u64, u64)>> {
+    Ok(disk.stat(&private_dir(root))?.map(|found| (found.device, found.inode)))
 }

@@ -25,6 +25,7 @@ mod socket;
 mod space;
 mod store;
 mod store_service;
+mod trust;
 mod watch;
 mod wire;
 

@@ -21,6 +21,7 @@ use crate::sharing::client::{Client, Handle};
 use crate::sharing::reader::{ReaderRequest, RemoteReader};
 use crate::sharing::server::Service;
 use crate::sharing::space::{serve_space, space_fd};
+use crate::sharing::trust::Trust;
 use crate::sharing::wire::WaitTime;
 use crate::timer::{TimedMutex, WAIT_SLICE, is_interrupted};
 
@@ -160,6 +161,13 @@ impl Service for LocalQueue {
             QueueRequest::Configure(changes) => encode(&self.queue.configure(&changes.0)?),
             QueueRequest::Verify => encode(&self.verify()?),
         }
+    }
+
+    fn needed_trust(&self, request: &[u8]) -> Result<Trust> {
+        Ok(match decode(request)? {
+            QueueRequest::Configure(changes) => Trust::to_configure(&changes.0.directories),
+            _ => Trust::Store,
+        })
     }
 
     fn max_request_bytes(&self) -> u64 {

@@ -11,6 +11,7 @@ use spanlog_engine::disk::{EventFd, Lock, descriptor_limit};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::decode;
+use crate::sharing::trust::Trust;
 use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, OPEN, ROOT, VALUE, VERSION};
 
 /// Limit on the open handles of one client.
@@ -22,6 +23,11 @@ pub trait Service: Any + Debug + Send + Sync {
     /// Executes an encoded request and returns the encoded result.
     fn call(&self, _request: &[u8]) -> Result<Vec<u8>> {
         Err(unsupported())
+    }
+
+    /// Returns the rights that an encoded request would lend to its client.
+    fn needed_trust(&self, _request: &[u8]) -> Result<Trust> {
+        Ok(Trust::Store)
     }
 
     /// Takes back the messages in the result of a call, because the client has not received it.
@@ -108,10 +114,15 @@ impl Server {
     }
 
     /// Returns the response to a request of another process, or `None` if the server is closed.
-    pub fn respond(&self, session: &Session, request: &mut Frame) -> Option<Frame> {
+    pub fn respond(&self, session: &Session, trust: Trust, request: &mut Frame) -> Option<Frame> {
         let ownership = self.ownership.read();
         ownership.as_ref()?;
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.execute(session, request)));
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            if trust < Trust::Process && request.kind == CALL && request.id == ROOT {
+                trust.require(self.root.needed_trust(&request.payload)?)?;
+            }
+            self.execute(session, request)
+        }));
         let panicked = |_| Err(Error::new(ErrorKind::Poisoned, "a call panicked in the owner"));
         Some(Frame::response(outcome.unwrap_or_else(panicked)))
     }

@@ -5,21 +5,20 @@ use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::event::PollFlags;
-use rustix::fs::FileType;
 use rustix::io::{Errno, FdFlags, fcntl_setfd, retry_on_intr};
 use rustix::net::{
     self, AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer,
     SendAncillaryMessage, SocketAddrUnix, SocketType,
 };
 use spanlog_engine::disk::{
-    CloseOnFork, EVENT_DESCRIPTORS, EventFd, give_away_by_name, none_if_missing, parent_of, poll,
+    CloseOnFork, EVENT_DESCRIPTORS, EventFd, OsDisk, none_if_missing, parent_of, poll,
     wait_readable,
 };
 
@@ -28,6 +27,8 @@ use self::system::{RECEIVE_CLOSE_ON_EXEC, SEND_WITHOUT_SIGNAL, SOCKET_CLOSE_ON_E
 #[cfg_attr(all(target_os = "linux", not(feature = "_fallbacks")), path = "socket/linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "_fallbacks"), path = "socket/fallbacks.rs")]
 mod system;
+
+mod peer;
 
 /// Maximum time between two calls of a [`KeepWaiting`] function.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,16 +54,10 @@ pub struct Socket(CloseOnFork<UnixStream>);
 
 impl Listener {
     /// Creates a socket at `path`, in place of any file with this name.
-    pub fn bind(path: &Path) -> io::Result<Self> {
-        // Container runtimes create a directory for a mount whose source does not exist.
-        none_if_missing(
-            fs::remove_file(path).or_else(|error| fs::remove_dir(path).or(Err(error))),
-        )?;
-        let socket = CloseOnFork::new(|| with_address(path, UnixListener::bind_addr))?;
+    pub fn bind(disk: &OsDisk, path: &Path) -> io::Result<Self> {
+        let socket = disk.bind_socket(path, |path| with_address(path, UnixListener::bind_addr))?;
         socket.set_nonblocking(true)?;
         let created = fs::symlink_metadata(path)?;
-        // Otherwise the user who owns the store could not connect.
-        give_away_by_name(path, FileType::Socket);
         Ok(Self { socket, inode: created.ino() })
     }
 
@@ -74,9 +69,9 @@ impl Listener {
     }
 
     /// Returns true if another socket listens at `path`.
-    pub fn is_replaced_at(&self, path: &Path) -> bool {
+    pub fn is_replaced_at(&self, disk: &OsDisk, path: &Path) -> bool {
         fs::symlink_metadata(path).is_ok_and(|found| found.ino() != self.inode)
-            && matches!(Socket::connect(path), Ok(Some(_)))
+            && matches!(Socket::connect(disk, path), Ok(Some(_)))
     }
 
     /// Waits for a connection. Returns `None` after `timeout_ms`, or once `stop` is raised.
@@ -96,13 +91,13 @@ impl Listener {
 impl Socket {
     /// Connects to the socket at `path`. Returns `None` if no process listens there, or if its
     /// backlog is full. A symbolic link is not followed, because it could lead to another store.
-    pub fn connect(path: &Path) -> io::Result<Option<Self>> {
+    pub fn connect(disk: &OsDisk, path: &Path) -> io::Result<Option<Self>> {
         use io::ErrorKind::{ConnectionRefused, WouldBlock};
         let found = none_if_missing(fs::symlink_metadata(path))?;
         if found.is_none_or(|found| !found.file_type().is_socket()) {
             return Ok(None);
         }
-        match CloseOnFork::new(|| with_address(path, connect_nonblocking)).map(Self) {
+        match disk.connect_socket(path, |path| with_address(path, connect_nonblocking)).map(Self) {
             Err(error) if matches!(error.kind(), ConnectionRefused | WouldBlock) => Ok(None),
             outcome => none_if_missing(outcome),
         }
@@ -115,7 +110,12 @@ impl Socket {
 
     /// Returns the id of the process at the other end, if the system reports it.
     pub fn peer_process(&self) -> Option<i32> {
-        system::peer_process(&*self.0)
+        peer::identify(&*self.0).ok()?.process
+    }
+
+    /// Returns the effective user of the process at the other end.
+    pub fn peer_user(&self) -> io::Result<u32> {
+        Ok(peer::identify(&*self.0)?.user)
     }
 
     /// Sends all `parts`, and a copy of `event`. Never raises `SIGPIPE`.
@@ -240,12 +240,15 @@ fn connect_nonblocking(address: &SocketAddr) -> io::Result<UnixStream> {
 
 /// Calls `open` with the address of `path`. An address has at most 107 bytes (103 on macOS), so a
 /// longer path is reached through another name of its directory.
-fn with_address<T>(path: &Path, open: fn(&SocketAddr) -> io::Result<T>) -> io::Result<T> {
+fn with_address<T: AsRawFd + From<OwnedFd> + Into<OwnedFd>>(
+    path: &Path,
+    open: fn(&SocketAddr) -> io::Result<T>,
+) -> io::Result<CloseOnFork<T>> {
     if let Ok(address) = SocketAddr::from_pathname(path) {
-        return open(&address);
+        return CloseOnFork::new(|| open(&address));
     }
     let name = path.file_name().unwrap_or_default();
     system::with_short_path(parent_of(path), |dir| {
-        open(&SocketAddr::from_pathname(dir.join(name))?)
+        CloseOnFork::new(|| open(&SocketAddr::from_pathname(dir.join(name))?))
     })
 }

@@ -13,7 +13,7 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
-use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk, random_number};
+use spanlog_engine::disk::{Clock, Deadline, Disk, random_number};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::socket_path;
 use spanlog_engine::options::{OptionScope, Table};
@@ -252,7 +252,7 @@ impl RemoteStore {
 
     /// Returns the options of this client, with the saved ones as they are now.
     pub fn options_in_force(&self) -> Options {
-        Options { shared: true, ..with_saved(&OsDisk, &self.client.root, &self.options) }
+        Options { shared: true, ..with_saved(&self.client.disk, &self.client.root, &self.options) }
     }
 
     pub fn call<T: DeserializeOwned>(&self, request: Request<'_>) -> Result<T> {

@@ -10,10 +10,13 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
+use crate::options::Options;
+use crate::sharing::changes::SentOptions;
 use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 use crate::sharing::space::serve_space;
 use crate::sharing::store::{Description, Request, SentMessage};
+use crate::sharing::trust::Trust;
 use crate::sharing::wire::client_limits;
 use crate::store::LocalStore;
 
@@ -74,6 +77,18 @@ impl Service for LocalStore {
             }
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
+    }
+
+    fn needed_trust(&self, request: &[u8]) -> Result<Trust> {
+        Ok(match decode(request)? {
+            Request::Operation("join_group" | "assign", _) => Trust::Process,
+            Request::Operation("add_directory" | "restore", _) => Trust::Directories,
+            Request::Operation("configure", arguments) => {
+                let (changes,): (SentOptions<Options>,) = decode(arguments.0)?;
+                Trust::to_configure(&changes.0.directories)
+            }
+            _ => Trust::Store,
+        })
     }
 
     fn max_request_bytes(&self) -> u64 {

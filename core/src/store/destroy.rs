@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
-    Policy, Registry, aside_dirs, check_ownership, default_directory, is_labeled_for,
+    Policy, Registry, aside_dirs, check_ownership, claim_links, default_directory, is_labeled_for,
     read_registry, refuse_segment_directory, remove_unnamed_files, resolve, split_lists,
     write_registry,
 };
@@ -17,7 +17,7 @@ use crate::options::Options;
 
 /// See [`Store::destroy`](crate::Store::destroy).
 pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
-    let root = find_root(disk, root)?;
+    let root = find_root(disk, root, options)?;
     let directories = directories(disk, &root, options).map_err(with_remedy)?;
     let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
     if directories.is_empty() && !exists(&root.join(LOCK))? && !exists(&marker_path(&root))? {
@@ -41,7 +41,7 @@ pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
 
 /// See [`Store::discard_log`](crate::Store::discard_log).
 pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Options> {
-    let root = find_root(disk, root)?;
+    let root = find_root(disk, root, options)?;
     let _lock = disk.lock(&root.join(LOCK))?;
     let mut registry = match read_registry(disk, &root) {
         Err(error) if error.kind() == ErrorKind::Corrupt => None,
@@ -127,10 +127,11 @@ fn keep_usable(
     Ok(usable)
 }
 
-fn find_root(disk: &dyn Disk, root: &Path) -> Result<PathBuf> {
+fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<PathBuf> {
     let stat = disk.stat(root)?.filter(|stat| stat.kind == EntryKind::Directory);
     let root = stat.ok_or_else(|| not_found(root))?.canonical;
     refuse_segment_directory(disk, &root)?;
+    claim_links(disk, &root, options.adopt)?;
     Ok(root)
 }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
+use spanlog_engine::directory::{check_ownership, claim_links, find_aside, set_aside};
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
@@ -188,6 +188,7 @@ impl RepairPlan {
         let (survey, last_ms) = verification
             .outcome()
             .ok_or_else(|| Error::new(ErrorKind::Invalid, "the verification is not complete"))?;
+        survey.check_process()?;
         let mut plan = Self {
             survey: Arc::clone(survey),
             options: verification.options.clone(),
@@ -295,6 +296,7 @@ impl RepairPlan {
     /// `Locked` while the store is open elsewhere, or any error of opening, closing and writing the
     /// store. Run another verification before you try again; saved files are kept.
     pub fn apply(self) -> Result<Vec<PathBuf>> {
+        self.survey.check_process()?;
         self.check_not_replicated()?;
         assert!(self.actions.is_sorted_by_key(order), "files are repaired before the log");
         let mut saved = Vec::new();
@@ -350,6 +352,7 @@ impl RepairPlan {
     /// them can be open.
     fn lock(&self) -> Result<Vec<Lock>> {
         let Survey { disk, root, options, snapshot, .. } = &*self.survey;
+        claim_links(disk.as_ref(), root, options.adopt)?;
         let dirs = snapshot.segments().iter().filter_map(|segment| segment.path().parent());
         let mut dirs: Vec<_> = dirs.map(Path::to_owned).collect();
         dirs.sort();

@@ -92,7 +92,7 @@ impl Verification {
     /// if a later release wrote the store, `Corrupt` if the registry is corrupt and the options do
     /// not name the directories, or `Io` if the store cannot be read.
     pub fn new(root: impl AsRef<Path>, options: &Options) -> Result<Self> {
-        Self::on(Arc::new(OsDisk::new()), root, options)
+        Self::on(Arc::new(OsDisk::for_store(&root)?), root, options)
     }
 
     /// Creates a verification that uses the given disk.
@@ -170,6 +170,7 @@ impl Verification {
         if self.is_complete() {
             return Ok(None);
         }
+        self.survey.check_process()?;
         match self.end {
             None => self.step_log()?,
             Some(end) => self.step_after_log(end)?,

@@ -1,15 +1,20 @@
 //! Closing a store or queue closes and unmaps all of its files, so that their file systems can be
-//! unmounted.
+//! unmounted. A forked child does not keep them either.
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
+use spanlog::disk::{Access, Disk, OsDisk};
 use spanlog::read::KeyQuery;
+use spanlog::repair::Verification;
 use spanlog::{
-    CursorOptions, Durability, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits,
-    Store,
+    CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
+    ReadLimits, Store,
 };
+use spanlog_tests::fork::succeeds_in_child;
 
 const MESSAGES: u64 = 300;
 
@@ -71,4 +76,55 @@ fn a_closed_queue_has_no_open_files() {
     queue.close().unwrap();
     assert_eq!(files_in_use(&root), [""; 0]);
     drop(reader);
+}
+
+/// Workers live long. A file that they kept would keep its disk mounted, and its space in use.
+#[test]
+fn a_forked_child_keeps_only_the_segments_of_the_messages_that_it_holds() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path().canonicalize().unwrap();
+    let options = Options::new().segment_size(1 << 16).background(false);
+    let store = Store::open(home.join("store"), options).unwrap();
+    let options = QueueOptions::new().segment_size(1 << 16).background(false);
+    let queue = Queue::open(home.join("queue"), options).unwrap();
+    for _ in 0..MESSAGES {
+        store.append(&Message::new("orders", 0, &[b'x'; 1000]).keys(&["tea"])).unwrap();
+        queue.push(&[b'x'; 1000]).unwrap();
+    }
+    let cursor = store.cursor("orders", "billing", CursorOptions::new()).unwrap();
+    assert!(!cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().is_empty());
+    assert!(!store.query("orders", "tea", &KeyQuery::new()).unwrap().is_empty());
+    let one = ReadLimits::new().max_messages(1);
+    let batch = store.read("orders", 0, QueueOffset::ZERO, one).unwrap();
+    let record = queue.pop(Duration::ZERO).unwrap().unwrap();
+    let mut verification = Verification::of(&store).unwrap();
+    verification.step().unwrap();
+    assert!(succeeds_in_child(|| {
+        assert_eq!(files_in_use(&home).len(), 2, "{:?}", files_in_use(&home));
+        assert!(batch.iter().all(|message| message.decode_verified().is_ok()));
+        assert_eq!(*record.body, [b'x'; 1000]);
+        assert_eq!(verification.step().unwrap_err().kind(), ErrorKind::Closed);
+        drop((batch, record));
+        files_in_use(&home).is_empty()
+    }));
+}
+
+#[test]
+fn a_forked_child_keeps_no_file_that_its_parent_is_just_opening_or_closing() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path().canonicalize().unwrap();
+    let disk = OsDisk::new();
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                disk.create(&home, 4096).unwrap().map(Access::Write).unwrap();
+                disk.list(&home).unwrap();
+            }
+        });
+        let forks = (0..200).filter(|_| succeeds_in_child(|| files_in_use(&home).is_empty()));
+        let clean = forks.count();
+        is_done.store(true, Ordering::Relaxed);
+        assert_eq!(clean, 200);
+    });
 }

@@ -29,3 +29,4 @@ mod shared;
 mod sick_disks;
 mod thread_limit;
 mod untrusted;
+mod users;

@@ -45,7 +45,7 @@ fn the_fallbacks_are_in_use_only_if_expected() {
     let event = fs::File::from(watch.event_fd().unwrap().try_clone_to_owned().unwrap());
     assert_eq!(event.metadata().unwrap().file_type().is_fifo(), is_expected);
     if is_expected {
-        let file = OsDisk.create_reserved(dir.path(), MIB).unwrap();
+        let file = OsDisk::new().create_reserved(dir.path(), MIB).unwrap();
         assert!(!file.is_reserved() && !file.overwrites_in_place());
         assert_eq!(file.next_data(0).unwrap(), Some(0));
         // SAFETY: the call takes only integers.
@@ -56,7 +56,7 @@ fn the_fallbacks_are_in_use_only_if_expected() {
 #[test]
 fn a_forked_child_does_not_remove_an_unnamed_file_of_its_parent() {
     let dir = tempfile::tempdir().unwrap();
-    let file = std::sync::Mutex::new(OsDisk.create(dir.path(), MIB).ok());
+    let file = std::sync::Mutex::new(OsDisk::new().create(dir.path(), MIB).ok());
     let take = || file.lock().unwrap().take();
     assert!(succeeds_in_child(|| take().is_some()));
     take().unwrap().link(&dir.path().join("a")).unwrap();
@@ -65,7 +65,7 @@ fn a_forked_child_does_not_remove_an_unnamed_file_of_its_parent() {
 #[test]
 fn destroying_a_store_removes_the_unnamed_files_of_a_killed_process() {
     let dir = create(&[]);
-    std::mem::forget(OsDisk.create(&dir.path().join(".spanlog"), MIB).unwrap());
+    std::mem::forget(OsDisk::new().create(&dir.path().join(".spanlog"), MIB).unwrap());
     spanlog::Store::destroy(dir.path(), &spanlog::Options::new()).unwrap();
     assert!(!dir.path().join(".spanlog").exists());
 }
@@ -73,7 +73,7 @@ fn destroying_a_store_removes_the_unnamed_files_of_a_killed_process() {
 #[test]
 fn zeroing_keeps_a_file_sparse() {
     let dir = tempfile::tempdir().unwrap();
-    let file = OsDisk.create(dir.path(), 16 * MIB).unwrap();
+    let file = OsDisk::new().create(dir.path(), 16 * MIB).unwrap();
     let path = dir.path().join("a");
     file.link(&path).unwrap();
     for at in [0, 5 * MIB, 16 * MIB - 2] {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use spanlog::repair::Verification;
-use spanlog::{CursorOptions, Message, Options, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
 
 const SECRET: &[u8] = b"my only copy";
 
@@ -155,4 +155,56 @@ fn destroy_keeps_unrelated_files() {
     let remaining: Vec<_> =
         contents(&root).into_iter().filter(|(_, bytes)| bytes.is_some()).collect();
     assert_eq!(remaining, expected);
+}
+
+/// Regression test: the registry of a crafted store had the id and the directory of another one,
+/// and destroying it deleted the segments there.
+#[test]
+fn a_registry_cannot_claim_the_directory_of_another_store() {
+    // The second root contains the other store.
+    for name in ["sent", "above"] {
+        let dir = tempfile::tempdir().unwrap();
+        let untrusted = dir.path().join(name);
+        let other = dir.path().join("above/other");
+        use_store(&other).unwrap();
+        let registry = fs::read_to_string(other.join(".spanlog/store")).unwrap();
+        let (lines, _) = registry.split_once("checksum").unwrap();
+        let lines = lines.replace(" commitlog", &format!(" {}/commitlog", other.display()));
+        let mut crc = flate2::Crc::new();
+        crc.update(lines.as_bytes());
+        let registry = format!("{lines}checksum {:08x}\n", crc.sum() & 0x7FFF_FFFF);
+        fs::create_dir_all(untrusted.join(".spanlog")).unwrap();
+        fs::write(untrusted.join(".spanlog/store"), registry).unwrap();
+        assert_eq!(use_store(&untrusted).unwrap_err().kind(), ErrorKind::Foreign);
+        check(&untrusted, &other, name);
+    }
+}
+
+#[test]
+fn a_link_cannot_claim_the_directory_of_another_store_or_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let [original, untrusted, outside] =
+        ["made", "sent", "outside"].map(|name| dir.path().join(name));
+    use_store(&original).unwrap();
+    fs::create_dir_all(outside.join("disks/first/log")).unwrap();
+    fs::write(outside.join(format!("disks/first/log/{:020}", 0)), SECRET).unwrap();
+    // The other store has the same id, and its key index is on another disk.
+    copy(&original, &outside.join("other"));
+    fs::rename(outside.join("other/index"), outside.join("index")).unwrap();
+    symlink(outside.join("index"), outside.join("other/index")).unwrap();
+    use_store(&outside.join("other")).unwrap();
+    for (name, target) in [
+        ("commitlog", "other/commitlog"),
+        ("consumequeue", "other/consumequeue"),
+        ("consumequeue", "disks"),
+        ("index", "index"),
+        (".spanlog", "other/.spanlog"),
+        (".spanlog/saved", "disks/first/log"),
+        (".spanlog/consumequeue", "other/consumequeue"),
+    ] {
+        copy(&original, &untrusted);
+        let _ = fs::remove_dir_all(untrusted.join(name));
+        symlink(outside.join(target), untrusted.join(name)).unwrap();
+        check(&untrusted, &outside, &format!("{name} -> {target}"));
+    }
 }

@@ -7,8 +7,9 @@ use std::path::Path;
 use crate::base::sync::MutexGuard;
 use crate::directory::configure::directory_change;
 use crate::directory::drive::{Depth, Drive};
+use crate::directory::ownership::check_ownership;
 use crate::directory::policy::OptionChange;
-use crate::directory::root::{check_ownership, holds_segments, refuse_removed};
+use crate::directory::root::{holds_segments, refuse_removed};
 use crate::directory::{Abandoned, Directories, Registry, resolve, split_lists};
 use crate::disk::Lock;
 use crate::error::{Error, ErrorKind, Result};
@@ -51,6 +52,9 @@ impl Directories {
         }
         check_ownership(disk, &self.root, &new.path, true)?;
         let lock = disk.lock(&new.path)?;
+        if new.role != Role::ReadOnly {
+            disk.prepare_dir(&new.path)?;
+        }
         let id = registry.directories.iter().map(|other| other.id + 1).fold(new.id, u64::max);
         let new = Directory { id, ..new };
         self.save_thresholds(&new, options)?;

@@ -9,11 +9,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::base::sync::{Mutex, RwLock};
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
+use crate::directory::ownership::check_ownership;
 use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
-use crate::directory::root::{
-    check_ownership, default_directory, put_label, refuse_removed, write_registry,
-};
+use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
@@ -174,6 +173,9 @@ impl Directories {
         }
         let locks = lock(disk.as_ref(), root, options, &found, requested.len())?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
+        if !options.read_only {
+            prepare_new(disk.as_ref(), root, &registry, &found)?;
+        }
         let ids = || found.iter().map(|directory| directory.id);
         let policy_file = PolicyFile {
             new_ids: ids().filter(|&id| is_registered && registry.find(id).is_none()).collect(),
@@ -449,6 +451,23 @@ fn lock(
         }
     }
     online().map(|(_, directory)| Ok((directory.id, disk.lock(&directory.path)?))).collect()
+}
+
+/// Prepares the root, and the directories that are not registered yet. The disks of the others may
+/// be sick, which must not keep the store from opening.
+fn prepare_new(
+    disk: &dyn Disk,
+    root: &Path,
+    registry: &Registry,
+    found: &[Directory],
+) -> Result<()> {
+    disk.prepare_dir(root)?;
+    for directory in found {
+        if registry.find(directory.id).is_none() && directory.role != Role::ReadOnly {
+            disk.prepare_dir(&directory.path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the segment length for a store without segments, if the options do not set one.

@@ -12,6 +12,7 @@ mod health;
 mod identified;
 mod inventory;
 mod moving;
+mod ownership;
 mod policy;
 mod probe;
 mod registry;
@@ -30,13 +31,13 @@ pub use aside::{aside_dirs, find_aside, set_aside};
 pub use configure::{check_saved, log_opening};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
+pub use ownership::{check_ownership, claim_links, is_labeled_for};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use reserve::with_reserve;
 pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{
-    check_ownership, default_directory, is_labeled_for, read_registry, refuse_segment_directory,
-    registry_path, write_registry,
+    default_directory, read_registry, refuse_segment_directory, registry_path, write_registry,
 };
 pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;

@@ -249,6 +249,16 @@ pub(crate) fn root_of_label(label: &str) -> Option<PathBuf> {
     unescape(label.strip_prefix("spanlog 1 ")?.split(' ').nth(2)?)
 }
 
+/// Returns the label of a directory to which a symbolic link in `root` leads.
+pub(super) fn link_label(root: &Path) -> String {
+    format!("spanlog link {}", escape(root))
+}
+
+/// Returns the root in a [`link_label`], or `None` for another label.
+pub(super) fn root_of_link_label(label: &str) -> Option<PathBuf> {
+    unescape(label.strip_prefix("spanlog link ")?)
+}
+
 /// Encodes every byte that is not printable ASCII, and `%`, as `%XX`.
 fn escape(path: &Path) -> String {
     let mut text = String::new();

@@ -1,5 +1,5 @@
-//! The root directory of a store: reads and writes the registry, rejects paths that are not a root,
-//! and prevents a copied store from changing directories of the original.
+//! The root directory of a store: reads and writes the registry, and rejects paths that are not a
+//! root.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -158,51 +158,6 @@ fn dledger(path: &Path) -> Error {
 pub(super) fn is_root(disk: &dyn Disk, dir: &Path) -> bool {
     let exists = |path: &Path| matches!(disk.stat(path), Ok(Some(_)));
     exists(&registry_path(dir)) || exists(&default_directory(dir))
-}
-
-/// Returns an error if the store at `root` must not change the directory `dir`, for one of two
-/// reasons:
-///
-/// * `dir` is outside the root, and its label names another root, whose registry contains the same
-///   store: this store is a copy. If the other root no longer exists, this store was moved and may
-///   use the directory.
-/// * `dir` is outside the root and has no label of a store, and the caller did not pass it as an
-///   option (`is_requested`). The registry of a store from another machine can contain the path of
-///   any directory on this one.
-///
-/// # Errors
-/// `Foreign`, in the first case with the other root.
-pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: bool) -> Result<()> {
-    let label = disk.label(dir)?.unwrap_or_default();
-    if parse_label(&label).is_none() && !is_requested && !dir.starts_with(root) {
-        let text = "the directory is registered but has no label of the store; if it belongs to \
-                    the store, pass it as one of the directories";
-        return Err(Error::new(ErrorKind::Foreign, text).at(dir));
-    }
-    let Some((store, _)) = parse_label(&label) else { return Ok(()) };
-    let Some(other) = root_of_label(&label) else { return Ok(()) };
-    let identity = |path: &Path| {
-        let stat = ok_unless_exhausted(disk.stat(path))?.flatten();
-        Ok::<_, Error>(stat.map(|stat| (stat.device, stat.inode)))
-    };
-    let has_same_store = ok_unless_exhausted(read_registry(disk, &other))?
-        .flatten()
-        .is_some_and(|known| known.store == store);
-    if dir.starts_with(root) || !has_same_store || identity(&other)? == identity(root)? {
-        return Ok(());
-    }
-    let text = format!(
-        "the directory belongs to the store {}, and this store is a copy of it; open the copy \
-         read-only, or take over the directory with the option `adopt`",
-        other.display()
-    );
-    Err(Error::new(ErrorKind::Foreign, text).at(dir))
-}
-
-/// Returns true if `dir` belongs to the store at `root`, as far as that shows without a registry.
-pub fn is_labeled_for(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<bool> {
-    let label = disk.label(dir)?.unwrap_or_default();
-    Ok(dir.starts_with(root) || root_of_label(&label).is_some_and(|owner| owner == root))
 }
 
 /// Returns true if the store was copied without its labels. An empty directory inside the root is

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use crate::directory::Directories;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive, SLICE};
 use crate::directory::health::Symptom;
-use crate::directory::root::check_ownership;
+use crate::directory::ownership::check_ownership;
 use crate::disk::{Deadline, Disk, Entry, Space, sleep};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Role;

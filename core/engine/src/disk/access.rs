@@ -38,6 +38,15 @@ pub(super) fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
+/// Turns a "not found" error into `None`. This includes paths that lead through a regular file.
+pub fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// Returns true if access was denied, or if a file or directory has the wrong type. Unlike an error
 /// of the device, this lasts until an operator changes it.
 pub(crate) fn is_inaccessible(error: &Error) -> bool {

@@ -14,6 +14,8 @@
 //! - **Words** are loaded and stored as aligned atomics, in files of which no slices are taken.
 //! - **A slice keeps its map alive**, and a map keeps its memory alive. A removed file
 //!   stays usable until its last map is dropped.
+//! - **A forked child** keeps only the memory of a [`PinnedMap`]. Results that callers can hold
+//!   have one. All other maps are behind handles that a child cannot use.
 //! - **Other programs** that write to or truncate the files of an open store are outside the model.
 //!   The store is locked, and its files are preallocated, so that a store to a mapping cannot fail
 //!   for lack of disk space.
@@ -34,8 +36,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::PAGE_BYTES;
 use super::changes::Changes;
 use super::os::{
-    coarse_steady_ms, detach_file, find_cached, populate, prefer_huge_pages, release_pages,
-    request_pages, unmap,
+    ForkDelay, UnmapOnFork, coarse_steady_ms, find_cached, populate, prefer_huge_pages,
+    release_pages, request_pages, unmap,
 };
 use super::resident::{PART_BYTES, PageCache, Residency, with_read_ahead};
 use super::{Access, File};
@@ -78,6 +80,8 @@ pub struct Map {
     residency: Residency,
     /// Owns the memory. All maps of an in-memory file share it.
     memory: Arc<MmapRaw>,
+    /// Set for a file of the operating system. It follows `memory`, so that it is the one to unmap.
+    unmap_on_fork: Option<UnmapOnFork>,
     /// The path to report in errors. None if the map does not belong to a file of the operating
     /// system.
     path: Option<Arc<Mutex<PathBuf>>>,
@@ -88,7 +92,11 @@ pub struct Map {
 impl Map {
     /// Creates a map of a file. `path` is reported in errors.
     pub(super) fn file(mapping: MmapRaw, access: Access, path: &Arc<Mutex<PathBuf>>) -> Arc<Self> {
-        Arc::new(Self { path: Some(Arc::clone(path)), ..Self::new(Arc::new(mapping), access) })
+        let memory = Arc::new(mapping);
+        // SAFETY: a child can reach only pinned maps (see the module docs).
+        let unmap_on_fork = Some(unsafe { UnmapOnFork::new(&memory) });
+        let path = Some(Arc::clone(path));
+        Arc::new(Self { path, unmap_on_fork, ..Self::new(memory, access) })
     }
 
     /// Creates a map of immutable bytes, for a record that was copied from several files.
@@ -110,6 +118,7 @@ impl Map {
             writing: AtomicBool::new(false),
             prefers_huge_pages: AtomicBool::new(false),
             residency: Residency::default(),
+            unmap_on_fork: None,
             memory,
             path: None,
             changes: None,
@@ -125,18 +134,6 @@ impl Map {
     #[must_use]
     pub fn len_bytes(&self) -> u64 {
         self.len as u64
-    }
-
-    /// Lets go of the file without freeing memory, if the caller has the only reference. For the
-    /// fork handler.
-    pub(crate) fn abandon(cached: &mut Option<Arc<Self>>) {
-        let Some(map) = cached.take_if(|map| map.path.is_some() && Arc::strong_count(map) == 1)
-        else {
-            return;
-        };
-        // SAFETY: the only reference is forgotten below, and the memory of a file is not shared.
-        unsafe { detach_file(&map.memory) };
-        std::mem::forget(map);
     }
 
     /// Returns true if the map may be written to.
@@ -168,7 +165,7 @@ impl Map {
     #[doc(hidden)]
     pub fn slice(self: &Arc<Self>, range: Range<u64>, published: Published) -> Option<Slice> {
         self.bytes(range.clone(), published)?;
-        Some(Slice(Memory::Mapped(Arc::clone(self), range)))
+        Some(Slice(Memory::Mapped(PinnedMap::new(Arc::clone(self)), range)))
     }
 
     /// Returns the writer of this map, or `None` if the map is read-only or another writer exists.
@@ -274,8 +271,15 @@ impl Map {
     /// Unmaps all maps that have no other owner, with as few system calls as possible: see
     /// `os::pages::unmap`.
     pub(crate) fn unmap_all(maps: Vec<Arc<Self>>) {
-        let unused = maps.into_iter().filter_map(Arc::into_inner);
-        unmap(unused.filter_map(|map| Arc::into_inner(map.memory)));
+        let delay = ForkDelay::begin();
+        let mut unused = Vec::new();
+        for mut map in maps.into_iter().filter_map(Arc::into_inner) {
+            if let Some(registered) = &mut map.unmap_on_fork {
+                registered.unregister(&delay);
+            }
+            unused.extend(Arc::into_inner(map.memory));
+        }
+        unmap(unused.into_iter());
     }
 
     /// Returns an offset up to which all bytes from the start of `range` are in memory. It is
@@ -353,13 +357,22 @@ impl PageCache for Map {
         self.len as u64
     }
 
-    fn cached_pages(&self, part: u64) -> u64 {
+    fn cached_pages(&self, part: u64) -> Option<u64> {
         let start = part * PART_BYTES;
         let end = (start + PART_BYTES).min(self.len as u64);
-        let pages = find_cached(&self.memory, start as usize..end as usize, PAGE_BYTES as usize);
+        let pages = find_cached(&self.memory, start as usize..end as usize, PAGE_BYTES as usize)?;
         // Linux reports all pages as cached to a user who may not write to the file.
         let is_doubtful = pages == u64::MAX && !self.is_writable();
-        if is_doubtful && self.populate(start..end, Access::Read).is_err() { 0 } else { pages }
+        Some(if is_doubtful && !self.load_around(start..end) { 0 } else { pages })
+    }
+
+    fn load_around(&self, range: Range<u64>) -> bool {
+        self.populate(range, Access::Read).is_ok()
+    }
+
+    fn load_exactly(&self, range: Range<u64>) -> bool {
+        request_pages(&self.memory, range.start as usize..range.end as usize);
+        self.load_around(range)
     }
 }
 
@@ -548,6 +561,46 @@ impl Drop for MapWriter {
     }
 }
 
+/// A reference to a [`Map`] that stays readable in a forked child.
+#[derive(Debug)]
+pub struct PinnedMap(Arc<Map>);
+
+impl PinnedMap {
+    /// Pins `map`. Requires: this process created it, or it is pinned already.
+    #[inline]
+    #[must_use]
+    pub fn new(map: Arc<Map>) -> Self {
+        if let Some(mapping) = &map.unmap_on_fork {
+            mapping.pin();
+        }
+        Self(map)
+    }
+}
+
+impl Clone for PinnedMap {
+    fn clone(&self) -> Self {
+        Self::new(Arc::clone(&self.0))
+    }
+}
+
+impl Deref for PinnedMap {
+    type Target = Arc<Map>;
+
+    #[inline]
+    fn deref(&self) -> &Arc<Map> {
+        &self.0
+    }
+}
+
+impl Drop for PinnedMap {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(mapping) = &self.0.unmap_on_fork {
+            mapping.unpin();
+        }
+    }
+}
+
 /// Published bytes of a map, which the slice keeps alive, or a copy of such bytes.
 /// Cloning does not copy the bytes.
 #[derive(Clone)]
@@ -555,7 +608,7 @@ pub struct Slice(Memory);
 
 #[derive(Clone)]
 enum Memory {
-    Mapped(Arc<Map>, Range<u64>),
+    Mapped(PinnedMap, Range<u64>),
     Copied(Arc<[u8]>),
 }
 

@@ -23,15 +23,15 @@ mod tests;
 mod throttle;
 
 pub use access::store_dir_exists;
-pub use access::{is_denied, open_or_take_over};
+pub use access::{is_denied, none_if_missing, open_or_take_over};
 pub use clock::Clock;
 pub use gauge::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES, WriteGauge};
-pub use map::{HEAD_BYTES, Map, MapWriter, Slice};
+pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice};
 pub use mem::MemDisk;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, MAX_WHOLE_FILE_BYTES, OsDisk, PRIVATE_DIR,
-    descriptor_limit, give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of,
-    poll, process_number, random_number, wait_readable, without_forks, without_signals,
+    descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
+    process_number, random_number, wait_readable, without_forks, without_signals,
 };
 pub use pool::{sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
@@ -39,7 +39,7 @@ pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found};
 pub(crate) use map::prefetch;
-pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
+pub(crate) use os::{UNNAMED_PREFIX, ok_unless_exhausted, timed};
 pub(crate) use pool::{Job, Pool, ready};
 
 use std::fmt::{self, Debug};
@@ -195,6 +195,13 @@ pub trait Disk: Send + Sync + Debug {
     /// Creates a directory and its parents. Unlike with [`Disk::make_dir`], each new name is
     /// durable only after [`Disk::sync_dir`] of the directory that contains it.
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()>;
+
+    /// Prepares an existing directory for a store. Fails if its file system lacks something that a
+    /// store needs, or if another user's symbolic link leads to it. If it is unused, users who may
+    /// not access the store lose the permission to list and change it.
+    fn prepare_dir(&self, _dir: &Path) -> Result<()> {
+        Ok(())
+    }
 
     /// Returns the metadata of `path`, or `None` if it does not exist.
     fn stat(&self, path: &Path) -> Result<Option<Stat>>;

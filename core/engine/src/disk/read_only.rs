@@ -75,6 +75,10 @@ impl Disk for ReadOnlyDisk {
         refuse(dir)
     }
 
+    fn prepare_dir(&self, dir: &Path) -> Result<()> {
+        refuse(dir)
+    }
+
     fn sync_dir(&self, dir: &Path) -> Result<()> {
         refuse(dir)
     }

@@ -24,13 +24,23 @@ const MAX_TRUST_MS: u32 = 1000;
 /// which is faster, but loads about half as much at once.
 const STREAM_BYTES: u64 = 8 << 20;
 
+/// If the system cannot be asked, a part is loaded whole after reads at this many of its pages.
+const DENSE_READS: u32 = 4;
+
 /// The page cache, as far as it concerns one map.
 pub(super) trait PageCache {
     /// Returns the length of the map in bytes.
     fn len_bytes(&self) -> u64;
 
-    /// Returns one bit for each page of a part, which is set if the page is cached.
-    fn cached_pages(&self, part: u64) -> u64;
+    /// Returns one bit for each page of a part, which is set if the page is cached. Returns `None`
+    /// if the system cannot be asked.
+    fn cached_pages(&self, part: u64) -> Option<u64>;
+
+    /// Loads `range`, and lets the system read ahead. Returns false if that fails.
+    fn load_around(&self, range: Range<u64>) -> bool;
+
+    /// Loads only the pages of `range`. Returns false if that fails.
+    fn load_exactly(&self, range: Range<u64>) -> bool;
 }
 
 /// The recent answers of a [`PageCache`].
@@ -46,6 +56,28 @@ struct Part {
     pages: AtomicU64,
     /// The time at which `pages` expires.
     until_ms: AtomicI64,
+    /// One bit for each page at which [`Part::load`] has begun.
+    visited: AtomicU64,
+}
+
+impl Part {
+    /// Returns pages that are cached without asking the system, by loading them. They include
+    /// `needed` unless that fails. Requires: `needed` is within this part and not empty.
+    #[cold]
+    fn load(&self, cache: &impl PageCache, needed: Range<u64>) -> u64 {
+        let start = needed.start - needed.start % PART_BYTES;
+        let first = (needed.start - start) / PAGE_BYTES;
+        let last = (needed.end - 1 - start) / PAGE_BYTES;
+        let visited = self.visited.fetch_or(1 << first, Ordering::Relaxed);
+        let is_dense = visited.count_ones() >= DENSE_READS;
+        if is_dense && cache.load_around(start..start + PART_BYTES) {
+            return u64::MAX;
+        }
+        if !cache.load_exactly(needed) {
+            return 0;
+        }
+        (u64::MAX << first) & (u64::MAX >> (u64::from(u64::BITS) - 1 - last))
+    }
 }
 
 impl Residency {
@@ -67,7 +99,7 @@ impl Residency {
             if at >= needed {
                 continue;
             }
-            let pages = cache.cached_pages(number);
+            let pages = cache.cached_pages(number).unwrap_or_else(|| part.load(cache, at..needed));
             at = end_of_run(pages, at);
             if at < needed {
                 self.hits.store(0, Ordering::Relaxed);
@@ -99,7 +131,8 @@ pub(super) fn with_read_ahead(cache: &impl PageCache, range: Range<u64>) -> Rang
     let mut first = missing;
     while let Some(before) = first.checked_sub(PAGE_BYTES) {
         let later_pages = (PART_BYTES - 1 - before % PART_BYTES) / PAGE_BYTES;
-        let count = (cache.cached_pages(before / PART_BYTES) << later_pages).leading_ones();
+        let Some(pages) = cache.cached_pages(before / PART_BYTES) else { break };
+        let count = (pages << later_pages).leading_ones();
         first -= u64::from(count) * PAGE_BYTES;
         if missing - first >= STREAM_BYTES {
             return missing..missing;
@@ -123,6 +156,8 @@ mod tests {
     struct Cache {
         cached: RefCell<Range<u64>>,
         calls: Cell<u32>,
+        is_filtered: bool,
+        bad_sector: Option<u64>,
     }
 
     impl Cache {
@@ -136,11 +171,50 @@ mod tests {
             4 * STREAM_BYTES
         }
 
-        fn cached_pages(&self, part: u64) -> u64 {
+        fn cached_pages(&self, part: u64) -> Option<u64> {
+            if self.is_filtered {
+                return None;
+            }
             self.calls.set(self.calls.get() + 1);
             let start = |page: u64| part * PART_BYTES + page * PAGE_BYTES;
             let pages = (0..64).filter(|&page| self.cached.borrow().contains(&start(page)));
-            pages.map(|page| 1 << page).sum()
+            Some(pages.map(|page| 1 << page).sum())
+        }
+
+        fn load_around(&self, range: Range<u64>) -> bool {
+            self.load_exactly(range)
+        }
+
+        fn load_exactly(&self, range: Range<u64>) -> bool {
+            if self.bad_sector.is_some_and(|at| range.contains(&at)) {
+                return false;
+            }
+            self.cached.replace(range);
+            true
+        }
+    }
+
+    #[test]
+    fn without_answers_a_rare_read_loads_its_pages_and_a_dense_one_its_part() {
+        let cache = Cache { is_filtered: true, ..Cache::default() };
+        let residency = Residency::default();
+        for page in 0..u64::from(DENSE_READS) {
+            let at = PART_BYTES + page * PAGE_BYTES;
+            assert_eq!(residency.cached_end(&cache, at..at + 9, 1), at + PAGE_BYTES);
+            assert_eq!(*cache.cached.borrow(), at..at + 9);
+        }
+        assert_eq!(residency.cached_end(&cache, PART_BYTES..PART_BYTES + 9, 1), 2 * PART_BYTES);
+        assert_eq!(*cache.cached.borrow(), PART_BYTES..2 * PART_BYTES);
+    }
+
+    #[test]
+    fn without_answers_only_the_page_of_a_bad_sector_is_missing() {
+        let bad = 9 * PAGE_BYTES;
+        let cache = Cache { is_filtered: true, bad_sector: Some(bad), ..Cache::default() };
+        let residency = Residency::default();
+        for at in (0..PART_BYTES).step_by(PAGE_BYTES as usize) {
+            let expected = if at == bad { at } else { at + PAGE_BYTES };
+            assert_eq!(residency.cached_end(&cache, at..at + 9, 1), expected);
         }
     }
 

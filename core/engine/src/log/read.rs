@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Access, Map, PAGE_BYTES, Slice, is_out_of_resources};
+use crate::disk::{Access, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, Suspect, Suspects};
 use crate::record::{MIN_RECORD_BYTES, MessageView};
@@ -38,7 +38,7 @@ pub struct LogReader {
 #[derive(Debug)]
 struct Mapped {
     segment: Arc<Segment>,
-    map: Arc<Map>,
+    map: PinnedMap,
 }
 
 /// A range of bytes in one of a reader's mappings.
@@ -325,7 +325,7 @@ impl LogReader {
         let segment = Arc::clone(self.segment_at(position)?);
         let map = segment.map()?;
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
-        self.maps.push(Mapped { segment, map });
+        self.maps.push(Mapped { segment, map: PinnedMap::new(map) });
         Ok(self.maps.len() - 1)
     }
 

@@ -9,10 +9,10 @@ use crate::base::offsets::Position;
 use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::consume_queue::{QueueStorage, Queues};
 use crate::directory::{
-    Directories, Inventory, SavedWatermarks, default_directory, files_aside, is_lost,
+    Directories, Inventory, SavedWatermarks, claim_links, default_directory, files_aside, is_lost,
     read_registry, refuse_dledger_root, refuse_segment_directory, with_reserve,
 };
-use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk};
+use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
     ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, LOSSES, OFFSET_TABLE,
@@ -58,6 +58,8 @@ pub struct Survey {
     pub partial: bool,
     /// Ranges that were abandoned with their directories.
     pub(crate) lost: Vec<Range<u64>>,
+    /// The process that made the survey.
+    process: u32,
     /// Caches [`Survey::records_end`].
     records_end: OnceLock<Position>,
 }
@@ -101,6 +103,9 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Path
         }
     }
     let stat = disk.stat(root)?.expect("it exists or was created above");
+    if !options.read_only {
+        claim_links(disk, &stat.canonical, options.adopt)?;
+    }
     Ok(stat.canonical)
 }
 
@@ -186,6 +191,7 @@ impl Survey {
             rocketmq: RocketmqCheckpoint::read(disk.as_ref(), root)?,
             partial: false,
             lost: registry.lost,
+            process: process_number(),
             records_end: OnceLock::new(),
             disk: Arc::clone(disk),
             root: root.to_owned(),
@@ -223,6 +229,15 @@ impl Survey {
         let survey = survey?;
         let options = options.with_settings(&survey.options.settings(OptionScope::is_saved))?;
         Ok(Self { disk: Arc::clone(disk), options, ..survey })
+    }
+
+    /// Fails with `Closed` in a forked child, which has none of the files.
+    pub fn check_process(&self) -> Result<()> {
+        if self.process == process_number() {
+            return Ok(());
+        }
+        let text = "the files were opened before a fork and belong to the parent process";
+        Err(Error::new(ErrorKind::Closed, text).at(&self.root))
     }
 
     /// Returns true if the watermarks, a gap or an offline directory indicate that segments are

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, File, Map, ReleaseOnFork, release_on_fork};
+use crate::disk::{Access, Disk, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 use crate::segment::name::is_moving;
 
@@ -478,13 +478,6 @@ impl Segment {
         self.map.lock().as_ref().is_some_and(|map| Arc::strong_count(map) > 1)
     }
 
-    /// Like [`Segment::unmap_if_unused`], for the fork handler.
-    fn abandon_map(&self) {
-        if let Some(mut map) = self.map.try_lock() {
-            Map::abandon(&mut map);
-        }
-    }
-
     /// Unmaps the segment unless a reader holds the mapping. Returns true if it is not mapped any
     /// more.
     pub(crate) fn unmap_if_unused(&self) -> bool {
@@ -533,28 +526,17 @@ pub struct Budget {
     is_closed: AtomicBool,
 }
 
-impl ReleaseOnFork for Budget {
-    fn release_in_child(&self) {
-        let Some(mapped) = self.mapped.try_lock() else { return };
-        for segment in mapped.iter().filter_map(Weak::upgrade) {
-            segment.abandon_map();
-        }
-    }
-}
-
 impl Budget {
     /// Creates a budget of `max` mappings.
     #[must_use]
     pub fn new(max: usize) -> Arc<Self> {
-        let budget = Arc::new(Self {
+        Arc::new(Self {
             max,
             count: AtomicUsize::new(0),
             tick: AtomicU64::new(0),
             mapped: Mutex::default(),
             is_closed: AtomicBool::new(false),
-        });
-        release_on_fork(Arc::<Self>::downgrade(&budget));
-        budget
+        })
     }
 
     /// Unmaps all segments. From now on, a mapping exists only while a batch or slice uses it.

@@ -1,7 +1,6 @@
 //! POSIX replacements for the items of `linux.rs`, which documents them.
 //! See `docs/reference/macos.md`.
 
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::symlink;
 use std::path::{self, Path};
 use std::{fs, io};
@@ -14,10 +13,6 @@ pub const SOCKET_CLOSE_ON_EXEC: SocketFlags = SocketFlags::empty();
 
 /// macOS has this flag, but rustix defines it only for other systems.
 pub const SEND_WITHOUT_SIGNAL: SendFlags = SendFlags::from_bits_retain(libc::MSG_NOSIGNAL as u32);
-
-pub fn peer_process(_socket: &impl AsRawFd) -> Option<libc::pid_t> {
-    None
-}
 
 /// Uses a temporary symbolic link. Other users can neither predict its name nor replace it.
 pub fn with_short_path<T>(dir: &Path, call: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {

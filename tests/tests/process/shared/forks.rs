@@ -1,10 +1,7 @@
 //! Handles that a child process inherits. A call that succeeds there must take effect.
 
-use std::os::unix::fs::MetadataExt;
-
 #[cfg(target_os = "linux")]
 use rusty_fork::rusty_fork_test;
-use spanlog::report::SegmentReport;
 use spanlog::{Queue, QueueOptions};
 use spanlog_tests::fork::succeeds_in_child;
 use tempfile::tempdir;
@@ -47,32 +44,6 @@ fn children_use_an_inherited_queue_as_clients() {
         reader.ack_up_to(record.end).is_ok() && *record.body == *b"parent"
     }));
     assert_eq!(queue::pop_all(&queue), ["child"]);
-}
-
-/// Workers live long. If they kept the segments mapped, retention would free no disk space.
-#[test]
-fn a_child_keeps_only_the_active_segment_and_those_of_its_batches() {
-    let dir = tempdir().unwrap();
-    // Without threads, which could hold a lock during the fork.
-    let options = options().shared(false).background(false).segment_size(1 << 16);
-    let store = Store::open(&dir, options).unwrap();
-    let body = "a".repeat(40_000);
-    (0..10).for_each(|_| _ = put(&store, &body));
-    assert_eq!(bodies(&store).len(), 10);
-    let one = ReadLimits::new().max_messages(1).max_bytes(1);
-    let held = store.read("jobs", 0, QueueOffset::ZERO, one).unwrap();
-    let mapped_inode = |line: &str| line.split_whitespace().nth(4).unwrap().parse().unwrap();
-    let inode = |segment: SegmentReport| segment.path.metadata().unwrap().ino();
-    let segments: Vec<u64> = store.segments().unwrap().into_iter().map(inode).collect();
-    let mapped = || {
-        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
-        let inodes: Vec<u64> = maps.lines().map(mapped_inode).collect();
-        segments.iter().filter(|inode| inodes.contains(inode)).count()
-    };
-    assert_eq!(mapped(), 10);
-    assert!(succeeds_in_child(|| {
-        mapped() <= 2 && held.iter().all(|message| message.decode_verified().is_ok())
-    }));
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn handles_that_start_and_end_together_append_each_message_once() {
 fn clients_keep_their_jobs_when_the_owner_changes() {
     let dir = tempdir().unwrap();
     let clock = Arc::new(Clock::manual(1 << 40));
-    let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
+    let open = || Store::open_on(Arc::new(OsDisk::new()), clock.clone(), &dir, options()).unwrap();
     let stores = [open(), open(), open()];
     let cursors = [0, 1, 2].map(|at| workers(&stores[at]));
     let leases = [0, 1, 2].map(|at| {
@@ -143,7 +143,8 @@ fn a_batch_with_ids_survives_a_lost_response() {
 
 /// Opens a store whose clock stands still, so that a grace period does not end.
 fn open_frozen(root: &Path) -> Store {
-    Store::open_on(Arc::new(OsDisk), Arc::new(Clock::manual(1 << 40)), root, options()).unwrap()
+    Store::open_on(Arc::new(OsDisk::new()), Arc::new(Clock::manual(1 << 40)), root, options())
+        .unwrap()
 }
 
 /// Leaves the files of an owner whose client processes a job and has not reconnected yet.
@@ -283,7 +284,7 @@ fn delays_do_not_end_early() {
 fn order_and_kept_leases_survive_a_takeover() {
     let dir = tempdir().unwrap();
     let clock = Arc::new(Clock::manual(1 << 40));
-    let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
+    let open = || Store::open_on(Arc::new(OsDisk::new()), clock.clone(), &dir, options()).unwrap();
     let owner = open();
     let client = open();
     let options = CursorOptions::new().ordered(true).keep_leases(true);
@@ -317,7 +318,7 @@ fn a_client_waits_for_space() {
 fn a_delayed_message_survives_a_trim_and_a_takeover() {
     let dir = tempdir().unwrap();
     let clock = Arc::new(Clock::manual(1 << 40));
-    let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
+    let open = || Store::open_on(Arc::new(OsDisk::new()), clock.clone(), &dir, options()).unwrap();
     let owner = open();
     let client = open();
     for key in ["kept", "canceled"] {

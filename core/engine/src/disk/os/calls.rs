@@ -54,6 +54,11 @@ pub fn is_root() -> bool {
     geteuid().is_root()
 }
 
+/// Returns the id of the effective user of the process.
+pub fn effective_user() -> u32 {
+    geteuid().as_raw()
+}
+
 /// Renames a file unless `to` exists.
 pub fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     Ok(fs::renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)?)

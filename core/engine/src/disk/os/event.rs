@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 
-use super::opening::above_standard_streams;
+use super::streams::above_standard_streams;
 use super::system::{self, EVENT_DESCRIPTORS};
 use crate::error::{Error, Result};
 

@@ -47,7 +47,7 @@ pub fn overwrites_in_place(_: &File, _len: u64) -> bool {
     false
 }
 
-pub fn open_unnamed(_dir: &Path) -> io::Result<File> {
+pub fn open_unnamed(_dir: &Path, _mode: u32) -> io::Result<File> {
     unsupported()
 }
 
@@ -64,8 +64,12 @@ pub fn populate(_: &MmapRaw, _: Access, _start: usize, _len: usize) -> io::Resul
     Ok(())
 }
 
-pub fn find_cached(_: &MmapRaw, _: Range<usize>, _unit: usize) -> u64 {
-    u64::MAX
+pub fn find_cached(_: &MmapRaw, _: Range<usize>, _unit: usize) -> Option<u64> {
+    Some(u64::MAX)
+}
+
+pub fn has_call_filter() -> bool {
+    false
 }
 
 pub fn request_pages(_: &MmapRaw, _: Range<usize>) {}

@@ -11,10 +11,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::opening::{above_standard_streams, open_file, open_to_read};
-use super::paths::{PRIVATE_DIR, UNNAMED_PREFIX, rename_no_replace};
+use super::fork::{CloseOnFork, ForkDelay};
+use super::mode::Mode;
+use super::opening::{PRIVATE_DIR, open_file, open_to_read};
+use super::paths::{UNNAMED_PREFIX, rename_no_replace};
 use super::resources::is_resource_error;
-use super::{calls, owner, system};
+use super::rights::Rights;
+use super::{calls, system};
 use crate::base::sync::Mutex;
 use crate::disk::access::failed;
 use crate::disk::{Access, File, Map};
@@ -40,7 +43,8 @@ enum Naming {
 /// An open file with its own descriptor.
 #[derive(Debug)]
 pub struct OsFile {
-    file: SystemFile,
+    file: CloseOnFork<SystemFile>,
+    rights: Arc<Rights>,
     len: u64,
     reserved: AtomicBool,
     /// The path to report in errors: the file, or its directory while it has no name. Its mappings
@@ -51,36 +55,55 @@ pub struct OsFile {
 
 impl OsFile {
     /// Implements [`Disk::create`](crate::disk::Disk::create).
-    pub fn create(dir: &Path, len: u64) -> Result<Self> {
-        match system::open_unnamed(dir).and_then(above_standard_streams) {
-            Ok(file) => Self::new(file, dir.to_owned(), Naming::Unnamed, len).with_size(),
-            Err(error) if is_tmpfile_unsupported(&error) => Self::create_temporary(dir, len),
-            Err(error) => Err(failed("create file", dir)(error)),
+    pub fn create(rights: &Arc<Rights>, dir: &Path, len: u64) -> Result<Self> {
+        let mode = rights.mode();
+        match rights.access(dir, |dir| open_unnamed(dir, mode)) {
+            Ok(file) => Self::new(rights, file, dir.to_owned(), Naming::Unnamed, len).with_size(),
+            Err(error) if is_tmpfile_unsupported(&error) => {
+                Self::create_temporary(rights, dir, len)
+            }
+            Err(error) => Err(rights.error("create file", dir, error)),
         }
     }
 
     /// Creates a file with a temporary name, for file systems without `O_TMPFILE`.
-    pub fn create_temporary(dir: &Path, len: u64) -> Result<Self> {
-        let (file, path) = open_temporary(dir).map_err(failed("create file", dir))?;
-        Self::new(file, path, Naming::Temporary(process::id()), len).with_size()
+    pub fn create_temporary(rights: &Arc<Rights>, dir: &Path, len: u64) -> Result<Self> {
+        let mode = rights.mode();
+        let private = dir.join(PRIVATE_DIR);
+        let created = rights.access(&private, |private| open_temporary(private, mode));
+        let (file, name) = created.map_err(|error| rights.error("create file", dir, error))?;
+        let naming = Naming::Temporary(process::id());
+        Self::new(rights, file, private.join(name), naming, len).with_size()
     }
 
     /// Implements [`Disk::open`](crate::disk::Disk::open).
-    pub fn open(path: &Path, access: Access) -> Result<Self> {
-        let file = match access {
+    pub fn open(rights: &Arc<Rights>, path: &Path, access: Access) -> Result<Self> {
+        let file = rights.access(path, |path| match access {
             Access::Read => open_to_read(path),
             Access::Write => open_file(path, OpenOptions::new().read(true).write(true), 0),
-        };
-        let file = file.map_err(failed("open file", path))?;
+        });
+        let file = file.map_err(|error| rights.error("open file", path, error))?;
         let found = file.metadata().map_err(failed("read file metadata", path))?;
-        let opened = Self::new(file, path.to_owned(), Naming::Named, found.len());
+        let opened = Self::new(rights, file, path.to_owned(), Naming::Named, found.len());
         opened.update_reserved(&found);
         Ok(opened)
     }
 
-    fn new(file: SystemFile, path: PathBuf, naming: Naming, len: u64) -> Self {
-        let path = Arc::new(Mutex::new(path));
-        Self { file, len, reserved: AtomicBool::new(false), path, naming: Mutex::new(naming) }
+    fn new(
+        rights: &Arc<Rights>,
+        file: CloseOnFork<SystemFile>,
+        path: PathBuf,
+        naming: Naming,
+        len: u64,
+    ) -> Self {
+        Self {
+            file,
+            rights: Arc::clone(rights),
+            len,
+            reserved: AtomicBool::new(false),
+            path: Arc::new(Mutex::new(path)),
+            naming: Mutex::new(naming),
+        }
     }
 
     /// Updates the `reserved` flag: set if all blocks are allocated and stay allocated when they
@@ -233,13 +256,12 @@ impl File for OsFile {
                     Error::new(ErrorKind::Invalid, "the file already has a name").at(current)
                 );
             }
-            Naming::Unnamed => system::link(&self.file, path),
-            Naming::Temporary(_) => {
+            Naming::Unnamed => self.rights.access(path, |path| system::link(&self.file, path)),
+            Naming::Temporary(_) => self.rights.access_all([current, path], |[current, path]| {
                 rename_no_replace(current, path).map(|()| remove_private_dir(current))
-            }
+            }),
         };
-        outcome.map_err(failed("link file", path))?;
-        owner::give_away(&self.file, path);
+        outcome.map_err(|error| self.rights.error("link file", path, error))?;
         path.clone_into(&mut self.path.lock());
         *naming = Naming::Named;
         Ok(())
@@ -247,6 +269,7 @@ impl File for OsFile {
 
     fn map(&self, access: Access) -> Result<Arc<Map>> {
         let path = self.path();
+        let _until_registered = ForkDelay::begin();
         match map(&self.file, self.len, access) {
             Ok(mapping) => Ok(Map::file(mapping, access, &self.path)),
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
@@ -321,10 +344,10 @@ impl Drop for OsFile {
     fn drop(&mut self) {
         if matches!(self.naming.get_mut(), Naming::Temporary(creator) if *creator == process::id())
         {
-            let path = self.path();
             // If this fails, the file is found by its prefix when the store is next opened.
-            let _ = fs::remove_file(&path);
-            remove_private_dir(&path);
+            let _ = self.rights.access(&self.path(), |path| {
+                fs::remove_file(path).map(|()| remove_private_dir(path))
+            });
         }
     }
 }
@@ -336,29 +359,33 @@ fn is_tmpfile_unsupported(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EISDIR | libc::ENOENT))
 }
 
-/// Creates a file under an unused temporary name. Retries if another file's cleanup has just
-/// removed the empty directory.
-fn open_temporary(dir: &Path) -> io::Result<(SystemFile, PathBuf)> {
+fn open_unnamed(dir: &Path, mode: Mode) -> io::Result<CloseOnFork<SystemFile>> {
+    let file = CloseOnFork::new(|| system::open_unnamed(dir, mode.file_bits()))?;
+    mode.apply(&file)?;
+    Ok(file)
+}
+
+/// Creates a file in the directory `private`, and returns it with its temporary name. Retries if
+/// another file's cleanup has just removed the empty directory.
+fn open_temporary(private: &Path, mode: Mode) -> io::Result<(CloseOnFork<SystemFile>, String)> {
     // Names are not reused, so that a file that is dropped late cannot remove another one.
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    let private = dir.join(PRIVATE_DIR);
     let mut retries = 0;
     loop {
-        match owner::create_dir(&private) {
+        match mode.create_dir(private) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = private.join(format!("{UNNAMED_PREFIX}{}-{number}", process::id()));
-        let mut options = OpenOptions::new();
-        match open_file(&path, options.read(true).write(true).create_new(true), 0) {
+        let name = format!("{UNNAMED_PREFIX}{}-{number}", process::id());
+        match mode.create_file(&private.join(&name)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // APFS may report a directory that is being removed in this way.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && retries < 8 => {
                 retries += 1;
             }
-            outcome => return outcome.map(|file| (file, path)),
+            outcome => return outcome.map(|file| (file, name)),
         }
     }
 }

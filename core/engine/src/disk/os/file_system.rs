@@ -7,60 +7,169 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::file::OsFile;
-use super::fork::CloseOnFork;
-use super::opening::{MAX_WHOLE_FILE_BYTES, open_dir, open_file, read};
-use super::paths::{
-    make_dir, make_dir_with, none_if_missing, remove, rename_no_replace, replace, sync_dir,
-};
+use super::fork::{CloseOnFork, ForkDelay};
+use super::mode::Mode;
+use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_file, parent_of, read};
+use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
+use super::rights::Rights;
+use super::trial::try_out;
 use super::{calls, label, owner, system};
-use crate::disk::access::failed;
+use crate::disk::access::{failed, none_if_missing};
 use crate::disk::{Access, Disk, Entry, EntryKind, File, FileSystem, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The content of RocketMQ's lock file.
 const LOCK_TEXT: &[u8] = b"lock";
 
-/// The operating system's file system. The type has no state.
+/// The operating system's file system. Thread-safe.
 ///
 /// ```
 /// use std::path::Path;
 /// use spanlog::disk::{Disk, OsDisk};
 /// assert_eq!(OsDisk::new().stat(Path::new("/no/such/directory")).expect("answers"), None);
 /// ```
-#[derive(Clone, Copy, Debug, Default)]
-pub struct OsDisk;
+#[derive(Clone, Debug, Default)]
+pub struct OsDisk {
+    rights: Arc<Rights>,
+}
 
 impl OsDisk {
-    /// Creates an instance. All instances are equivalent.
+    /// Returns the file system with the rights and the umask of this process. For the files of a
+    /// store, use [`OsDisk::for_store`].
     #[must_use]
     pub fn new() -> Self {
-        Self
+        Self::default()
+    }
+
+    /// Returns the file system as the store or record queue at `root` uses it, which need not exist
+    /// yet. New files get the permissions of the store, and a process of root has only the rights
+    /// of the user who owns the store.
+    ///
+    /// # Errors
+    /// `Io` if this process is root and cannot act as that user, or if a symbolic link of a third
+    /// user leads to `root`.
+    pub fn for_store(root: impl AsRef<Path>) -> Result<Self> {
+        Ok(Self { rights: Arc::new(Rights::of_store(root.as_ref())?) })
+    }
+
+    /// If this process is root and the store belongs to another user, creates `dir` for that user.
+    /// Does nothing if it exists, or if a directory above it does not belong to root.
+    /// Requires: the path comes from root, and not from the store or one of its clients.
+    ///
+    /// # Errors
+    /// `Io` or `Full` if the directory cannot be created.
+    #[doc(hidden)]
+    pub fn grant_dir(&self, dir: &Path) -> Result<()> {
+        self.rights.grant_dir(dir).map_err(failed("create directory", dir))
+    }
+
+    /// Returns the id of the user with whose rights files are accessed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn user(&self) -> u32 {
+        self.rights.delegated_user().unwrap_or_else(calls::effective_user)
+    }
+
+    /// Calls `connect` with the rights of this disk and with an equivalent of `path`.
+    #[doc(hidden)]
+    pub fn connect_socket<T>(
+        &self,
+        path: &Path,
+        connect: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.rights.access(path, connect)
+    }
+
+    /// Like [`OsDisk::connect_socket`], for a call that creates a socket. It replaces any file at
+    /// `path`, and gets the permissions of the store.
+    #[doc(hidden)]
+    pub fn bind_socket<T>(
+        &self,
+        path: &Path,
+        bind: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mode = self.rights.mode();
+        self.rights.access(path, |path| {
+            // Container runtimes create a directory for a mount whose source does not exist.
+            none_if_missing(remove(path))?;
+            let socket = bind(path)?;
+            mode.apply_by_name(path)?;
+            Ok(socket)
+        })
+    }
+
+    fn access<T>(
+        &self,
+        operation: &str,
+        path: &Path,
+        call: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> Result<T> {
+        self.rights.access(path, call).map_err(|error| self.rights.error(operation, path, error))
+    }
+
+    /// Returns true if a directory has no label, and nothing in it can belong to another program.
+    fn is_unused(&self, dir: &Path) -> Result<bool> {
+        for Entry { name, .. } in self.list(dir)? {
+            if !["lost+found", "lock", PRIVATE_DIR].contains(&name.as_str()) {
+                return Ok(false);
+            }
+        }
+        Ok(self.label(dir)?.is_none())
+    }
+
+    fn lock_directory(&self, path: &Path) -> Result<Lock> {
+        let dir = self.access("open directory", path, open_dir)?;
+        match calls::lock_directory(&dir) {
+            Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
+            Err(error) if is_held(&error) => Err(locked_by(None, path)),
+            Err(error) => Err(Error::io("lock directory", path, error)),
+        }
     }
 }
 
 impl Disk for OsDisk {
     fn make_dir(&self, dir: &Path) -> Result<()> {
-        make_dir(dir).map_err(failed("create directory", dir))
+        let mode = self.rights.mode();
+        // The directories above a store are not part of it.
+        let parent_mode = if self.rights.is_in_root(parent_of(dir)) { mode } else { Mode::Umask };
+        self.access("create directory", dir, |dir| {
+            make_dir(parent_of(dir), parent_mode)?;
+            make_dir(dir, mode)
+        })
     }
 
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
-        make_dir_with(dir, |_| Ok(())).map_err(failed("create directory", dir))
+        let mode = self.rights.mode();
+        self.access("create directory", dir, |dir| make_dir_with(dir, mode, |_| Ok(())))
     }
 
+    fn prepare_dir(&self, dir: &Path) -> Result<()> {
+        let absolute = std::path::absolute(dir).map_err(failed("resolve path", dir))?;
+        owner::follow(&absolute).map_err(failed("use directory", dir))?;
+        try_out(self, dir)?;
+        if self.is_unused(dir)? {
+            let mode = self.rights.mode();
+            self.access("set permissions", dir, |dir| mode.restrict(dir))?;
+        }
+        Ok(())
+    }
+
+    // Metadata is read with the rights of the process: a canonical path names all directories above
+    // the store, which its owner need not be able to search.
     fn stat(&self, path: &Path) -> Result<Option<Stat>> {
         none_if_missing(stat(path)).map_err(failed("read path metadata", path))
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
-        list(dir).map_err(failed("list directory", dir))
+        self.access("list directory", dir, list)
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {
-        sync_dir(dir).map_err(failed("sync directory", dir))
+        self.access("sync directory", dir, sync_dir)
     }
 
     fn open_file_system(&self, dir: &Path) -> Option<FileSystem> {
-        let dir = open_dir(dir).ok()?;
+        let dir = self.rights.access(dir, open_dir).ok()?;
         Some(FileSystem::new(move || system::sync_file_system(&dir)))
     }
 
@@ -73,7 +182,7 @@ impl Disk for OsDisk {
     }
 
     fn label(&self, dir: &Path) -> Result<Option<String>> {
-        let Some(bytes) = label::get(dir).map_err(failed("read directory label", dir))? else {
+        let Some(bytes) = self.access("read directory label", dir, label::get)? else {
             return Ok(None);
         };
         let not_utf8 =
@@ -82,24 +191,22 @@ impl Disk for OsDisk {
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
-        let outcome = match label {
-            Some(label) => label::set(dir, label.as_bytes()),
+        let mode = self.rights.mode();
+        self.access("set directory label", dir, |dir| match label {
+            Some(label) => label::set(dir, label.as_bytes(), mode),
             None => label::remove(dir),
-        };
-        outcome.map_err(failed("set directory label", dir))
+        })
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
         if path.is_dir() {
-            return lock_directory(path);
+            return self.lock_directory(path);
         }
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false);
-        let file = CloseOnFork::new(|| open_file(path, &options, 0));
-        let file = file.map_err(failed("open lock file", path))?;
+        let mode = self.rights.mode();
+        let file = self.access("open lock file", path, |path| open_lock_file(path, mode))?;
         match calls::lock(&file) {
             Ok(()) => {
-                initialize_lock_file(&file, path);
+                initialize_lock_file(&file);
                 Ok(held_by(file, calls::unlock))
             }
             Err(error) if is_held(&error) => Err(locked_by(calls::lock_holder(&file), path)),
@@ -108,34 +215,37 @@ impl Disk for OsDisk {
     }
 
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
-        Ok(Arc::new(OsFile::create(dir, len)?))
+        Ok(Arc::new(OsFile::create(&self.rights, dir, len)?))
     }
 
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
-        Ok(Arc::new(OsFile::open(path, access)?))
+        Ok(Arc::new(OsFile::open(&self.rights, path, access)?))
     }
 
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>> {
-        none_if_missing(read(path)).map_err(|error| match error.kind() {
+        none_if_missing(self.rights.access(path, read)).map_err(|error| match error.kind() {
             io::ErrorKind::FileTooLarge => too_large(path),
-            _ => failed("read file", path)(error),
+            _ => self.rights.error("read file", path, error),
         })
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        replace(path, bytes).map_err(failed("replace file", path))
+        let mode = self.rights.mode();
+        self.access("replace file", path, |path| replace(path, bytes, mode))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        rename_no_replace(from, to).map_err(failed("rename file", from))
+        let outcome = self.rights.access_all([from, to], |[from, to]| rename_no_replace(from, to));
+        outcome.map_err(|error| self.rights.error("rename file", from, error))
     }
 
     fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
-        fs::rename(from, to).map_err(failed("rename file", from))
+        let outcome = self.rights.access_all([from, to], |[from, to]| fs::rename(from, to));
+        outcome.map_err(|error| self.rights.error("rename file", from, error))
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        remove(path).map_err(failed("remove file", path))
+        self.access("remove file", path, remove)
     }
 }
 
@@ -157,6 +267,8 @@ fn kind_of(found: &fs::Metadata) -> (EntryKind, u64) {
 }
 
 pub(super) fn list(dir: &Path) -> io::Result<Vec<Entry>> {
+    // The descriptor belongs to the C library, so a child could not close it.
+    let _until_closed = ForkDelay::begin();
     let mut entries = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -204,12 +316,12 @@ fn locked_by(pid: Option<u32>, path: &Path) -> Error {
     Error::new(ErrorKind::Locked, message).at(path)
 }
 
-fn lock_directory(path: &Path) -> Result<Lock> {
-    let dir = CloseOnFork::new(|| open_dir(path)).map_err(failed("open directory", path))?;
-    match calls::lock_directory(&dir) {
-        Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
-        Err(error) if is_held(&error) => Err(locked_by(None, path)),
-        Err(error) => Err(Error::io("lock directory", path, error)),
+fn open_lock_file(path: &Path, mode: Mode) -> io::Result<CloseOnFork<SystemFile>> {
+    match mode.create_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            open_file(path, OpenOptions::new().read(true).write(true), 0)
+        }
+        created => created,
     }
 }
 
@@ -221,9 +333,8 @@ fn held_by(file: CloseOnFork<SystemFile>, unlock: fn(&SystemFile) -> io::Result<
 
 /// Writes the content of RocketMQ's lock file, if the file is empty. The lock works without it, so
 /// errors such as a full disk are ignored.
-fn initialize_lock_file(file: &SystemFile, path: &Path) {
+fn initialize_lock_file(file: &SystemFile) {
     if file.metadata().is_ok_and(|found| found.len() == 0) {
-        owner::give_away(file, path);
         let allowed = calls::check_length(LOCK_TEXT.len() as u64);
         let _ = allowed.and_then(|()| file.write_all_at(LOCK_TEXT, 0));
     }

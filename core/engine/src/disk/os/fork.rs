@@ -1,44 +1,49 @@
-//! Detects forks, and keeps a forked child from inheriting descriptors and locks.
+//! Detects forks, and keeps a forked child from inheriting descriptors, locks and mappings.
 //!
 //! A lock or a connection stays open while any process has a copy of its descriptor. If a child
 //! kept those of its parent, other processes would not notice that the parent was killed, and could
-//! not open its store. Linux has no `O_CLOFORK`, so a fork handler replaces them in the child.
+//! not open its store. An open or mapped file also keeps its disk mounted, and its space in use.
+//! Linux has no `O_CLOFORK`, so a fork handler replaces them in the child.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use memmap2::MmapRaw;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::fcntl_dupfd_cloexec;
 
 use super::event::Deadline;
-use super::opening::above_standard_streams;
+use super::streams::above_standard_streams;
 use super::system::{OPEN_INERT, word_cleared_by_fork};
 
 /// What a child has to give up.
 struct Inherited {
-    /// All descriptors of the process that are [`CloseOnFork`].
-    descriptors: Vec<RawFd>,
-    caches: Vec<Weak<dyn ReleaseOnFork>>,
+    /// For each number of a descriptor, whether it is a [`CloseOnFork`].
+    descriptors: Vec<bool>,
+    /// The mappings of all [`UnmapOnFork`], by address.
+    mappings: BTreeMap<usize, Arc<Mapping>>,
 }
 
 static INHERITED: Mutex<Inherited> =
-    Mutex::new(Inherited { descriptors: Vec::new(), caches: Vec::new() });
+    Mutex::new(Inherited { descriptors: Vec::new(), mappings: BTreeMap::new() });
 
 /// Points to the result of [`process_number`], which a fork resets to 0. Null before the first use.
 static PROCESS: AtomicPtr<AtomicU32> = AtomicPtr::new(std::ptr::null_mut());
 
-/// The number of [`ForkDelay`]s that exist.
-static DELAYS: AtomicU32 = AtomicU32::new(0);
+/// A generation in the upper half, and the number of its [`ForkDelay`]s in the lower half.
+static DELAYS: AtomicU64 = AtomicU64::new(0);
+const GENERATION: u64 = 1 << 32;
 
-/// True while a fork waits for them, or is under way.
-static IS_FORKING: AtomicBool = AtomicBool::new(false);
+/// The number of forks that wait for them, or are under way.
+static FORKS: AtomicU32 = AtomicU32::new(0);
 
 /// The longest wait for them, and for a fork. A child that ran no fork handlers may have inherited
 /// either.
@@ -54,12 +59,17 @@ thread_local! {
 pub struct CloseOnFork<T: AsRawFd>(Option<T>);
 
 impl<T: AsRawFd + From<OwnedFd> + Into<OwnedFd>> CloseOnFork<T> {
-    /// Calls `open`, which delays all forks of the process and therefore must not wait.
+    /// Calls `open`, for which forks wait. Requires: it creates or drops no other `CloseOnFork`.
     pub fn new(open: impl FnOnce() -> io::Result<T>) -> io::Result<Self> {
         install_handlers()?;
-        let mut all = inherited();
+        let _until_registered = ForkDelay::begin();
         let opened = above_standard_streams(File::from(open()?.into()))?;
-        all.descriptors.push(opened.as_raw_fd());
+        let number = opened.as_raw_fd() as usize;
+        let descriptors = &mut inherited().descriptors;
+        if descriptors.len() <= number {
+            descriptors.resize(number + 1, false);
+        }
+        descriptors[number] = true;
         Ok(Self(Some(OwnedFd::from(opened).into())))
     }
 }
@@ -74,24 +84,84 @@ impl<T: AsRawFd> Deref for CloseOnFork<T> {
 
 impl<T: AsRawFd> Drop for CloseOnFork<T> {
     fn drop(&mut self) {
-        let mut all = inherited();
-        all.descriptors.retain(|&other| other != self.as_raw_fd());
-        // Closed under the lock, so that no child inherits it.
+        let _until_closed = ForkDelay::begin();
+        inherited().descriptors[self.as_raw_fd() as usize] = false;
         self.0 = None;
     }
 }
 
-/// A cache of mappings. If a child kept them, deleting their files would free no disk space.
-pub(crate) trait ReleaseOnFork: Send + Sync {
-    /// Runs in the fork handler of the child, so it must neither wait nor allocate or free memory.
-    fn release_in_child(&self);
+/// Takes a mapping of a file away from forked children, except while it is pinned.
+#[derive(Debug)]
+pub(crate) struct UnmapOnFork {
+    mapping: Arc<Mapping>,
+    /// `None` once it is no longer registered.
+    memory: Option<Arc<MmapRaw>>,
 }
 
-/// Has every later child process release `cache`.
-pub(crate) fn release_on_fork(cache: Weak<dyn ReleaseOnFork>) {
-    let mut all = inherited();
-    all.caches.retain(|other| other.strong_count() > 0);
-    all.caches.push(cache);
+#[derive(Debug)]
+struct Mapping {
+    address: usize,
+    len: usize,
+    /// The process that mapped the file.
+    process: u32,
+    pins: AtomicUsize,
+}
+
+impl UnmapOnFork {
+    /// Registers `memory`.
+    ///
+    /// # Safety
+    /// A child may access the memory only while it has been pinned ever since the fork.
+    pub(crate) unsafe fn new(memory: &Arc<MmapRaw>) -> Self {
+        let mapping = Arc::new(Mapping {
+            address: memory.as_ptr().addr(),
+            len: memory.len(),
+            process: process_number(),
+            pins: AtomicUsize::new(0),
+        });
+        inherited().mappings.insert(mapping.address, Arc::clone(&mapping));
+        Self { mapping, memory: Some(Arc::clone(memory)) }
+    }
+
+    /// Ends the registration. Forks should be delayed until the memory is unmapped.
+    pub(crate) fn unregister(&mut self, _delay: &ForkDelay) {
+        inherited().mappings.remove(&self.mapping.address);
+        self.memory = None;
+    }
+
+    #[inline]
+    pub(crate) fn pin(&self) {
+        self.mapping.pins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn unpin(&self) {
+        let was_last = self.mapping.pins.fetch_sub(1, Ordering::AcqRel) == 1;
+        if was_last && self.mapping.process != process_number() {
+            self.mapping.detach();
+        }
+    }
+}
+
+impl Drop for UnmapOnFork {
+    fn drop(&mut self) {
+        if self.memory.is_some() {
+            self.unregister(&ForkDelay::begin());
+        }
+    }
+}
+
+impl Mapping {
+    /// Replaces the pages by inaccessible ones. Their addresses stay in use, because the child may
+    /// still drop the value that owns them. Requires: this is a child, and there is no pin.
+    #[cold]
+    fn detach(&self) {
+        let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+        let address = std::ptr::without_provenance_mut(self.address);
+        // SAFETY: the range is exactly the mapping, which is not accessed any more (see
+        // `UnmapOnFork::new`). A failure only leaves the file mapped.
+        unsafe { libc::mmap(address, self.len, libc::PROT_NONE, flags, -1, 0) };
+    }
 }
 
 /// Returns a number that differs from those of all processes from which this one was forked.
@@ -139,10 +209,13 @@ pub fn without_forks<T>(call: impl FnOnce() -> T) -> T {
     call()
 }
 
-/// Like [`without_forks`] until it is dropped, which another thread may do. It does not take the
-/// same lock, whose holder may be waiting for a disk that hangs.
+/// Like [`without_forks`] until it is dropped, which another thread may do. Its holder may be
+/// waiting for a disk that hangs, so it excludes no other thread, and delays only one fork, for a
+/// limited time. Requires: the thread holds no other one.
 #[derive(Debug)]
-pub(crate) struct ForkDelay(());
+pub(crate) struct ForkDelay {
+    generation: u64,
+}
 
 impl ForkDelay {
     pub(crate) fn begin() -> Self {
@@ -150,9 +223,8 @@ impl ForkDelay {
         drop(install_handlers());
         let end = Deadline::after(MAX_DELAY);
         loop {
-            DELAYS.fetch_add(1, Ordering::SeqCst);
-            let delay = Self(());
-            if !IS_FORKING.load(Ordering::SeqCst) || end.remaining().is_zero() {
+            let delay = Self { generation: DELAYS.fetch_add(1, Ordering::SeqCst) / GENERATION };
+            if FORKS.load(Ordering::SeqCst) == 0 || end.remaining().is_zero() {
                 return delay;
             }
             drop(delay);
@@ -163,8 +235,18 @@ impl ForkDelay {
 
 impl Drop for ForkDelay {
     fn drop(&mut self) {
-        DELAYS.fetch_sub(1, Ordering::AcqRel);
+        // A delay of an earlier generation is no longer counted.
+        let _ = DELAYS.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |delays| {
+            (delays / GENERATION == self.generation).then(|| delays - 1)
+        });
     }
+}
+
+/// Stops counting the delays that exist.
+fn begin_generation() {
+    let _ = DELAYS.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |delays| {
+        Some((delays - delays % GENERATION).wrapping_add(GENERATION))
+    });
 }
 
 fn inherited() -> MutexGuard<'static, Inherited> {
@@ -185,13 +267,17 @@ fn install_handlers() -> io::Result<()> {
 }
 
 extern "C" fn before() {
-    // This fails only if the thread forks while it exits.
-    let _ = FORKING.try_with(|guard| guard.set(Some(guard.take().unwrap_or_else(inherited))));
-    IS_FORKING.store(true, Ordering::SeqCst);
+    FORKS.fetch_add(1, Ordering::SeqCst);
     let end = Deadline::after(MAX_DELAY);
-    while DELAYS.load(Ordering::SeqCst) > 0 && !end.remaining().is_zero() {
+    while !DELAYS.load(Ordering::SeqCst).is_multiple_of(GENERATION) {
+        if end.remaining().is_zero() {
+            begin_generation();
+            break;
+        }
         pause();
     }
+    // This fails only if the thread forks while it exits.
+    let _ = FORKING.try_with(|guard| guard.set(Some(guard.take().unwrap_or_else(inherited))));
 }
 
 fn pause() {
@@ -200,20 +286,25 @@ fn pause() {
 }
 
 extern "C" fn in_parent() {
-    IS_FORKING.store(false, Ordering::SeqCst);
+    FORKS.fetch_sub(1, Ordering::SeqCst);
     drop(FORKING.try_with(Cell::take));
 }
 
 extern "C" fn in_child() {
-    IS_FORKING.store(false, Ordering::Relaxed);
-    DELAYS.store(0, Ordering::Relaxed);
+    FORKS.store(0, Ordering::Relaxed);
+    begin_generation();
     if let Some(word) = process_word() {
         word.store(0, Ordering::Relaxed);
     }
-    if let Ok(Some(mut all)) = FORKING.try_with(Cell::take) {
-        all.descriptors.drain(..).for_each(replace);
-        for cache in all.caches.iter().filter_map(Weak::upgrade) {
-            cache.release_in_child();
+    let Ok(Some(mut all)) = FORKING.try_with(Cell::take) else { return };
+    for (number, is_registered) in all.descriptors.iter_mut().enumerate() {
+        if std::mem::take(is_registered) {
+            replace(number as RawFd);
+        }
+    }
+    for mapping in all.mappings.values() {
+        if mapping.pins.load(Ordering::Relaxed) == 0 {
+            mapping.detach();
         }
     }
 }

@@ -7,9 +7,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::calls;
-use super::opening::{open_dir, read};
-use super::paths::{PRIVATE_DIR, make_dir, none_if_missing, replace, sync_dir};
-use crate::disk::access::is_missing;
+use super::mode::Mode;
+use super::opening::{PRIVATE_DIR, open_dir, read};
+use super::paths::{make_dir, replace, sync_dir};
+use crate::disk::access::{is_missing, none_if_missing};
 
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")
@@ -17,7 +18,7 @@ fn file_of(dir: &Path) -> PathBuf {
 
 /// Returns the label, or `None` if there is none.
 pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
-    match calls::label(&open_dir(dir)?) {
+    match calls::label(&*open_dir(dir)?) {
         Ok(Some(label)) => return Ok(Some(label)),
         Err(error) if !calls::is_unsupported(&error) => return Err(error),
         Ok(None) | Err(_) => {}
@@ -26,23 +27,23 @@ pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Sets the label durably.
-pub fn set(dir: &Path, label: &[u8]) -> io::Result<()> {
-    match calls::set_label(&open_dir(dir)?, label) {
-        Err(error) if calls::is_unsupported(&error) => set_in_file(dir, label),
+pub fn set(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
+    match calls::set_label(&*open_dir(dir)?, label) {
+        Err(error) if calls::is_unsupported(&error) => set_in_file(dir, label, mode),
         outcome => outcome.and_then(|()| sync_dir(dir)),
     }
 }
 
 /// Sets the label in a file, for file systems without extended attributes.
-pub fn set_in_file(dir: &Path, label: &[u8]) -> io::Result<()> {
+pub fn set_in_file(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
     let path = file_of(dir);
-    make_dir(&dir.join(PRIVATE_DIR))?;
-    replace(&path, label)
+    make_dir(&dir.join(PRIVATE_DIR), mode)?;
+    replace(&path, label, mode)
 }
 
 /// Removes the label from both places.
 pub fn remove(dir: &Path) -> io::Result<()> {
-    match calls::remove_label(&open_dir(dir)?) {
+    match calls::remove_label(&*open_dir(dir)?) {
         Err(error) if !calls::is_unsupported(&error) => return Err(error),
         _ => {}
     }

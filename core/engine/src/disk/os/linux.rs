@@ -114,9 +114,9 @@ pub fn link(file: &File, path: &Path) -> io::Result<()> {
 }
 
 /// Creates a file without a name in `dir`.
-pub fn open_unnamed(dir: &Path) -> io::Result<File> {
+pub fn open_unnamed(dir: &Path, mode: u32) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    options.read(true).write(true).custom_flags(libc::O_TMPFILE).open(dir)
+    options.read(true).write(true).mode(mode).custom_flags(libc::O_TMPFILE).open(dir)
 }
 
 /// Returns the offset of the first data at or after `from`, or `from` itself if the file system
@@ -146,23 +146,36 @@ pub fn populate(mapping: &MmapRaw, access: Access, start: usize, len: usize) -> 
     }
 }
 
+/// Returns true if a filter (seccomp) checks the system calls of this thread. There is no way to
+/// learn which ones it allows, and it may end the process at any other. A host can install one at
+/// any time.
+pub fn has_call_filter() -> bool {
+    // SAFETY: the request has no arguments.
+    unsafe { libc::prctl(libc::PR_GET_SECCOMP) != 0 }
+}
+
 /// Returns one bit for each `unit` bytes of a range of a mapping, which is set if they are in the
 /// page cache. The bits past the range are set. Requires: the range begins at a page and has at
 /// most 64 units, and `unit` is a power of two that is at most the size of a page.
-pub fn find_cached(mapping: &MmapRaw, range: Range<usize>, unit: usize) -> u64 {
+///
+/// Returns `None` if the system cannot be asked: systemd's `@system-service` forbids `mincore`.
+pub fn find_cached(mapping: &MmapRaw, range: Range<usize>, unit: usize) -> Option<u64> {
+    if has_call_filter() {
+        return None;
+    }
     let mut pages = [1_u8; 64];
     assert!(range.end <= mapping.len(), "the range is within the mapping");
     assert!(unit <= page_size() && range.len() <= pages.len() * unit, "each page has a byte");
     let address = mapping.as_mut_ptr().wrapping_add(range.start);
     // SAFETY: the call does not access the range, and writes one byte for each of its pages.
     if unsafe { libc::mincore(address.cast(), range.len(), pages.as_mut_ptr()) } != 0 {
-        return 0;
+        return None;
     }
     if pages == [1; 64] {
-        return u64::MAX;
+        return Some(u64::MAX);
     }
     let shift = (page_size() / unit).ilog2();
-    (0..pages.len()).map(|bit| u64::from(pages[bit >> shift] & 1) << bit).sum()
+    Some((0..pages.len()).map(|bit| u64::from(pages[bit >> shift] & 1) << bit).sum())
 }
 
 /// Starts reading exactly the missing pages of a range of a mapping.

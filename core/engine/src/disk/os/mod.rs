@@ -2,6 +2,8 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
 mod calls;
+#[cfg_attr(not(target_os = "linux"), path = "no_credentials.rs")]
+mod credentials;
 mod event;
 #[cfg(fallbacks)]
 mod fallbacks;
@@ -11,36 +13,38 @@ mod fork;
 mod label;
 #[cfg(not(fallbacks))]
 mod linux;
+mod mode;
 mod opening;
 mod owner;
 mod pages;
 mod paths;
 mod resources;
+mod rights;
 mod signals;
+mod streams;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 #[cfg(fallbacks)]
 use fallbacks as system;
 #[cfg(not(fallbacks))]
 use linux as system;
 
-pub use calls::{descriptor_limit, random_number};
+pub use calls::{descriptor_limit, effective_user, random_number};
 pub use event::{Deadline, EventFd, poll, wait_readable};
 pub use file_system::OsDisk;
 pub use fork::{CloseOnFork, process_number, without_forks};
-pub use opening::{MAX_WHOLE_FILE_BYTES, open_dir, parent_of};
-pub use owner::give_away_by_name;
-pub use paths::{PRIVATE_DIR, none_if_missing};
+pub use opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of};
 pub use resources::is_out_of_resources;
 pub use signals::without_signals;
 pub use system::EVENT_DESCRIPTORS;
 
 pub(crate) use event::timed;
-pub(crate) use fork::{ForkDelay, ReleaseOnFork, release_on_fork};
+pub(crate) use fork::{ForkDelay, UnmapOnFork};
 pub(crate) use paths::UNNAMED_PREFIX;
 pub(crate) use resources::{check_room_for_thread, ok_unless_exhausted};
 
 pub(super) use calls::{coarse_steady_ms, local_hour, steady_ms, wall_ms};
-pub(super) use pages::{detach_file, release_pages, unmap};
+pub(super) use pages::{release_pages, unmap};
 pub(super) use system::{find_cached, populate, prefer_huge_pages, request_pages};

@@ -1,80 +1,99 @@
-//! The superuser gives what it creates to the owner of the directory, as SQLite does with its
-//! journals. Otherwise one command under `sudo` would leave files that the service cannot
-//! write.
+//! Finds the user who owns a directory, without being misled by the links of other users.
 
-use std::fs::{self, File as SystemFile, Metadata, OpenOptions};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File as SystemFile, Metadata};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Gid, Uid, chownat, statat};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, readlinkat, statat};
+use rustix::io::Errno;
 
-use super::calls;
-use super::opening::{open_dir, parent_of};
+use super::calls::effective_user;
+use super::fork::CloseOnFork;
+use super::mode::STICKY;
+use super::opening::PRIVATE_DIR;
+use super::system::OPEN_INERT;
 
-/// The mode bit of directories such as `/tmp`, whose entries belong to those who create them.
-const STICKY: u32 = 0o1000;
+/// The most links that Linux follows in one path.
+const MAX_LINKS: usize = 40;
 
-/// Creates a directory, and gives it away like a file.
-pub fn create_dir(dir: &Path) -> io::Result<()> {
-    fs::create_dir(dir)?;
-    let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
-    if calls::is_root()
-        && let Ok(created) = OpenOptions::new().read(true).custom_flags(flags).open(dir)
-    {
-        give_away(&created, dir);
-    }
-    Ok(())
+/// The user and the group of a directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Owner {
+    pub user: u32,
+    pub group: u32,
 }
 
-/// If this process is root, gives `file`, which it has just created at `path`, the owner and the
-/// group of its directory. A failure is only logged: not every file system has owners.
-pub fn give_away(file: &SystemFile, path: &Path) {
-    give_away_with(path, |dir, name, owner| {
-        // The owner could have exchanged a directory of the path for a link in the meantime, to
-        // obtain a file somewhere else.
-        let created = file.metadata()?;
-        let entry = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        if created.dev() != owner.dev() || entry.st_ino != created.ino() {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        fchown(file, Some(owner.uid()), Some(owner.gid()))
-    });
+/// Where a path leads.
+pub enum Destination {
+    Directory(Metadata),
+    /// The path leads to no directory. This is the last one on the way.
+    MissingIn(Metadata),
 }
 
-/// If this process is root, gives the special file that it has just created at `path`, and that
-/// cannot be opened, the owner and the group of its directory. A failure is only logged.
-pub fn give_away_by_name(path: &Path, file_type: FileType) {
-    give_away_with(path, |dir, name, owner| {
-        // The owner could have replaced it by a link in the meantime.
-        let entry = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        if FileType::from_raw_mode(entry.st_mode) != file_type || entry.st_nlink != 1 {
-            return Err(io::ErrorKind::NotFound.into());
+/// Returns the owner of the store at the absolute path `root`, unless that is root. A new store
+/// will belong to the owner of the directory in which it is created.
+pub fn of_store(root: &Path) -> io::Result<Option<Owner>> {
+    let found = match follow(root)? {
+        // The store of a user can be in a mount point that belongs to root.
+        Destination::Directory(found) if found.uid() == 0 => {
+            fs::symlink_metadata(root.join(PRIVATE_DIR)).unwrap_or(found)
         }
-        let user = Uid::from_raw(owner.uid());
-        let group = Gid::from_raw(owner.gid());
-        Ok(chownat(dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?)
-    });
+        Destination::MissingIn(parent) if parent.mode() & STICKY != 0 => return Ok(None),
+        Destination::Directory(found) | Destination::MissingIn(found) => found,
+    };
+    if found.uid() == 0 {
+        return Ok(None);
+    }
+    Ok(Some(Owner { user: found.uid(), group: found.gid() }))
 }
 
-/// If `path` is to be given away, calls `change_owner` with its open directory, its name, and the
-/// metadata of the directory.
-fn give_away_with(
-    path: &Path,
-    change_owner: impl FnOnce(&SystemFile, &Path, &Metadata) -> io::Result<()>,
-) {
-    if !calls::is_root() {
-        return;
-    }
-    let outcome = open_dir(parent_of(path)).and_then(|dir| {
-        let owner = dir.metadata()?;
-        if owner.uid() == 0 || owner.mode() & STICKY != 0 {
-            return Ok(());
+/// Follows an absolute path. Fails if it has a link that belongs neither to root, nor to the user
+/// of this process, nor to the owner of the destination.
+///
+/// Each step starts at an open directory, so that no directory can be replaced after its check.
+pub fn follow(path: &Path) -> io::Result<Destination> {
+    debug_assert!(path.is_absolute(), "the path starts at the top");
+    let mut dir = enter(CWD, OsStr::new("/"))?;
+    let mut names: Vec<OsString> = path.iter().rev().map(OsStr::to_owned).collect();
+    let mut link_owners = Vec::new();
+    let mut is_missing = false;
+    while let Some(name) = names.pop() {
+        let entry = match statat(&*dir, &name, AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => None,
+            entry => Some(entry?),
+        };
+        match entry.map(|entry| (FileType::from_raw_mode(entry.st_mode), entry.st_uid)) {
+            Some((FileType::Directory, _)) => dir = enter(&*dir, &name)?,
+            Some((FileType::Symlink, _)) if link_owners.len() == MAX_LINKS => {
+                return Err(Errno::LOOP.into());
+            }
+            Some((FileType::Symlink, user)) => {
+                link_owners.push(user);
+                let target = readlinkat(&*dir, &name, Vec::new())?;
+                let target = Path::new(OsStr::from_bytes(target.as_bytes()));
+                names.extend(target.iter().rev().map(OsStr::to_owned));
+            }
+            _ => {
+                is_missing = true;
+                break;
+            }
         }
-        let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-        change_owner(&dir, Path::new(name), &owner)
-    });
-    if let Err(error) = outcome {
-        log::debug!("cannot give {} to the owner of its directory: {error}", path.display());
     }
+    let found = dir.metadata()?;
+    let trusted = [0, effective_user(), found.uid()];
+    if let Some(user) = link_owners.iter().find(|user| !trusted.contains(user)) {
+        let owner = found.uid();
+        let text = format!("a symbolic link of user {user} leads to a directory of user {owner}");
+        return Err(io::Error::other(text));
+    }
+    Ok(if is_missing { Destination::MissingIn(found) } else { Destination::Directory(found) })
+}
+
+fn enter(parent: impl AsFd, name: &OsStr) -> io::Result<CloseOnFork<SystemFile>> {
+    let flags = OPEN_INERT | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    CloseOnFork::new(|| Ok(openat(parent, name, flags, Mode::empty())?.into()))
 }

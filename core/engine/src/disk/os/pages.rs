@@ -31,18 +31,6 @@ pub fn release_pages(mapping: &MmapRaw, start: usize, len: usize) {
     }
 }
 
-/// Replaces the pages of a mapping by inaccessible ones, so that it no longer keeps its file.
-///
-/// # Safety
-/// The memory must never be accessed again.
-pub unsafe fn detach_file(mapping: &MmapRaw) {
-    let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-    let address = mapping.as_mut_ptr().cast();
-    // SAFETY: the range is exactly the mapping, which is not used any more. A failure only leaves
-    // the file mapped.
-    unsafe { libc::mmap(address, mapping.len(), libc::PROT_NONE, flags, -1, 0) };
-}
-
 /// Unmaps all `mappings`. Each system call interrupts all processors that run this process, so
 /// adjacent mappings are unmapped together.
 pub fn unmap(mappings: impl Iterator<Item = MmapRaw>) {

@@ -4,46 +4,35 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::opening::{create_new, open_dir, parent_of};
-use super::{calls, owner};
-use crate::disk::access::is_missing;
+use super::calls;
+use super::mode::Mode;
+use super::opening::{open_dir, parent_of};
 
-/// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
-/// directory has one only if it is needed. RocketMQ 5 ignores it.
-/// RocketMQ 4.9 refuses a log directory that contains any directory, so there it is created only if
-/// the file system offers no alternative.
-pub const PRIVATE_DIR: &str = ".spanlog";
-
-/// Prefix of the temporary names of unnamed files in [`PRIVATE_DIR`], on file systems without
-/// `O_TMPFILE`. A file with this prefix at startup was left by a killed process. The process that
-/// holds the store's lock may remove it.
+/// Prefix of the temporary names of unnamed files in the private directory, on file systems
+/// without `O_TMPFILE`. A file with this prefix at startup was left by a killed process. The
+/// process that holds the store's lock may remove it.
 pub(crate) const UNNAMED_PREFIX: &str = "unnamed-";
-
-/// Turns a "not found" error into `None`. This includes paths that lead through a regular file.
-pub fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
-    match outcome {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if is_missing(&error) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
 
 /// Creates missing directories from the top. Each name is made durable before the next directory is
 /// created.
-pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
-    make_dir_with(dir, sync_dir)
+pub(super) fn make_dir(dir: &Path, mode: Mode) -> io::Result<()> {
+    make_dir_with(dir, mode, sync_dir)
 }
 
 /// Creates missing directories from the top, and calls `created_in` with the parent of each.
-pub(super) fn make_dir_with(dir: &Path, created_in: fn(&Path) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn make_dir_with(
+    dir: &Path,
+    mode: Mode,
+    created_in: fn(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
     let parent = parent_of(dir);
     if parent != dir {
-        make_dir_with(parent, created_in)?;
+        make_dir_with(parent, mode, created_in)?;
     }
-    match owner::create_dir(dir) {
+    match mode.create_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         outcome => outcome?,
     }
@@ -60,10 +49,11 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Writes a temporary file in the same directory, makes it durable and renames it to `path`.
-pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn replace(path: &Path, bytes: &[u8], mode: Mode) -> io::Result<()> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
     let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
-    let outcome = write_durably(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
+    let outcome =
+        write_durably(&temporary, bytes, mode).and_then(|()| fs::rename(&temporary, path));
     if outcome.is_err() {
         // Ignore errors here: the first error is the one to report.
         let _ = fs::remove_file(&temporary);
@@ -72,11 +62,17 @@ pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_dir(parent_of(path))
 }
 
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_durably(path: &Path, bytes: &[u8], mode: Mode) -> io::Result<()> {
     calls::check_length(bytes.len() as u64)?;
-    let mut file = create_new(path)?;
-    owner::give_away(&file, path);
-    file.write_all(bytes)?;
+    let file = match mode.create_file(path) {
+        // A killed process or an attacker has left it. It is not written to.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            remove(path)?;
+            mode.create_file(path)?
+        }
+        created => created?,
+    };
+    (&*file).write_all(bytes)?;
     file.sync_all()
 }
 

@@ -13,6 +13,7 @@ use rustix::event::PollFlags;
 
 use super::file::OsFile;
 use super::file_system::{list, space_of};
+use super::mode::Mode;
 use super::opening::MAX_WHOLE_FILE_BYTES;
 use super::paths::{make_dir, rename_no_replace};
 use super::*;
@@ -113,7 +114,7 @@ fn zero_works_without_file_system_support() {
 }
 
 fn check_zeroing(dir: &Path, reserves: bool) {
-    let file = OsFile::create(dir, 3 * MIB).unwrap();
+    let file = OsFile::create(&Arc::default(), dir, 3 * MIB).unwrap();
     file.reserve().unwrap();
     assert_eq!(file.is_reserved(), reserves);
     file.write_at(0, &vec![7; 3 * MIB as usize]).unwrap();
@@ -144,7 +145,7 @@ fn labels_fall_back_to_a_file_without_extended_attributes() {
 fn an_extended_attribute_overrides_a_label_in_a_file() {
     let disk = OsDisk::new();
     let dir = temporary();
-    label::set_in_file(dir.path(), b"moved here").unwrap();
+    label::set_in_file(dir.path(), b"moved here", Mode::Umask).unwrap();
     assert_eq!(disk.label(dir.path()).unwrap().as_deref(), Some("moved here"));
     disk.set_label(dir.path(), Some("newer")).unwrap();
     assert_eq!(disk.label(dir.path()).unwrap().as_deref(), Some("newer"));
@@ -152,7 +153,7 @@ fn an_extended_attribute_overrides_a_label_in_a_file() {
     disk.set_label(dir.path(), None).unwrap();
     assert_eq!(disk.label(dir.path()).unwrap(), None);
     assert!(dir.path().join(".spanlog/other").exists());
-    label::set_in_file(dir.path(), b"\xFF").unwrap();
+    label::set_in_file(dir.path(), b"\xFF", Mode::Umask).unwrap();
     assert_eq!(kind_of(disk.label(dir.path())), ErrorKind::Corrupt);
 }
 
@@ -272,8 +273,8 @@ fn a_killed_process_releases_its_lock() {
 fn temporary_names_are_removed_without_o_tmpfile() {
     let dir = temporary();
     let private = dir.path().join(PRIVATE_DIR);
-    let one = OsFile::create_temporary(dir.path(), 4096).unwrap();
-    let two = OsFile::create_temporary(dir.path(), 4096).unwrap();
+    let one = OsFile::create_temporary(&Arc::default(), dir.path(), 4096).unwrap();
+    let two = OsFile::create_temporary(&Arc::default(), dir.path(), 4096).unwrap();
     let names: Vec<Entry> = list(&private).unwrap();
     assert!(names.iter().all(|entry| entry.name.starts_with(UNNAMED_PREFIX)), "{names:?}");
     assert_eq!(names.len(), 2);
@@ -285,7 +286,7 @@ fn temporary_names_are_removed_without_o_tmpfile() {
     drop((one, two));
     assert!(!private.exists());
     assert_eq!(&fs::read(dir.path().join("a")).unwrap()[..3], b"one");
-    let missing = OsFile::create_temporary(&private, 1);
+    let missing = OsFile::create_temporary(&Arc::default(), &private, 1);
     assert_eq!(kind_of(missing), ErrorKind::Io);
 }
 
@@ -421,7 +422,7 @@ fn unreadable_bytes_are_reported_as_errors() {
 #[test]
 fn a_failed_map_names_the_address_space_limit() {
     let dir = temporary();
-    let file = OsFile::create(dir.path(), 12 << 40).unwrap();
+    let file = OsFile::create(&Arc::default(), dir.path(), 12 << 40).unwrap();
     let maps: Result<Vec<Arc<Map>>> = (0..12).map(|_| file.map(Access::Read)).collect();
     let error = maps.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Io);
@@ -434,11 +435,11 @@ fn a_failed_map_names_the_address_space_limit() {
 fn unmapping_many_maps_keeps_those_in_use() {
     let dir = temporary();
     let path = dir.path().join("maps");
-    let file = OsFile::create(dir.path(), 8192).unwrap();
+    let file = OsFile::create(&Arc::default(), dir.path(), 8192).unwrap();
     file.link(&path).unwrap();
     file.write_at(0, b"here").unwrap();
     // Maps of the first handle are listed under a temporary name, so open the file again.
-    let file = OsFile::open(&path, Access::Read).unwrap();
+    let file = OsFile::open(&Arc::default(), &path, Access::Read).unwrap();
     let count = || {
         let maps = fs::read_to_string("/proc/self/maps").unwrap();
         maps.lines().filter(|line| line.ends_with(path.to_str().unwrap())).count()
@@ -456,7 +457,7 @@ fn unmapping_many_maps_keeps_those_in_use() {
 #[ignore = "uses up all maps of its process: the next test runs it in a separate process"]
 fn exhaust_maps() {
     let dir = temporary();
-    let file = OsFile::create(dir.path(), 4096).unwrap();
+    let file = OsFile::create(&Arc::default(), dir.path(), 4096).unwrap();
     let mut maps = Vec::with_capacity(1 << 20);
     let error = loop {
         match file.map(Access::Read) {
@@ -492,7 +493,7 @@ const BATCHES: u64 = 32;
 fn copy_batches_until_killed() {
     let mut path = String::new();
     io::stdin().read_line(&mut path).unwrap();
-    let file = OsFile::open(Path::new(path.trim()), Access::Write).unwrap();
+    let file = OsFile::open(&Arc::default(), Path::new(path.trim()), Access::Write).unwrap();
     let map = file.map(Access::Write).unwrap();
     map.populate(0..BATCHES * MIB, Access::Write).unwrap();
     let mut writer = map.writer().unwrap();
@@ -507,7 +508,7 @@ fn a_batch_whose_copy_was_killed_starts_with_zeros() {
     for round in 0..8 {
         let dir = temporary();
         let path = dir.path().join("a");
-        let file = OsFile::create(dir.path(), BATCHES * MIB).unwrap();
+        let file = OsFile::create(&Arc::default(), dir.path(), BATCHES * MIB).unwrap();
         file.reserve().unwrap();
         file.link(&path).unwrap();
         let mut child = batches_copied_to(&path);
@@ -555,7 +556,7 @@ fn space_is_plausible_for_inconsistent_file_system_numbers() {
 fn relative_paths_are_supported() {
     assert_eq!(parent_of(Path::new("a")), Path::new("."));
     assert_eq!(parent_of(Path::new("/")), Path::new("/"));
-    make_dir(Path::new(".")).unwrap();
+    make_dir(Path::new("."), Mode::Umask).unwrap();
     let stat = OsDisk::new().stat(Path::new(".")).unwrap().unwrap();
     assert!(stat.canonical.is_absolute());
     let none = PathBuf::from("..");
@@ -583,28 +584,4 @@ fn sync_updates_the_modification_time() {
     assert!(is_changed(&|| file.sync()));
     writer.put(0, b"and again");
     assert!(is_changed(&|| file.sync_range(&map, 0..4096)));
-}
-
-#[test]
-#[allow(clippy::print_stdout)]
-fn root_gives_away_a_socket_but_no_file_in_its_place() {
-    let dir = temporary();
-    if !calls::is_root() || std::os::unix::fs::chown(dir.path(), Some(1234), Some(5678)).is_err() {
-        println!("skipped: no permission to change the owner of a directory");
-        return;
-    }
-    let owner_of =
-        |path: &Path| fs::metadata(path).map(|found| (found.uid(), found.gid())).unwrap();
-    let socket = dir.path().join("socket");
-    let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
-    give_away_by_name(&socket, rustix::fs::FileType::Socket);
-    assert_eq!(owner_of(&socket), (1234, 5678));
-
-    let elsewhere = temporary();
-    let secret = elsewhere.path().join("secret");
-    fs::write(&secret, b"").unwrap();
-    fs::remove_file(&socket).unwrap();
-    fs::hard_link(&secret, &socket).unwrap();
-    give_away_by_name(&socket, rustix::fs::FileType::Socket);
-    assert_eq!(owner_of(&secret).0, 0);
 }

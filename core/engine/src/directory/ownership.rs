@@ -1,0 +1,185 @@
+//! Decides whether a store may change a directory. Both have to say so: the store by its registry
+//! or by a symbolic link, and the directory by its label or by its place in the root. The files of
+//! a store can name any path, so they prove nothing by themselves.
+
+use std::path::{Path, PathBuf};
+
+use super::registry::{link_label, parse_label, root_of_label, root_of_link_label};
+use super::root::{default_directory, read_registry, registry_path};
+use crate::disk::{
+    Disk, EntryKind, PRIVATE_DIR, is_out_of_resources, ok_unless_exhausted, store_dir_exists,
+};
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::{CHECKPOINT, KEYS, LOCK, QUEUES, SAVED, StoreFile, private_dir};
+
+/// The directories in the root that an operator may move to another disk and replace by a link.
+const MOVABLE: [&str; 3] = [PRIVATE_DIR, QUEUES, KEYS];
+
+/// Returns an error unless the store at `root` may change the segment directory `dir`.
+/// `is_requested` is true if the caller has named it, which stands in for a missing label.
+///
+/// A directory whose label names a root that no longer has the store is accepted: the store was
+/// moved.
+///
+/// # Errors
+/// `Foreign`, with the root to which the directory belongs if that is known.
+pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: bool) -> Result<()> {
+    let dir = &disk.stat(dir)?.map_or(dir.to_owned(), |stat| stat.canonical);
+    let label = disk.label(dir)?.unwrap_or_default();
+    let ids = parse_label(&label);
+    if ids.is_none() && is_requested {
+        return Ok(());
+    }
+    if ids.is_none() && !dir.starts_with(root) {
+        let text = "the directory is registered but has no label of the store; if it belongs to \
+                    the store, pass it as one of the directories";
+        return Err(Error::new(ErrorKind::Foreign, text).at(dir));
+    }
+    let Some(((store, _), named)) = ids.zip(root_of_label(&label)) else {
+        return refuse_other_root(disk, root, dir);
+    };
+    if is_same(disk, &named, root)? {
+        return Ok(());
+    }
+    let is_still_used = match read_registry(disk, &named) {
+        Ok(Some(other)) if other.store == store => {
+            // A copy of the directory keeps its label.
+            !dir.starts_with(root) || other.directories.iter().any(|listed| listed.path == *dir)
+        }
+        Ok(_) => false,
+        // The root may be private or damaged.
+        Err(error) if !is_out_of_resources(&error) => true,
+        Err(error) => return Err(error),
+    };
+    if is_still_used { Err(belongs_to(&named, dir)) } else { Ok(()) }
+}
+
+/// Returns true if `dir` belongs to the store at `root`, as far as that shows without a registry.
+pub fn is_labeled_for(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<bool> {
+    let label = disk.label(dir)?.unwrap_or_default();
+    Ok(dir.starts_with(root) || root_of_label(&label).is_some_and(|owner| owner == root))
+}
+
+/// Checks the symbolic links that the canonical path `root` has in place of directories, and labels
+/// their targets, so that no other store can use them. With `adopt`, any target is taken over.
+///
+/// # Errors
+/// `Foreign` if a target belongs to another store or program; `Invalid` for a link at a lower
+/// level; or an error of [`Disk::prepare_dir`].
+pub fn claim_links(disk: &dyn Disk, root: &Path, adopt: bool) -> Result<()> {
+    if !adopt && let Some(target) = link_target(disk, &default_directory(root))? {
+        refuse_other_root(disk, root, &target)?;
+    }
+    let label = link_label(root);
+    for name in MOVABLE {
+        let link = root.join(name);
+        let Some(target) = link_target(disk, &link)? else { continue };
+        let old = disk.label(&target)?;
+        if old.as_ref() == Some(&label) {
+            continue;
+        }
+        if !adopt {
+            refuse_other_root(disk, root, &target)?;
+            refuse_claimed(disk, root, &target, old.as_deref())?;
+            refuse_other_files(disk, root, &link)?;
+        }
+        disk.prepare_dir(&link)?;
+        disk.set_label(&target, Some(&label))?;
+    }
+    for name in [QUEUES, SAVED] {
+        store_dir_exists(disk, &private_dir(root).join(name), 1)?;
+    }
+    Ok(())
+}
+
+/// Returns the directory to which `path` leads, if it is a link. Requires: its parent is canonical.
+fn link_target(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
+    let Some(stat) = disk.stat(path)? else { return Ok(None) };
+    let is_link = stat.kind == EntryKind::Directory && stat.canonical != path;
+    Ok(is_link.then_some(stat.canonical))
+}
+
+/// Fails if the nearest root around `dir`, of spanlog or of RocketMQ, is not `root`.
+fn refuse_other_root(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<()> {
+    for above in dir.ancestors().skip(1) {
+        if above == root {
+            break;
+        }
+        if is_other_root(disk, root, above)? {
+            return if is_same(disk, above, root)? { Ok(()) } else { Err(belongs_to(above, dir)) };
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if `dir` is a root, and not just the place to which `.spanlog` of `root` was moved.
+fn is_other_root(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<bool> {
+    if disk.stat(&registry_path(dir))?.is_none() {
+        let has_lock = disk.stat(&dir.join(LOCK))?.is_some();
+        return Ok(has_lock && disk.stat(&dir.join(CHECKPOINT))?.is_some());
+    }
+    let is_ours = is_same(disk, &private_dir(dir), &private_dir(root))?;
+    Ok(!is_ours || disk.stat(&dir.join(LOCK))?.is_some())
+}
+
+/// Fails if the `label` of the target of a link shows that it has another use.
+fn refuse_claimed(disk: &dyn Disk, root: &Path, target: &Path, label: Option<&str>) -> Result<()> {
+    let Some(label) = label else { return Ok(()) };
+    let Some(named) = root_of_link_label(label) else {
+        let text = "a symbolic link in the root leads to a segment directory";
+        return Err(Error::new(ErrorKind::Foreign, text).at(target));
+    };
+    for name in MOVABLE {
+        if is_same(disk, &named.join(name), target)? && !is_same(disk, &named, root)? {
+            return Err(belongs_to(&named, target));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if there is a file below `link` that a store would not have there.
+fn refuse_other_files(disk: &dyn Disk, root: &Path, link: &Path) -> Result<()> {
+    let mut dirs = vec![link.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in disk.list(&dir)? {
+            let path = dir.join(&entry.name);
+            if ["lost+found", PRIVATE_DIR].contains(&entry.name.as_str()) {
+                continue;
+            }
+            if entry.kind == EntryKind::Directory {
+                dirs.push(path);
+            } else if !is_store_file(root, &path) {
+                let text = "a symbolic link in the root leads to a directory with other files; if \
+                            it belongs to the store, take it over with the option `adopt`";
+                return Err(Error::new(ErrorKind::Foreign, text).at(&path));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_store_file(root: &Path, path: &Path) -> bool {
+    let Some(file) = StoreFile::below(root, path) else { return false };
+    // Only the number of its directory tells the file of a consume queue from a segment.
+    let dir = path.parent().and_then(Path::file_name).unwrap_or_default();
+    file.depth() == 0 || dir.to_string_lossy().parse::<u32>().is_ok()
+}
+
+/// Returns true if both paths lead to the same directory.
+fn is_same(disk: &dyn Disk, one: &Path, other: &Path) -> Result<bool> {
+    if one == other {
+        return Ok(true);
+    }
+    let Some(one) = ok_unless_exhausted(disk.stat(one))?.flatten() else { return Ok(false) };
+    let Some(other) = disk.stat(other)? else { return Ok(false) };
+    Ok(one.device == other.device && one.inode == other.inode)
+}
+
+fn belongs_to(other: &Path, dir: &Path) -> Error {
+    let text = format!(
+        "the directory belongs to the store {}; if this store is a copy of it, open the copy \
+         read-only, or take over the directory with the option `adopt`",
+        other.display()
+    );
+    Error::new(ErrorKind::Foreign, text).at(dir)
+}

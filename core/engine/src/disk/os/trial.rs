@@ -1,0 +1,59 @@
+//! Tries out a directory before a store relies on it.
+
+use std::io;
+use std::path::Path;
+
+use super::calls::random_number;
+use super::opening::PRIVATE_DIR;
+use super::paths::UNNAMED_PREFIX;
+use super::resources::is_out_of_resources;
+use crate::base::watermark::Published;
+use crate::disk::{Access, Disk, PAGE_BYTES, is_denied};
+use crate::error::{Error, ErrorKind, Result};
+
+const SAMPLE: &[u8] = b"spanlog";
+
+/// Does with a small file in `dir` what a store does with its files, except for flushing it.
+/// A full or read-only disk passes, because a store copes with both.
+pub fn try_out(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let private = dir.join(PRIVATE_DIR);
+    let had_private = disk.stat(&private)?.is_some();
+    // The next opening removes files with this prefix if the process is killed.
+    let first = private.join(format!("{UNNAMED_PREFIX}{:x}", random_number()));
+    let second = first.with_extension("renamed");
+    let outcome = use_file(disk, dir, &first, &second);
+    let _ = disk.remove(&first);
+    if !had_private {
+        let _ = disk.remove(&private);
+    }
+    let Err(error) = outcome else { return Ok(()) };
+    if error.kind() == ErrorKind::Full || disk.is_read_only(dir) {
+        return Ok(());
+    }
+    if is_denied(&error) || is_out_of_resources(&error) {
+        return Err(error.at(dir));
+    }
+    let advice = "a store needs a working file system that can map and rename files, such as ext4 \
+                  or XFS; one in user space (FUSE) must have its page cache turned on";
+    Err(error.at(dir).with_advice(advice))
+}
+
+fn use_file(disk: &dyn Disk, dir: &Path, first: &Path, second: &Path) -> Result<()> {
+    let file = disk.create_reserved(dir, PAGE_BYTES)?;
+    file.write_at(0, &[0; SAMPLE.len()])?;
+    let map = file.map(Access::Write)?;
+    map.populate(0..PAGE_BYTES, Access::Read)?;
+    file.write_at(0, SAMPLE)?;
+    map.populate(0..PAGE_BYTES, Access::Read)?;
+    if map.bytes(0..SAMPLE.len() as u64, Published::all()) != Some(SAMPLE) {
+        let stale = io::Error::other("the mapping does not show what was written to the file");
+        return Err(Error::io("map file", dir, stale));
+    }
+    disk.make_dir_unsynced(&dir.join(PRIVATE_DIR))?;
+    file.link(first)?;
+    disk.rename(first, second)?;
+    // Some file systems keep a hidden name for a file that is removed while it is open.
+    drop(map);
+    drop(file);
+    disk.remove(second)
+}

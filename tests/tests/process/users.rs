@@ -1,0 +1,289 @@
+//! The rules of SECURITY.md for the users of one machine. Requires root; skipped otherwise.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+use spanlog::config::DirectoryOptions;
+use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
+use spanlog_tests::fork::succeeds_in_child;
+use spanlog_tests::mounts::{Mount, mounted};
+use tempfile::TempDir;
+
+const ROOT: u32 = 0;
+const SERVICE: u32 = 61_011;
+const STRANGER: u32 = 61_012;
+
+/// The primary group of all these users.
+const STAFF: u32 = 61_010;
+
+/// A file system with the directory `home` of the service, which all users can read.
+struct Machine {
+    mount: Mount,
+    _dir: TempDir,
+}
+
+impl Machine {
+    fn new() -> Option<Self> {
+        // Other users may not be able to reach $TMPDIR.
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
+        let mount = mounted("users", Mount::tmpfs(dir.path(), 256 << 20))?;
+        set_mode(dir.path(), 0o755);
+        let machine = Self { mount, _dir: dir };
+        machine.create_dir("home", SERVICE, STAFF, 0o755);
+        Some(machine)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.mount.dir().join(name)
+    }
+
+    fn create_dir(&self, name: &str, user: u32, group: u32, mode: u32) -> PathBuf {
+        let dir = self.path(name);
+        fs::create_dir(&dir).unwrap();
+        chown(&dir, Some(user), Some(group)).unwrap();
+        set_mode(&dir, mode);
+        dir
+    }
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// Runs `work` in a process of `user`.
+#[track_caller]
+fn run_as(user: u32, umask: libc::mode_t, work: impl FnOnce()) {
+    let group = if user == ROOT { 0 } else { STAFF };
+    assert!(succeeds_in_child(|| {
+        // SAFETY: the call reads one number.
+        assert_eq!(unsafe { libc::setgroups(1, &raw const group) }, 0);
+        // SAFETY: the call takes a plain number.
+        assert_eq!(unsafe { libc::setgid(group) }, 0);
+        // SAFETY: the call takes a plain number.
+        assert_eq!(unsafe { libc::setuid(user) }, 0);
+        // SAFETY: the call takes a plain number.
+        unsafe { libc::umask(umask) };
+        work();
+        true
+    }));
+}
+
+fn options() -> Options {
+    Options::new().segment_size(1 << 16).queue_file_size(2000).shared(true)
+}
+
+fn open(root: &Path) -> Store {
+    Store::open(root, options()).unwrap()
+}
+
+/// Creates segments, a consume queue and entries of the key index.
+fn fill(store: &Store, topic: &str) {
+    for _ in 0..3 {
+        store.append(&Message::new(topic, 0, &[7; 40_000]).keys(&["key"])).unwrap();
+    }
+}
+
+/// Returns everything below `dir`.
+fn below(dir: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(below(&path));
+        }
+        found.push(path);
+    }
+    found
+}
+
+/// Returns the users, groups and modes that occur below `dir`.
+fn permissions(dir: &Path) -> BTreeSet<(u32, u32, u32)> {
+    let all = below(dir).into_iter().map(|path| path.metadata().unwrap());
+    all.map(|found| (found.uid(), found.gid(), found.mode() & 0o7777)).collect()
+}
+
+#[test]
+fn other_users_can_neither_read_nor_lock_any_part_of_a_new_store() {
+    let Some(machine) = Machine::new() else { return };
+    let root = machine.create_dir("home/store", SERVICE, STAFF, 0o755);
+    let disk = machine.create_dir("home/disk", SERVICE, STAFF, 0o777);
+    run_as(SERVICE, 0, || {
+        let options = options().directory(&disk).directory(machine.path("home/new"));
+        fill(&Store::open(&root, options).unwrap(), "orders");
+        let options = QueueOptions::new().segment_size(1 << 16);
+        Queue::open(machine.path("home/queue"), options).unwrap().push(b"tea").unwrap();
+    });
+    let paths = below(&machine.path("home"));
+    run_as(STRANGER, 0, || {
+        for path in &paths {
+            assert!(File::open(path).is_err(), "{path:?}");
+            assert!(File::create(path.join("new")).is_err(), "{path:?}");
+        }
+    });
+}
+
+#[test]
+fn a_directory_with_other_files_keeps_its_mode() {
+    let Some(machine) = Machine::new() else { return };
+    let disk = machine.create_dir("disk", ROOT, 0, 0o755);
+    fs::write(disk.join("letter.txt"), "").unwrap();
+    Store::open(machine.path("store"), options().directory(&disk)).unwrap();
+    assert_eq!(disk.metadata().unwrap().mode() & 0o777, 0o755);
+}
+
+#[test]
+fn new_files_get_the_mode_of_the_store_whatever_the_umask_is() {
+    for (dir_mode, umask) in [(0o700, 0), (0o750, 0), (0o755, 0o077), (0o2770, 0o077)] {
+        let Some(machine) = Machine::new() else { return };
+        let root = machine.path("home/store");
+        let file_mode = dir_mode & 0o666;
+        run_as(SERVICE, 0o022, || fill(&open(&root), "orders"));
+        for path in below(&machine.path("home")) {
+            set_mode(&path, if path.is_dir() { dir_mode } else { file_mode });
+        }
+        run_as(ROOT, umask, || {
+            let store = open(&root);
+            fill(&store, "another");
+            store.add_directory(&DirectoryOptions::new(machine.path("home/disk"))).unwrap();
+            store.drain(root.join("commitlog")).unwrap();
+            let socket = root.join(".spanlog/socket").metadata().unwrap();
+            assert_eq!((socket.uid(), socket.mode() & 0o777), (SERVICE, file_mode));
+        });
+        let expected = [dir_mode, file_mode].map(|mode| (SERVICE, STAFF, mode));
+        assert_eq!(permissions(&machine.path("home")), expected.into(), "{dir_mode:o}");
+    }
+}
+
+#[test]
+fn the_rights_of_the_group_of_a_store_do_not_pass_to_another_group() {
+    let Some(machine) = Machine::new() else { return };
+    let root = machine.create_dir("home/store", SERVICE, STAFF + 9, 0o2750);
+    let options = options().directory(machine.path("home/disk"));
+    run_as(SERVICE, 0o022, || fill(&Store::open(&root, options).unwrap(), "orders"));
+    assert_eq!(permissions(&machine.path("home/disk")), [(SERVICE, STAFF, 0o600)].into());
+}
+
+#[test]
+fn a_client_cannot_make_an_owner_of_root_write_elsewhere() {
+    let Some(machine) = Machine::new() else { return };
+    // After `chown USER`, the store is still in the group of root.
+    let root = machine.create_dir("store", SERVICE, 0, 0o700);
+    let protected = machine.create_dir("protected", ROOT, 0, 0o775);
+    run_as(ROOT, 0o022, || {
+        let _owner = open(&root);
+        run_as(SERVICE, 0o022, || {
+            let client = open(&root);
+            for dir in [protected.clone(), protected.join("new")] {
+                let error = client.add_directory(&DirectoryOptions::new(dir)).unwrap_err();
+                assert!(error.message().contains("root acts as user"), "{error}");
+            }
+            let error = client.join_group(&Options::new()).unwrap_err();
+            assert!(error.message().contains("rights of another user"), "{error}");
+            client.add_directory(&DirectoryOptions::new(machine.path("home/disk"))).unwrap();
+        });
+    });
+    assert!(below(&protected).is_empty());
+}
+
+#[test]
+fn a_member_of_the_group_cannot_make_the_owner_use_its_other_directories() {
+    let Some(machine) = Machine::new() else { return };
+    let shared = machine.create_dir("shared", ROOT, STAFF, 0o2770);
+    let protected = machine.create_dir("protected", ROOT, 0, 0o700);
+    let open_queue =
+        || Queue::open(shared.join("queue"), QueueOptions::new().shared(true)).unwrap();
+    run_as(ROOT, 0o002, || {
+        let _owners = (open(&shared.join("store")), open_queue());
+        run_as(STRANGER, 0o022, || {
+            let client = open(&shared.join("store"));
+            fill(&client, "orders");
+            for outcome in [
+                client.add_directory(&DirectoryOptions::new(&protected)),
+                client.configure(&Options::new().directory(&protected)).map(drop),
+                client.restore(&protected).map(drop),
+                open_queue().configure(&QueueOptions::new().directory(&protected)).map(drop),
+            ] {
+                let error = outcome.unwrap_err();
+                assert!(error.message().contains("rights of another user"), "{error}");
+            }
+        });
+    });
+}
+
+#[test]
+fn links_in_the_store_of_a_user_do_not_lead_root_elsewhere() {
+    for name in ["commitlog", "consumequeue", "index", ".spanlog", ".spanlog/saved"] {
+        let Some(machine) = Machine::new() else { return };
+        let root = machine.path("home/store");
+        let protected = machine.create_dir("protected", ROOT, 0, 0o755);
+        run_as(SERVICE, 0o022, || fill(&open(&root), "orders"));
+        // The user can also do this after all checks of the opening.
+        let store = open(&root);
+        let _ = fs::rename(root.join(name), machine.path("home/old"));
+        symlink(&protected, root.join(name)).unwrap();
+        lchown(root.join(name), Some(SERVICE), None).unwrap();
+        let _ = store.append(&Message::new("another", 0, &[7; 40_000]).keys(&["key"]));
+        drop(store);
+        drop(Store::open(&root, options().adopt(true)));
+        assert_eq!(below(&protected), [] as [PathBuf; 0], "{name}");
+    }
+}
+
+#[test]
+fn root_does_not_follow_the_link_of_a_user_to_the_store_of_another() {
+    let Some(machine) = Machine::new() else { return };
+    let victim = machine.path("store");
+    fill(&open(&victim), "orders");
+    run_as(SERVICE, 0o022, || {
+        symlink("../store", machine.path("home/store")).unwrap();
+        symlink("..", machine.path("home/parent")).unwrap();
+    });
+    for name in ["home/store", "home/parent/store"] {
+        let error = Store::destroy(machine.path(name), &Options::new()).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Io, "{error}");
+    }
+    assert_eq!(open(&victim).segments().unwrap().len(), 3);
+}
+
+/// This is how the host sees the volume of a container.
+#[test]
+fn root_can_use_a_store_that_its_owner_cannot_reach() {
+    let Some(machine) = Machine::new() else { return };
+    machine.create_dir("volumes", ROOT, 0, 0o700);
+    let volume = machine.create_dir("volumes/data", SERVICE, STAFF, 0o755);
+    let root = volume.join("store");
+    fill(&open(&root), "orders");
+    fill(&open(&root), "another");
+    assert_eq!(permissions(&volume), [(SERVICE, STAFF, 0o600), (SERVICE, STAFF, 0o700)].into());
+    Store::destroy(&root, &Options::new()).unwrap();
+    assert!(!root.join("commitlog").exists());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn acting_for_the_owner_leaves_the_host_as_it_was() {
+    let Some(machine) = Machine::new() else { return };
+    let identity = || {
+        let status = fs::read_to_string("/proc/thread-self/status").unwrap();
+        let names = ["Uid", "Gid", "Groups", "CapEff"];
+        status
+            .lines()
+            .filter(|line| names.iter().any(|name| line.starts_with(name)))
+            .collect::<String>()
+    };
+    run_as(ROOT, 0o022, || {
+        let before = identity();
+        // SAFETY: the request takes a plain number.
+        unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) };
+        fill(&open(&machine.path("home/store")), "orders");
+        assert_eq!(identity(), before);
+        let mut signal = 0;
+        // SAFETY: the request writes one number.
+        unsafe { libc::prctl(libc::PR_GET_PDEATHSIG, &raw mut signal) };
+        assert_eq!(signal, libc::SIGKILL);
+        // SAFETY: the request has no arguments.
+        assert_eq!(unsafe { libc::prctl(libc::PR_GET_DUMPABLE) }, 1, "core dumps stay enabled");
+    });
+}

@@ -1,14 +1,14 @@
 //! `spanlog copy`: copies a store to other directories, or updates an earlier copy.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::disk::OsDisk;
+use spanlog::disk::{Disk, OsDisk};
 use spanlog::repair::{StoreCopy, Verification};
-use spanlog::{ErrorKind, Options, Position, Store, quantity};
+use spanlog::{Error, ErrorKind, Options, Position, Store, quantity};
 
 use crate::directory;
 use crate::failure::{Failure, Outcome};
@@ -57,11 +57,7 @@ pub struct CopyArgs {
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
     let options = args.options(&source.options())?.deliver(false);
-    // The copy is private, and the owner of the source has to read it in a restore.
-    OsDisk::for_store(source.root())?.grant_dir(&args.destination)?;
-    for list in &options.directories {
-        directory::grant(&args.destination, list)?;
-    }
+    prepare_owner(&source, &args.destination, &options)?;
     let target = Store::open(&args.destination, options);
     let target = target.inspect_err(|error| {
         if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Offline) {
@@ -109,6 +105,27 @@ impl CopyArgs {
             .index_entries(source.index_entries)
             .delay_levels(source.delay_levels.clone()))
     }
+}
+
+/// Under `sudo`, gives the copy to the owner of the source, who has to read it in a restore.
+fn prepare_owner(source: &Store, destination: &Path, options: &Options) -> spanlog::Result<()> {
+    let disk = OsDisk::for_store(source.root())?;
+    let owner = disk.user();
+    disk.grant_dir(destination)?;
+    let receiver = OsDisk::for_store(destination)?.user();
+    if receiver != owner && receiver != 0 {
+        let text = format!(
+            "the copy would give the messages to user {receiver}: choose a directory of root or of \
+             the store's owner"
+        );
+        return Err(Error::new(ErrorKind::Invalid, text).at(destination));
+    }
+    if destination.is_dir()
+        && let Err(error) = disk.list(destination)
+    {
+        log::warn!("the store cannot restore from this copy yet: {error}");
+    }
+    options.directories.iter().try_for_each(|list| directory::grant(destination, list))
 }
 
 fn copy(source: &Store, target: &Store, output: &Output) -> Outcome<u64> {

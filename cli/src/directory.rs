@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use spanlog::Result;
-use spanlog::config::{DirectoryOptions, Thresholds};
+use spanlog::config::{DirectoryOptions, Role, Thresholds};
 use spanlog::disk::OsDisk;
 
 /// Returns a parser that accepts valid directories.
@@ -19,12 +19,14 @@ pub fn options(texts: &[OsString], store: Thresholds) -> Result<Vec<DirectoryOpt
     texts.iter().map(|text| DirectoryOptions::parse(text, store)).collect()
 }
 
-/// Under `sudo`, creates the new directories in `list` for the user who owns the store at `root`.
+/// Under `sudo`, gives the new directories in `list` to the user who owns the store at `root`.
 /// The store itself has only the rights of that user, who cannot write to a new disk.
 pub fn grant(root: &Path, list: &DirectoryOptions) -> spanlog::Result<()> {
     let disk = OsDisk::for_store(root)?;
     for directory in list.split(&Path::exists)? {
-        disk.grant_dir(&directory.path)?;
+        if matches!(directory.role, None | Some(Role::ReadWrite | Role::Cold)) {
+            disk.grant_dir(&directory.path)?;
+        }
     }
     Ok(())
 }

@@ -32,7 +32,8 @@ pub struct ImportArgs {
 /// Runs `spanlog queue import`. Records pushed before a failure stay in the queue.
 pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let mut source = SatelliteQueue::open(Arc::new(OsDisk::new()), &args.directory)?;
+    let mut source =
+        SatelliteQueue::open(Arc::new(OsDisk::for_store(&args.directory)?), &args.directory)?;
     let queue = args.queue.open()?;
     let outcome = import(&mut source, &queue, &interrupt).and_then(|(records, bytes)| {
         let imported = source.taken_beyond_watermark_bytes();

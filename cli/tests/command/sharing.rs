@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -82,6 +82,11 @@ fn root_gives_new_directories_and_backups_to_the_owner_of_the_store() {
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(dir.path().join("store")).unwrap();
     chown(dir.path().join("store"), Some(USERS[0]), Some(GROUP)).unwrap();
+    fs::create_dir(dir.path().join("second")).unwrap();
+    let sudo = |line: &str| {
+        let mut command = command(&line.split(' ').collect::<Vec<_>>());
+        command.env("SPANLOG_ROOT", "store").current_dir(&dir).output().unwrap()
+    };
     for line in [
         "init --segment-size 64KiB --directory first",
         "append --topic orders tea",
@@ -89,11 +94,22 @@ fn root_gives_new_directories_and_backups_to_the_owner_of_the_store() {
         "disks drain first",
         "copy backup --copy-directory third",
     ] {
-        let mut command = command(&line.split(' ').collect::<Vec<_>>());
-        let output = command.args(["--root", "store"]).current_dir(&dir).output().unwrap();
+        let output = sudo(line);
         assert!(output.status.success(), "{line}: {output:?}");
     }
     for (path, found) in entries_below(dir.path()) {
         assert_eq!((found.uid(), found.mode() & 0o066), (USERS[0], 0), "{path:?}");
+    }
+
+    // Nobody else gets the messages, and the owner gets no others.
+    fs::create_dir(dir.path().join("planted")).unwrap();
+    chown(dir.path().join("planted"), Some(USERS[1]), None).unwrap();
+    assert!(!sudo("copy planted").status.success());
+    assert!(sudo("append --root secret --segment-size 64KiB --topic cards 4111").status.success());
+    let link = format!("store/{:020}", 0);
+    symlink(format!("../secret/commitlog/{:020}", 0), dir.path().join(&link)).unwrap();
+    for name in ["dump", "import"] {
+        let output = sudo(&format!("{name} {link}"));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("root acts as"), "{output:?}");
     }
 }

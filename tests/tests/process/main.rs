@@ -29,4 +29,5 @@ mod shared;
 mod sick_disks;
 mod thread_limit;
 mod untrusted;
+#[cfg(target_os = "linux")]
 mod users;

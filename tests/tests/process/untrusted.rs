@@ -207,4 +207,21 @@ fn a_link_cannot_claim_the_directory_of_another_store_or_program() {
         symlink(outside.join(target), untrusted.join(name)).unwrap();
         check(&untrusted, &outside, &format!("{name} -> {target}"));
     }
+    // Neither this store nor the log has a label or a registry, like those of RocketMQ.
+    fs::remove_dir_all(&untrusted).unwrap();
+    fs::create_dir(&untrusted).unwrap();
+    symlink(outside.join("disks/first/log"), untrusted.join("commitlog")).unwrap();
+    assert_eq!(use_store(&untrusted).unwrap_err().kind(), ErrorKind::Foreign);
+}
+
+/// Until the original is opened at its new place, the label of its directory names neither root.
+#[test]
+fn destroying_a_copy_spares_the_directory_of_a_store_that_was_moved() {
+    let dir = tempfile::tempdir().unwrap();
+    let [old, new, copied, log] = ["old", "new", "copy", "log"].map(|name| dir.path().join(name));
+    Store::open(&old, options().directory(&log)).unwrap().close().unwrap();
+    copy(&old, &copied);
+    fs::rename(&old, &new).unwrap();
+    assert_eq!(Store::destroy(&copied, &options()).unwrap_err().kind(), ErrorKind::Foreign);
+    use_store(&new).unwrap();
 }

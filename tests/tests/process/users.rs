@@ -1,15 +1,21 @@
 //! The rules of SECURITY.md for the users of one machine. Requires root; skipped otherwise.
 
 use std::collections::BTreeSet;
+use std::ffi::CString;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::thread;
 
 use spanlog::config::DirectoryOptions;
+use spanlog::disk::{Disk, OsDisk};
 use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
 use spanlog_tests::fork::succeeds_in_child;
 use spanlog_tests::mounts::{Mount, mounted};
 use tempfile::TempDir;
+
+use crate::shared::wait_until;
 
 const ROOT: u32 = 0;
 const SERVICE: u32 = 61_011;
@@ -261,7 +267,6 @@ fn root_can_use_a_store_that_its_owner_cannot_reach() {
     assert!(!root.join("commitlog").exists());
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn acting_for_the_owner_leaves_the_host_as_it_was() {
     let Some(machine) = Machine::new() else { return };
@@ -286,4 +291,66 @@ fn acting_for_the_owner_leaves_the_host_as_it_was() {
         // SAFETY: the request has no arguments.
         assert_eq!(unsafe { libc::prctl(libc::PR_GET_DUMPABLE) }, 1, "core dumps stay enabled");
     });
+}
+
+/// Regression test: a thread put back the groups of root after the host had given them up.
+#[test]
+fn a_host_that_gives_up_its_groups_during_a_call_stays_without_them() {
+    let Some(machine) = Machine::new() else { return };
+    let home = machine.path("home");
+    let disk = OsDisk::for_store(&home).unwrap();
+    for _ in 0..20 {
+        run_as(ROOT, 0o022, || {
+            let calls = AtomicU32::new(0);
+            let is_done = AtomicBool::new(false);
+            thread::scope(|scope| {
+                scope.spawn(|| {
+                    while !is_done.load(Ordering::SeqCst) {
+                        disk.list(&home).unwrap();
+                        calls.fetch_add(1, Ordering::SeqCst);
+                    }
+                    // SAFETY: with a length of 0, the call only counts.
+                    assert_eq!(unsafe { libc::getgroups(0, std::ptr::null_mut()) }, 0);
+                });
+                wait_until(|| calls.load(Ordering::SeqCst) > 0);
+                // SAFETY: with a length of 0, the call reads nothing.
+                unsafe { libc::setgroups(0, std::ptr::null()) };
+                is_done.store(true, Ordering::SeqCst);
+            });
+        });
+    }
+}
+
+#[test]
+fn users_of_a_default_acl_can_share_a_store() {
+    let Some(machine) = Machine::new() else { return };
+    let shared = machine.create_dir("shared", ROOT, 0, 0o755);
+    // The version, and the entries of the owner, a user, the group, the mask and others. Each has
+    // a tag and permissions in one word, and an id.
+    let acl: [u32; 11] = [2, 0x7_0001, 0, 0x7_0002, SERVICE, 0x4, 0, 0x7_0010, 0, 0x20, 0];
+    let path = CString::new(shared.to_str().unwrap()).unwrap();
+    let name = c"system.posix_acl_default";
+    // SAFETY: both texts end with a zero, and the value has the given length.
+    let status = unsafe {
+        libc::setxattr(path.as_ptr(), name.as_ptr(), acl.as_ptr().cast(), size_of_val(&acl), 0)
+    };
+    assert_eq!(status, 0);
+    for user in [ROOT, SERVICE] {
+        run_as(user, 0o077, || fill(&open(&shared.join("store")), "orders"));
+    }
+    let modes: BTreeSet<_> = permissions(&shared).into_iter().map(|(.., mode)| mode).collect();
+    assert_eq!(modes, [0o660, 0o770].into());
+}
+
+#[test]
+fn a_store_of_rocketmq_keeps_its_mode() {
+    let Some(machine) = Machine::new() else { return };
+    for name in ["home/store", "home/store/commitlog", "home/store/consumequeue"] {
+        machine.create_dir(name, SERVICE, STAFF, 0o775);
+    }
+    run_as(STRANGER, 0o077, || fill(&open(&machine.path("home/store")), "orders"));
+    assert_eq!(
+        permissions(&machine.path("home/store/commitlog")),
+        [(STRANGER, STAFF, 0o664)].into()
+    );
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::base::sync::{Mutex, RwLock};
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
-use crate::directory::ownership::check_ownership;
+use crate::directory::ownership::{check_ownership, is_link_to_segments};
 use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
 use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
@@ -153,8 +153,12 @@ impl Directories {
         check_kind(root, options, registry.as_ref())?;
         let mut requested = split_lists(disk.as_ref(), &options.directories, registry.as_ref())?;
         let is_new = registry.as_ref().is_none_or(|known| known.directories.is_empty());
+        let mut named_count = requested.len();
         if requested.is_empty() && is_new {
-            requested.push(default_directory(root).into());
+            let default = default_directory(root);
+            // It may be a link to the log of another store.
+            named_count = usize::from(!is_link_to_segments(disk.as_ref(), &default)?);
+            requested.push(default.into());
         }
         let is_registered = registry.is_some();
         let registry = match registry {
@@ -171,7 +175,7 @@ impl Directories {
             let mut added = found.iter().filter(|directory| known.find(directory.id).is_none());
             added.try_for_each(|new| refuse_removed(disk.as_ref(), known, &new.path))?;
         }
-        let locks = lock(disk.as_ref(), root, options, &found, requested.len())?;
+        let locks = lock(disk.as_ref(), root, options, &found, named_count)?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
         if !options.read_only {
             prepare_new(disk.as_ref(), root, &registry, &found)?;

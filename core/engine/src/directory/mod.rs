@@ -31,7 +31,7 @@ pub use aside::{aside_dirs, find_aside, set_aside};
 pub use configure::{check_saved, log_opening};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
-pub use ownership::{check_ownership, claim_links, is_labeled_for};
+pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use reserve::with_reserve;

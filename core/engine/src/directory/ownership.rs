@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use super::registry::{link_label, parse_label, root_of_label, root_of_link_label};
-use super::root::{default_directory, read_registry, registry_path};
+use super::root::{holds_segments, read_registry, registry_path};
 use crate::disk::{
     Disk, EntryKind, PRIVATE_DIR, is_out_of_resources, ok_unless_exhausted, store_dir_exists,
 };
@@ -31,8 +31,8 @@ pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: b
         return Ok(());
     }
     if ids.is_none() && !dir.starts_with(root) {
-        let text = "the directory is registered but has no label of the store; if it belongs to \
-                    the store, pass it as one of the directories";
+        let text = "the directory is outside the root and has no label of the store; if it belongs \
+                    to the store, pass it as one of the directories";
         return Err(Error::new(ErrorKind::Foreign, text).at(dir));
     }
     let Some(((store, _), named)) = ids.zip(root_of_label(&label)) else {
@@ -47,9 +47,14 @@ pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: b
             !dir.starts_with(root) || other.directories.iter().any(|listed| listed.path == *dir)
         }
         Ok(_) => false,
-        // The root may be private or damaged.
-        Err(error) if !is_out_of_resources(&error) => true,
-        Err(error) => return Err(error),
+        Err(error) if is_out_of_resources(&error) => return Err(error),
+        Err(error) => {
+            let text = format!(
+                "cannot check whether another store still uses the directory ({error}); if this \
+                 store was moved, take over the directory with the option `adopt`"
+            );
+            return Err(Error::new(ErrorKind::Foreign, text).at(dir));
+        }
     };
     if is_still_used { Err(belongs_to(&named, dir)) } else { Ok(()) }
 }
@@ -67,9 +72,6 @@ pub fn is_labeled_for(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<bool> 
 /// `Foreign` if a target belongs to another store or program; `Invalid` for a link at a lower
 /// level; or an error of [`Disk::prepare_dir`].
 pub fn claim_links(disk: &dyn Disk, root: &Path, adopt: bool) -> Result<()> {
-    if !adopt && let Some(target) = link_target(disk, &default_directory(root))? {
-        refuse_other_root(disk, root, &target)?;
-    }
     let label = link_label(root);
     for name in MOVABLE {
         let link = root.join(name);
@@ -86,10 +88,42 @@ pub fn claim_links(disk: &dyn Disk, root: &Path, adopt: bool) -> Result<()> {
         disk.prepare_dir(&link)?;
         disk.set_label(&target, Some(&label))?;
     }
+    refuse_lower_links(disk, root)
+}
+
+/// Like [`claim_links`] and [`check_ownership`] of `dirs`, before everything is deleted: only a
+/// label that already names `root` is enough for that.
+///
+/// # Errors
+/// `Foreign` for any other directory outside the root; `Invalid` for a link at a lower level.
+pub fn check_labels(disk: &dyn Disk, root: &Path, dirs: &[PathBuf]) -> Result<()> {
+    let text = "the label of the directory does not name this root; if it belongs to the store, \
+                use the option `adopt`";
+    for name in MOVABLE {
+        if let Some(target) = link_target(disk, &root.join(name))?
+            && disk.label(&target)? != Some(link_label(root))
+        {
+            return Err(Error::new(ErrorKind::Foreign, text).at(&target));
+        }
+    }
+    for dir in dirs {
+        if !is_labeled_for(disk, root, dir)? {
+            return Err(Error::new(ErrorKind::Foreign, text).at(dir));
+        }
+    }
+    refuse_lower_links(disk, root)
+}
+
+fn refuse_lower_links(disk: &dyn Disk, root: &Path) -> Result<()> {
     for name in [QUEUES, SAVED] {
         store_dir_exists(disk, &private_dir(root).join(name), 1)?;
     }
     Ok(())
+}
+
+/// Returns true if `path` is a link to a directory with segments.
+pub(super) fn is_link_to_segments(disk: &dyn Disk, path: &Path) -> Result<bool> {
+    Ok(link_target(disk, path)?.is_some() && holds_segments(disk, path)?)
 }
 
 /// Returns the directory to which `path` leads, if it is a link. Requires: its parent is canonical.

@@ -13,13 +13,20 @@ use rustix::process::{
     set_dumpable_behavior, set_parent_process_death_signal,
 };
 
-use super::fork::without_forks;
+use super::calls::is_root;
+use super::fork::{process_number, without_forks};
 
 /// The group that has no rights, by convention.
 const NO_GROUP: u32 = 65_534;
 
 /// An invalid id. Setting it only returns the current one.
 const NO_ID: u32 = u32::MAX;
+
+/// The mask of the signals 33 and 34, with which glibc and musl apply `setuid` to each thread.
+const SET_ID_SIGNALS: u64 = 0b11 << 32;
+
+/// The process to which [`THREADS`] refers. A forked child has none of them.
+static PROCESS: AtomicU32 = AtomicU32::new(0);
 
 /// The number of threads that have assumed other credentials. Changed within `without_forks`.
 static THREADS: AtomicU32 = AtomicU32::new(0);
@@ -42,6 +49,31 @@ struct Restore {
     death_signal: Option<Signal>,
 }
 
+/// Makes the host wait if it gives up its privileges. Otherwise [`Restore`] would bring some of
+/// them back. It contains the former signal mask.
+struct DeferredChanges(u64);
+
+impl DeferredChanges {
+    fn begin() -> Self {
+        Self(change_signal_mask(libc::SIG_BLOCK, SET_ID_SIGNALS))
+    }
+}
+
+impl Drop for DeferredChanges {
+    fn drop(&mut self) {
+        change_signal_mask(libc::SIG_SETMASK, self.0);
+    }
+}
+
+/// Returns the former mask. The function of the C library would ignore its own signals.
+fn change_signal_mask(how: libc::c_int, mask: u64) -> u64 {
+    let mut former = 0_u64;
+    let len = size_of::<u64>();
+    // SAFETY: both masks have the given length, and outlive the call.
+    unsafe { libc::syscall(libc::SYS_rt_sigprocmask, how, &raw const mask, &raw mut former, len) };
+    former
+}
+
 impl Credentials {
     /// Returns the credentials with which `user` would log in. An unknown user, such as that of a
     /// container, gets only `group`, unless that is the group of root.
@@ -60,6 +92,10 @@ impl Credentials {
 
     /// Runs `call` with these credentials. Other threads are not affected.
     pub fn assume<T>(&self, call: impl FnOnce() -> T) -> io::Result<T> {
+        let _unchanged = DeferredChanges::begin();
+        if !is_root() {
+            return Ok(call());
+        }
         let _restore = Restore::save()?;
         self.set()?;
         Ok(call())
@@ -84,7 +120,11 @@ impl Restore {
         let groups = getgroups()?.into_iter().map(|group| group.as_raw()).collect();
         let (user, group) = swap_ids(NO_ID, NO_ID);
         let death_signal = parent_process_death_signal()?;
+        let process = process_number();
         without_forks(|| {
+            if PROCESS.swap(process, Ordering::Relaxed) != process {
+                THREADS.store(0, Ordering::Relaxed);
+            }
             let is_first = THREADS.fetch_add(1, Ordering::Relaxed) == 0;
             if is_first {
                 let is_dumpable = dumpable_behavior() == Ok(DumpableBehavior::Dumpable);
@@ -97,13 +137,13 @@ impl Restore {
 
 impl Drop for Restore {
     fn drop(&mut self) {
-        // This fails if the host has given up its privileges meanwhile, which then stays so.
-        let is_restored = self.credentials.set().is_ok();
+        // If this fails, so did the change.
+        let _ = self.credentials.set();
         // Neither setting can be refused, because it had this value before.
         let _ = set_parent_process_death_signal(self.death_signal);
         without_forks(|| {
             THREADS.fetch_sub(1, Ordering::Relaxed);
-            if is_restored && WAS_DUMPABLE.load(Ordering::Relaxed) {
+            if WAS_DUMPABLE.load(Ordering::Relaxed) {
                 let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
             }
         });

@@ -52,8 +52,8 @@ impl OsDisk {
         Ok(Self { rights: Arc::new(Rights::of_store(root.as_ref())?) })
     }
 
-    /// If this process is root and the store belongs to another user, creates `dir` for that user.
-    /// Does nothing if it exists, or if a directory above it does not belong to root.
+    /// If this process is root and the store belongs to another user, gives `dir` to that user.
+    /// Creates it if necessary. Does nothing unless it is empty and belongs to root.
     /// Requires: the path comes from root, and not from the store or one of its clients.
     ///
     /// # Errors
@@ -147,7 +147,7 @@ impl Disk for OsDisk {
         let absolute = std::path::absolute(dir).map_err(failed("resolve path", dir))?;
         owner::follow(&absolute).map_err(failed("use directory", dir))?;
         try_out(self, dir)?;
-        if self.is_unused(dir)? {
+        if !dir.is_symlink() && self.is_unused(dir)? {
             let mode = self.rights.mode();
             self.access("set permissions", dir, |dir| mode.restrict(dir))?;
         }

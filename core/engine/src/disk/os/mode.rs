@@ -8,6 +8,8 @@ use std::os::unix::fs::{
 };
 use std::path::Path;
 
+use rustix::fs::{fgetxattr, getxattr};
+
 use super::fork::CloseOnFork;
 use super::opening::{PRIVATE_DIR, open_dir, open_file, open_real_dir};
 use super::system::has_call_filter;
@@ -18,6 +20,10 @@ pub const STICKY: u32 = 0o1000;
 
 /// The mode bit of directories whose entries inherit their group.
 const SET_GROUP_ID: u32 = 0o2000;
+
+/// The extended attributes with the ACL of a file, and with that which a directory passes on.
+const ACCESS_ACL: &str = "system.posix_acl_access";
+const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 const USER: u32 = 0o700;
 const GROUP: u32 = 0o070;
@@ -30,35 +36,47 @@ pub enum Mode {
     /// It belongs to no store, so only the umask decides.
     Umask,
     /// The store is being created. The umask can reduce these permissions of a directory.
-    Initial { bits: u32, group: u32 },
+    Initial { bits: u32, group: Group },
     /// The store exists, and its directories have these permissions.
-    Saved { bits: u32, group: u32 },
+    Saved { bits: u32, group: Group },
+}
+
+/// What the permissions of the group mean.
+#[derive(Clone, Copy, Debug)]
+pub enum Group {
+    /// They are those of the group with this id.
+    Id(u32),
+    /// They limit the entries of an access control list. See acl(5).
+    Acl,
 }
 
 impl Mode {
     /// Returns the mode of the store at `root`. A new store is private, unless it is created in a
     /// directory that was set up for sharing.
     pub fn of_store(root: &Path) -> Self {
-        if let Ok(private) = fs::metadata(root.join(PRIVATE_DIR))
-            && let Ok(root) = fs::metadata(root)
-        {
-            let common = private.mode() & root.mode() & (SET_GROUP_ID | GROUP | OTHERS);
-            return Self::Saved { bits: USER | common, group: private.gid() };
+        // A store of RocketMQ has no private directory yet.
+        for name in [PRIVATE_DIR, "consumequeue"] {
+            let dir = root.join(name);
+            let Ok(inner) = fs::metadata(&dir) else { continue };
+            let Ok(outer) = fs::metadata(root) else { continue };
+            let bits = USER | inner.mode() & outer.mode() & (SET_GROUP_ID | GROUP | OTHERS);
+            let is_acl = bits & GROUP != 0 && has_acl(&dir, ACCESS_ACL);
+            let group = if is_acl { Group::Acl } else { Group::Id(inner.gid()) };
+            return Self::Saved { bits, group };
         }
         for dir in root.ancestors() {
             let Ok(found) = fs::metadata(dir) else { continue };
-            if found.mode() & SET_GROUP_ID != 0 {
-                let bits = USER | found.mode() & (SET_GROUP_ID | GROUP);
-                return Self::Initial { bits, group: found.gid() };
+            let inherited = found.mode() & SET_GROUP_ID;
+            if has_acl(dir, DEFAULT_ACL) {
+                return Self::Initial { bits: USER | GROUP | inherited, group: Group::Acl };
             }
-            if has_default_acl(dir) {
-                // The permissions of the group limit all entries of an ACL.
-                let group = rustix::process::getegid().as_raw();
-                return Self::Initial { bits: USER | GROUP, group };
+            if inherited != 0 {
+                let bits = USER | found.mode() & GROUP | inherited;
+                return Self::Initial { bits, group: Group::Id(found.gid()) };
             }
             break;
         }
-        Self::Initial { bits: USER, group: 0 }
+        Self::Initial { bits: USER, group: Group::Id(0) }
     }
 
     fn dir_bits(self) -> u32 {
@@ -87,7 +105,9 @@ impl Mode {
         DirBuilder::new().mode(self.dir_bits()).create(dir)?;
         // Another thread may remove it at once, if it is for temporary files.
         let Some(found) = none_if_missing(fs::symlink_metadata(dir))? else { return Ok(()) };
-        if self.missing_group(&found).is_none() && self.correction(&found).is_none() {
+        if self.missing_group(&found).is_none()
+            && self.correction(&found, || has_acl(dir, ACCESS_ACL)).is_none()
+        {
             return Ok(());
         }
         let Some(created) = none_if_missing(open_real_dir(dir))? else { return Ok(()) };
@@ -103,7 +123,8 @@ impl Mode {
         {
             found = file.metadata()?;
         }
-        if let Some(permissions) = self.correction(&found) {
+        let has_acl = || fgetxattr(file, ACCESS_ACL, &mut [0_u8; 0]).is_ok();
+        if let Some(permissions) = self.correction(&found, has_acl) {
             let _ = file.set_permissions(permissions);
         }
         Ok(())
@@ -120,7 +141,7 @@ impl Mode {
         {
             found = fs::symlink_metadata(path)?;
         }
-        if let Some(permissions) = self.correction(&found) {
+        if let Some(permissions) = self.correction(&found, || has_acl(path, ACCESS_ACL)) {
             let _ = fs::set_permissions(path, permissions);
         }
         Ok(())
@@ -144,6 +165,7 @@ impl Mode {
         let (Self::Initial { bits, group } | Self::Saved { bits, group }) = self else {
             return None;
         };
+        let Group::Id(group) = group else { return None };
         // Filters of system calls commonly end a process that changes an owner.
         if found.gid() == group || bits == for_another_group(bits) || has_call_filter() {
             return None;
@@ -152,13 +174,17 @@ impl Mode {
     }
 
     /// Returns the permissions that a new file or directory should have, unless it has them.
-    fn correction(self, found: &Metadata) -> Option<Permissions> {
+    fn correction(self, found: &Metadata, has_acl: impl Fn() -> bool) -> Option<Permissions> {
         let (mut bits, group) = match self {
             Self::Umask => return None,
             Self::Initial { bits, group } => (bits & (found.mode() | USER | SET_GROUP_ID), group),
             Self::Saved { bits, group } => (bits, group),
         };
-        if found.gid() != group {
+        let is_same_group = match group {
+            Group::Id(id) => found.gid() == id,
+            Group::Acl => has_acl(),
+        };
+        if !is_same_group {
             bits = for_another_group(bits);
         }
         if !found.is_dir() {
@@ -173,6 +199,6 @@ fn for_another_group(bits: u32) -> u32 {
     bits & (USER | (bits & OTHERS) << 3 | OTHERS)
 }
 
-fn has_default_acl(dir: &Path) -> bool {
-    rustix::fs::getxattr(dir, "system.posix_acl_default", &mut [0_u8; 0]).is_ok()
+fn has_acl(path: &Path, attribute: &str) -> bool {
+    getxattr(path, attribute, &mut [0_u8; 0]).is_ok()
 }

@@ -4,16 +4,15 @@
 use std::fs;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
 use super::calls::is_root;
 use super::credentials::Credentials;
 use super::mode::Mode;
-use super::opening::{open_dir, open_real_dir, parent_of};
-use super::owner::{self, Destination, Owner};
-use super::paths::{make_dir, sync_dir};
-use crate::disk::access::{failed, is_denied};
+use super::opening::open_dir;
+use super::owner::{self, Owner};
+use crate::disk::access::failed;
 use crate::error::{Error, Result};
 
 /// Whose rights apply, and which permissions new files get.
@@ -50,9 +49,9 @@ impl Rights {
         let Ok(absolute) = path::absolute(root) else { return Ok(Self::default()) };
         let mut delegation = None;
         if is_root() {
-            let owner = owner::of_store(&absolute).map_err(failed("find the owner", root))?;
-            if let Some(owner) = owner {
-                delegation = Some(Delegation::new(owner, &absolute)?);
+            let found = owner::follow(&absolute).map_err(failed("find the owner", root))?;
+            if let Some(owner) = found.owner_of_store(&absolute) {
+                delegation = Some(Delegation::new(owner, &absolute, &found.metadata)?);
             }
         }
         Ok(Self { root: Some(absolute), delegation })
@@ -111,39 +110,34 @@ impl Rights {
 
     /// Returns the error for a failed access.
     pub fn error(&self, operation: &str, path: &Path, source: io::Error) -> Error {
-        let error = failed(operation, path)(source);
         match self.delegated_user() {
-            Some(user) if is_denied(&error) => {
-                error.with_advice(&format!("root acts as user {user}, who owns the store"))
+            Some(user) if source.kind() == io::ErrorKind::PermissionDenied => {
+                let advice = format!(
+                    "root acts as user {user}, who owns the store: give it to that user with chown \
+                     -R, and let the user pass through the directories above it"
+                );
+                Error::io(operation, path, source).with_advice(&advice)
             }
-            _ => error,
+            _ => failed(operation, path)(source),
         }
     }
 
     /// Implements [`OsDisk::grant_dir`](super::OsDisk::grant_dir).
     pub fn grant_dir(&self, dir: &Path) -> io::Result<()> {
         let Some(Delegation { owner, .. }) = self.delegation() else { return Ok(()) };
-        let dir = path::absolute(dir)?;
-        let Destination::MissingIn(_) = owner::follow(&dir)? else { return Ok(()) };
-        for parent in dir.ancestors() {
-            // Its owner could replace the next directory of the path by a link.
-            if fs::symlink_metadata(parent).is_ok_and(|found| found.uid() != 0) {
-                return Ok(());
-            }
-        }
-        make_dir(parent_of(&dir), Mode::Umask)?;
-        self.mode().create_dir(&dir)?;
-        let created = open_real_dir(&dir)?;
-        fchown(&*created, Some(owner.user), Some(owner.group))?;
-        created.sync_all()?;
-        sync_dir(parent_of(&dir))
+        owner::follow(&path::absolute(dir)?)?.give_to(*owner, self.mode())
     }
 }
 
 impl Delegation {
-    fn new(owner: Owner, root: &Path) -> Result<Self> {
+    /// `found` describes the last directory of the path `root` that exists.
+    fn new(owner: Owner, root: &Path, found: &fs::Metadata) -> Result<Self> {
         let credentials = Credentials::of(owner.user, owner.group);
-        let existing = root.ancestors().find(|dir| dir.is_dir()).unwrap_or(root);
+        let is_found = |dir: &Path| {
+            dir.metadata()
+                .is_ok_and(|other| other.dev() == found.dev() && other.ino() == found.ino())
+        };
+        let existing = root.ancestors().find(|dir| is_found(dir)).unwrap_or(root);
         let canonical = fs::canonicalize(existing).map_err(failed("resolve path", existing))?;
         let is_reachable = credentials.assume(|| existing.is_dir() && canonical.is_dir());
         let is_reachable = is_reachable.map_err(|error| {
@@ -151,10 +145,7 @@ impl Delegation {
             Error::io("act as the owner of the store", root, error).with_advice(&advice)
         })?;
         let mut entrance = None;
-        if !is_reachable
-            && let Ok(found) = fs::metadata(&canonical)
-            && found.uid() == owner.user
-        {
+        if !is_reachable {
             let paths = [canonical, existing.to_owned()];
             entrance = Some(Entrance { paths, device: found.dev(), inode: found.ino() });
         }

@@ -70,13 +70,11 @@ pub struct DumpArgs {
 
 /// Runs `spanlog dump`.
 pub fn run(args: &DumpArgs, output: &mut Output) -> Outcome<()> {
-    // The core does not follow symbolic links to files.
-    let path = fs::canonicalize(&args.file);
-    let path = path.map_err(|error| Failure::file("read the file", &args.file, &error))?;
+    let (disk, path) = locate(&args.file)?;
     let mut options = DescribeOptions::default();
     options.from = args.skip;
     options.slots = args.index_slots;
-    let elements = describe_file(&OsDisk::new(), &path, kind(args)?, options)?;
+    let elements = describe_file(&disk, &path, kind(args)?, options)?;
     let mut first_damage = None;
     for element in elements.take(args.count.map_or(usize::MAX, |count| count as usize)) {
         let mut element = element?;
@@ -164,4 +162,12 @@ fn to_json(element: &Element) -> serde_json::Value {
         "damage": element.damage.as_ref().map(|damage| damage.message()),
         "fields": fields.collect::<Vec<_>>(),
     })
+}
+
+/// Returns the disk with which to read `file`, and its path without symbolic links, which the core
+/// does not follow. Root gets the rights of the directory's owner, who may have made such a link.
+pub fn locate(file: &Path) -> Outcome<(OsDisk, PathBuf)> {
+    let path =
+        fs::canonicalize(file).map_err(|error| Failure::file("read the file", file, &error))?;
+    Ok((OsDisk::for_store(file.with_file_name("."))?, path))
 }

@@ -1,6 +1,5 @@
 //! `spanlog import`: appends messages printed by `spanlog read --json`, or saved records.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -8,11 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::json;
-use spanlog::disk::OsDisk;
 use spanlog::record::MessageView;
 use spanlog::repair::{FileKind, describe_file};
 use spanlog::{Message, Store};
 
+use crate::dump::locate;
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
@@ -160,9 +159,8 @@ fn is_saved(path: &Path) -> bool {
 /// `POSITION-N.bytes` is an unmodified range of the log, which may contain corrupt bytes.
 fn visit_saved(path: &Path, visit: &mut dyn FnMut(&MessageView<'_>) -> Outcome<()>) -> Outcome<()> {
     let is_range = path.extension().is_some_and(|kind| kind == "bytes");
-    let path =
-        fs::canonicalize(path).map_err(|error| Failure::file("read the file", path, &error))?;
-    for element in describe_file(&OsDisk::new(), &path, FileKind::Saved, Default::default())? {
+    let (disk, path) = locate(path)?;
+    for element in describe_file(&disk, &path, FileKind::Saved, Default::default())? {
         let element = element?;
         match element.record.as_deref().map(MessageView::parse) {
             Some(Ok(view)) if element.damage.is_none() => visit(&view)?,

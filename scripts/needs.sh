@@ -26,7 +26,7 @@ needs() {
 
         test-system)
             needs rocketmq long interop chaos cluster mqtt mosquitto celery c-system counts
-            needs fallbacks lints monitoring bundlers demo
+            needs fallbacks lints monitoring hardening bundlers demo
             ;;
         rocketmq) echo etcd etcdctl go java node-20 openssl protoc python ;;
         interop) echo java python ;;
@@ -39,6 +39,7 @@ needs() {
         counts) echo python valgrind ;;
         lint | lints) echo git micromamba protoc python ;;
         monitoring) echo chromium file-systems promtool python systemd ;;
+        hardening) echo mergerfs python systemd ;;
         bundlers) echo node-20 ;;
 
         release) needs debian interface platforms crates sdist slim compilers ;;
@@ -83,6 +84,7 @@ describe() {
     ip) row install iproute2 'have ip' ;;
     java) row install 'maven default-jdk-headless' 'have mvn && javac --release 17 -version' ;;
     libcrypto) row install libssl-dev 'has_header openssl/sha.h' ;;
+    mergerfs) row if-root mergerfs 'have mergerfs' ;;
     micromamba) row manual 'micromamba (https://mamba.readthedocs.io)' 'have micromamba' ;;
     mosquitto-clients) row install mosquitto-clients 'have mosquitto_pub' ;;
     node) row install 'nodejs npm' 'have npm && has_version node 18.19' ;;

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use spanlog::Result;
-use spanlog::config::{DirectoryOptions, Thresholds};
+use spanlog::config::{DirectoryOptions, Role, Thresholds};
+use spanlog::disk::OsDisk;
 
 /// Returns a parser that accepts valid directories.
 pub fn parser() -> impl TypedValueParser<Value = OsString> {
@@ -50,4 +51,16 @@ impl NewPaths {
             log::warn!("created a new directory at {}", path.display());
         }
     }
+}
+
+/// Under `sudo`, gives the new directories in `list` to the user who owns the store at `root`.
+/// The store itself has only the rights of that user, who cannot write to a new disk.
+pub fn grant(root: &Path, list: &DirectoryOptions) -> Result<()> {
+    let disk = OsDisk::for_store(root)?;
+    for directory in list.split(&Path::exists)? {
+        if matches!(directory.role, None | Some(Role::ReadWrite | Role::Cold)) {
+            disk.grant_dir(&directory.path)?;
+        }
+    }
+    Ok(())
 }

@@ -58,6 +58,7 @@ const SUITES: &[Suite] = &{
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
         row(System, "lints", lints, "clippy, rustdoc, cargo-deny, ruff, actionlint and the site"),
         row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
+        row(System, "hardening", hardening, "systemd's filter of system calls; volumes in FUSE"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
         row(System, "demo", demo::test, "the scripts of `make demo`"),
         row(Release, "debian", release::debian, "make demo, test and install on a minimal Debian"),
@@ -245,6 +246,7 @@ fn lints(step: &Step) -> Result<()> {
         "tests/cross_language",
         "tests/debian",
         "tests/documents",
+        "tests/hardening",
         "tests/monitoring",
     ];
     let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
@@ -342,6 +344,13 @@ fn monitoring(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG_SCREENSHOTS", environment::results().join("screenshots"));
     step.sh.change_dir("tests/monitoring");
     parallel_pytest(step, "2", &[])
+}
+
+fn hardening(step: &Step) -> Result<()> {
+    let python = packages::python(step)?;
+    step.sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
+    step.sh.change_dir("tests/hardening");
+    pytest(step, &python, &["--quiet"])
 }
 
 fn celery(step: &Step) -> Result<()> {

@@ -14,6 +14,7 @@ use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 use crate::sharing::space::serve_space;
 use crate::sharing::store::{Description, Request, SentMessage};
+use crate::sharing::trust::Trust;
 use crate::sharing::wire::client_limits;
 use crate::store::LocalStore;
 
@@ -78,6 +79,15 @@ impl Service for LocalStore {
             Request::Configure(changes) => encode(&self.configure(&changes.0)?),
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
+    }
+
+    fn needed_trust(&self, request: &[u8]) -> Result<Trust> {
+        Ok(match decode(request)? {
+            Request::Operation("join_group" | "assign", _) => Trust::Process,
+            Request::Operation("add_directory" | "restore", _) => Trust::Directories,
+            Request::Configure(changes) => Trust::to_configure(&changes.0.directories),
+            _ => Trust::Store,
+        })
     }
 
     fn max_request_bytes(&self) -> u64 {

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
-    Policy, Registry, aside_dirs, check_ownership, default_directory, is_given, is_labeled_for,
-    read_registry, refuse_segment_directory, remove_unnamed_files, resolve, select_given,
-    write_registry,
+    Policy, Registry, aside_dirs, check_labels, check_ownership, claim_links, default_directory,
+    is_given, is_labeled_for, read_registry, refuse_segment_directory, remove_unnamed_files,
+    resolve, select_given, write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -43,6 +43,7 @@ pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
 pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Options> {
     let root = find_root(disk, root)?;
     let _lock = disk.lock(&root.join(LOCK))?;
+    claim_links(disk, &root, options.adopt)?;
     let mut registry = match read_registry(disk, &root) {
         Err(error) if error.kind() == ErrorKind::Corrupt => None,
         registry => registry?,
@@ -137,15 +138,13 @@ fn not_found(root: &Path) -> Error {
     Error::new(ErrorKind::Invalid, "no store found").at(root)
 }
 
-/// Returns the store's segment directories.
+/// Returns the store's segment directories, after checking that all its directories belong to it.
 fn directories(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Vec<PathBuf>> {
     let registry = read_registry(disk, root)?;
-    let mut requested = select_given(disk, root, &options.for_engine(), registry.as_ref())?;
+    let given = select_given(disk, root, &options.for_engine(), registry.as_ref())?;
+    let mut requested = given.clone();
     let default = default_directory(root);
-    if requested.is_empty() && registry.is_none() {
-        if disk.stat(&default)?.is_none() {
-            return Ok(Vec::new());
-        }
+    if given.is_empty() && registry.is_none() && disk.stat(&default)?.is_some() {
         requested.push(default.into());
     }
     let found = resolve(disk, root, &requested, registry.as_ref(), false)?;
@@ -159,9 +158,12 @@ fn directories(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Vec<Pa
     let online = found.into_iter().filter(|directory| directory.offline.is_none());
     let online: Vec<_> = online.map(|directory| directory.path).collect();
     if !options.adopt {
-        online.iter().try_for_each(|dir| {
-            check_ownership(disk, root, dir, is_given(disk, &requested, dir))
-        })?;
+        let mut unnamed = online.clone();
+        unnamed.retain(|dir| !is_given(disk, &given, dir));
+        for dir in &online {
+            check_ownership(disk, root, dir, !unnamed.contains(dir))?;
+        }
+        check_labels(disk, root, &unnamed)?;
     }
     Ok(online)
 }

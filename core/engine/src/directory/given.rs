@@ -1,12 +1,13 @@
-//! The directories that an opening gives (decision 98). A program gives the same ones at each
+//! The directories that an opening gives (decision 93). A program gives the same ones at each
 //! start, and must not undo what an operator has done in between.
 
 use std::path::Path;
 
+use crate::directory::ownership::is_labeled_for;
 use crate::directory::policy::policy_path;
 use crate::directory::registry::parse_label;
 use crate::directory::resolve::{find_path, inspect};
-use crate::directory::root::{holds_segments, is_labeled_for};
+use crate::directory::root::holds_segments;
 use crate::directory::{Registry, split_lists};
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};

@@ -13,6 +13,7 @@ mod health;
 mod identified;
 mod inventory;
 mod moving;
+mod ownership;
 mod policy;
 mod probe;
 mod registry;
@@ -32,13 +33,13 @@ pub use configure::{Joined, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use given::{is_given, select_given};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
+pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use reserve::with_reserve;
 pub use resolve::{resolve, split_lists};
 pub use root::{
-    check_ownership, default_directory, is_labeled_for, read_registry, refuse_segment_directory,
-    registry_path, write_registry,
+    default_directory, read_registry, refuse_segment_directory, registry_path, write_registry,
 };
 pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;

@@ -130,7 +130,7 @@ pub trait Table: Clone + Default {
         let mut changes = Self::from_settings(&settings)?;
         for directory in self.directory_list() {
             if !in_force.directory_list().contains(directory) {
-                changes.add_directory(directory.clone());
+                changes.directories_mut().push(directory.clone());
             }
         }
         Ok(changes)

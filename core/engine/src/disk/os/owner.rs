@@ -1,80 +1,136 @@
-//! The superuser gives what it creates to the owner of the directory, as SQLite does with its
-//! journals. Otherwise one command under `sudo` would leave files that the service cannot
-//! write.
+//! Finds and changes the owner of a directory, without being misled by the links of other users.
 
-use std::fs::{self, File as SystemFile, Metadata, OpenOptions};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File as SystemFile, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Gid, Uid, chownat, statat};
+use rustix::fs::{
+    AtFlags, CWD, Dir, FileType, Mode as RawMode, OFlags, mkdirat, openat, readlinkat, statat,
+};
+use rustix::io::Errno;
 
-use super::calls;
-use super::opening::{open_dir, parent_of};
+use super::calls::effective_user;
+use super::fork::CloseOnFork;
+use super::mode::{Mode, STICKY};
+use super::opening::PRIVATE_DIR;
+use super::system::OPEN_INERT;
 
-/// The mode bit of directories such as `/tmp`, whose entries belong to those who create them.
-const STICKY: u32 = 0o1000;
+/// The most links that Linux follows in one path.
+const MAX_LINKS: usize = 40;
 
-/// Creates a directory, and gives it away like a file.
-pub fn create_dir(dir: &Path) -> io::Result<()> {
-    fs::create_dir(dir)?;
-    let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
-    if calls::is_root()
-        && let Ok(created) = OpenOptions::new().read(true).custom_flags(flags).open(dir)
-    {
-        give_away(&created, dir);
-    }
-    Ok(())
+/// The mode of the directories that root creates above one that it gives away.
+const PARENT_MODE: u32 = 0o755;
+
+/// The user and the group of a directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Owner {
+    pub user: u32,
+    pub group: u32,
 }
 
-/// If this process is root, gives `file`, which it has just created at `path`, the owner and the
-/// group of its directory. A failure is only logged: not every file system has owners.
-pub fn give_away(file: &SystemFile, path: &Path) {
-    give_away_with(path, |dir, name, owner| {
-        // The owner could have exchanged a directory of the path for a link in the meantime, to
-        // obtain a file somewhere else.
-        let created = file.metadata()?;
-        let entry = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        if created.dev() != owner.dev() || entry.st_ino != created.ino() {
-            return Err(io::ErrorKind::NotFound.into());
+/// Where a path leads.
+pub struct Destination {
+    /// The last directory of the path that exists. It is open only as a start for further paths.
+    dir: CloseOnFork<SystemFile>,
+    pub metadata: Metadata,
+    /// The rest of the path.
+    missing: Vec<OsString>,
+}
+
+impl Destination {
+    /// Returns the owner of the store at `root`, which has led here, unless that is root. A new
+    /// store will belong to the owner of the directory in which it is created.
+    pub fn owner_of_store(&self, root: &Path) -> Option<Owner> {
+        let mut found = self.metadata.clone();
+        if !self.missing.is_empty() && found.mode() & STICKY != 0 {
+            return None;
         }
-        fchown(file, Some(owner.uid()), Some(owner.gid()))
-    });
-}
-
-/// If this process is root, gives the special file that it has just created at `path`, and that
-/// cannot be opened, the owner and the group of its directory. A failure is only logged.
-pub fn give_away_by_name(path: &Path, file_type: FileType) {
-    give_away_with(path, |dir, name, owner| {
-        // The owner could have replaced it by a link in the meantime.
-        let entry = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        if FileType::from_raw_mode(entry.st_mode) != file_type || entry.st_nlink != 1 {
-            return Err(io::ErrorKind::NotFound.into());
+        // The store of a user can be in a mount point that belongs to root.
+        if found.uid() == 0 {
+            found = fs::symlink_metadata(root.join(PRIVATE_DIR)).ok()?;
         }
-        let user = Uid::from_raw(owner.uid());
-        let group = Gid::from_raw(owner.gid());
-        Ok(chownat(dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?)
-    });
-}
-
-/// If `path` is to be given away, calls `change_owner` with its open directory, its name, and the
-/// metadata of the directory.
-fn give_away_with(
-    path: &Path,
-    change_owner: impl FnOnce(&SystemFile, &Path, &Metadata) -> io::Result<()>,
-) {
-    if !calls::is_root() {
-        return;
+        (found.uid() != 0).then(|| Owner { user: found.uid(), group: found.gid() })
     }
-    let outcome = open_dir(parent_of(path)).and_then(|dir| {
-        let owner = dir.metadata()?;
-        if owner.uid() == 0 || owner.mode() & STICKY != 0 {
+
+    /// Creates the missing directories, and gives the last one to `owner`. Does nothing to the
+    /// directories of other users, or to one that is in use.
+    pub fn give_to(self, owner: Owner, mode: Mode) -> io::Result<()> {
+        let mut dir = enter(&*self.dir, OsStr::new("."), OFlags::RDONLY)?;
+        for name in &self.missing {
+            if dir.metadata()?.uid() != 0 {
+                return Ok(());
+            }
+            mkdirat(&*dir, name, RawMode::RWXU)?;
+            dir.sync_all()?;
+            dir = enter(&*dir, name, OFlags::RDONLY)?;
+            dir.set_permissions(Permissions::from_mode(PARENT_MODE))?;
+        }
+        let found = dir.metadata()?;
+        if found.uid() != 0 || found.mode() & STICKY != 0 || !is_empty(&dir)? {
             return Ok(());
         }
-        let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-        change_owner(&dir, Path::new(name), &owner)
-    });
-    if let Err(error) = outcome {
-        log::debug!("cannot give {} to the owner of its directory: {error}", path.display());
+        fchown(&*dir, Some(owner.user), Some(owner.group))?;
+        mode.apply(&dir)?;
+        dir.sync_all()
     }
+}
+
+fn is_empty(dir: &SystemFile) -> io::Result<bool> {
+    for entry in Dir::read_from(dir)? {
+        if ![c".", c"..", c"lost+found"].contains(&entry?.file_name()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Follows an absolute path. Fails if it has a link that belongs neither to root, nor to the user
+/// of this process, nor to the owner of the destination.
+///
+/// Each step starts at an open directory, so that no directory can be replaced after its check.
+pub fn follow(path: &Path) -> io::Result<Destination> {
+    debug_assert!(path.is_absolute(), "the path starts at the top");
+    let mut dir = enter(CWD, OsStr::new("/"), OPEN_INERT)?;
+    let mut names: Vec<OsString> = path.iter().rev().map(OsStr::to_owned).collect();
+    let mut link_owners = Vec::new();
+    while let Some(name) = names.pop() {
+        let entry = match statat(&*dir, &name, AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => None,
+            entry => Some(entry?),
+        };
+        match entry.map(|entry| (FileType::from_raw_mode(entry.st_mode), entry.st_uid)) {
+            Some((FileType::Directory, _)) => dir = enter(&*dir, &name, OPEN_INERT)?,
+            Some((FileType::Symlink, _)) if link_owners.len() == MAX_LINKS => {
+                return Err(Errno::LOOP.into());
+            }
+            Some((FileType::Symlink, user)) => {
+                link_owners.push(user);
+                let target = readlinkat(&*dir, &name, Vec::new())?;
+                let target = Path::new(OsStr::from_bytes(target.as_bytes()));
+                names.extend(target.iter().rev().map(OsStr::to_owned));
+            }
+            _ => {
+                names.push(name);
+                break;
+            }
+        }
+    }
+    let found = dir.metadata()?;
+    let trusted = [0, effective_user(), found.uid()];
+    if let Some(user) = link_owners.iter().find(|user| !trusted.contains(user)) {
+        let owner = found.uid();
+        let text = format!("a symbolic link of user {user} leads to a directory of user {owner}");
+        return Err(io::Error::other(text));
+    }
+    names.reverse();
+    Ok(Destination { dir, metadata: found, missing: names })
+}
+
+fn enter(parent: impl AsFd, name: &OsStr, access: OFlags) -> io::Result<CloseOnFork<SystemFile>> {
+    let flags = access | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    CloseOnFork::new(|| Ok(openat(parent, name, flags, RawMode::empty())?.into()))
 }

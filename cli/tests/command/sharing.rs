@@ -106,7 +106,7 @@ fn root_gives_new_directories_and_backups_to_the_owner_of_the_store() {
     chown(dir.path().join("planted"), Some(USERS[1]), None).unwrap();
     assert!(!sudo("copy planted").status.success());
     assert!(sudo("append --root secret --segment-size 64KiB --topic cards 4111").status.success());
-    let link = format!("store/{:020}", 0);
+    let link = format!("store/{:020}-0.records", 0);
     symlink(format!("../secret/commitlog/{:020}", 0), dir.path().join(&link)).unwrap();
     for name in ["dump", "import"] {
         let output = sudo(&format!("{name} {link}"));

@@ -11,10 +11,9 @@ use crate::run::{Cli, command};
 
 /// Starts an append and writes numbered lines to its standard input until it exits.
 fn feed(cli: &Cli, more: &str) -> Child {
-    let line = format!(
-        "append --directory @/a --directory @/b --directory @/c --segment-size 1MiB --topic t --lines --json \
-         {more}"
-    );
+    let directories = "--directory @/a --directory @/b --directory @/c";
+    cli.run(&format!("init {directories} --segment-size 1MiB --shared=false")).text_with_warnings();
+    let line = format!("append --topic t --lines --json {more}");
     let mut child = command(&cli.words(&line)).stdin(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     thread::spawn(move || (0_u64..).try_for_each(|n| writeln!(stdin, "line {n}")).is_err());

@@ -177,9 +177,6 @@ impl Directories {
         }
         let locks = lock(disk.as_ref(), root, options, &found, named_count)?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
-        if !options.read_only {
-            prepare_new(disk.as_ref(), root, &registry, &found)?;
-        }
         let ids = || found.iter().map(|directory| directory.id);
         let policy_file = PolicyFile {
             new_ids: ids().filter(|&id| is_registered && registry.find(id).is_none()).collect(),
@@ -355,10 +352,19 @@ impl Directories {
         self.state.lock().registry.segment_len = len;
     }
 
-    /// Saves the registry and the directories' labels if they changed.
+    /// Prepares the root and new directories. Saves the registry and the labels if they changed.
     pub fn persist(&self) -> Result<()> {
         let registry = self.registry();
         let is_registered = self.state.lock().is_registered;
+        let new_ids = self.policy_file.lock().new_ids.clone();
+        self.disk.prepare_dir(&self.root)?;
+        for directory in &registry.directories {
+            // The disk of a known directory may be sick, which must not prevent an opening.
+            let is_new = !is_registered || new_ids.contains(&directory.id);
+            if is_new && directory.role != Role::ReadOnly {
+                self.disk.prepare_dir(&directory.path)?;
+            }
+        }
         if !is_registered {
             // Save the store's id first: it identifies the labels if a crash follows.
             let unnamed = Registry { directories: Vec::new(), ..registry.clone() };
@@ -457,23 +463,6 @@ fn lock(
         }
     }
     online().map(|(_, directory)| Ok((directory.id, disk.lock(&directory.path)?))).collect()
-}
-
-/// Prepares the root, and the directories that are not registered yet. The disks of the others may
-/// be sick, which must not keep the store from opening.
-fn prepare_new(
-    disk: &dyn Disk,
-    root: &Path,
-    registry: &Registry,
-    found: &[Directory],
-) -> Result<()> {
-    disk.prepare_dir(root)?;
-    for directory in found {
-        if registry.find(directory.id).is_none() && directory.role != Role::ReadOnly {
-            disk.prepare_dir(&directory.path)?;
-        }
-    }
-    Ok(())
 }
 
 /// Returns the segment length for a store without segments, if the options do not set one.

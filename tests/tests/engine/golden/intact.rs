@@ -183,11 +183,10 @@ fn an_omitted_directory_is_refused() {
             let changed: Vec<_> = after.keys().filter(|path| changed(path)).collect();
             assert_eq!(changed, [&golden.root; 0], "{name}");
 
+            // From now on, the saved list supplies the directory.
             golden.open().close().expect("close failed");
-            let error =
-                expect_error(golden.try_open(without(&golden, omitted)), "a directory was omitted");
-            assert_eq!(error.kind(), ErrorKind::Invalid, "{error}");
-            assert_eq!(error.path(), Some(golden.paths[omitted].as_path()));
+            let store = golden.try_open(without(&golden, omitted)).expect("open failed");
+            check_existing(&golden, &store);
         }
     }
 }

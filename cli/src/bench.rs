@@ -71,7 +71,7 @@ pub struct BenchArgs {
 /// Runs `spanlog bench`.
 pub fn run(args: &BenchArgs, output: &mut Output) -> Outcome<()> {
     if args.store.is_named() {
-        let store = args.store.target()?.open(output)?;
+        let store = args.store.target()?.open_or_create(output)?;
         return measure(args, &store, output);
     }
     let parent = args.parent.clone().unwrap_or_else(std::env::temp_dir);

@@ -57,6 +57,7 @@ use std::sync::Arc;
 
 use args::{Cli, Command};
 pub use cursors::rocketmq::parse as parse_consumer_offsets;
+pub use directory::NewPaths;
 pub use failure::{Failure, Outcome};
 pub use logger::start as start_logger;
 pub use opening::StoreArgs;

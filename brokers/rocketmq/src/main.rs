@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use clap::Parser;
 use spanlog::{Error, ErrorKind, Options, Store};
-use spanlog_cli::{Failure, Outcome};
+use spanlog_cli::{Failure, NewPaths, Outcome};
 use spanlog_etcd::{Agent, Leaders};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -165,11 +165,13 @@ fn open_store(args: &Args, bound: SocketAddr) -> Outcome<(Arc<Store>, Options)> 
     if options.store_host == Options::new().store_host {
         options = options.store_host(store_host(args, bound));
     }
+    let new_paths = NewPaths::find(&target.root, &options.directories);
     let store = if args.etcd.is_given() {
         args.etcd.open(&target.root, &mut options, &|| false)?.expect("it is never canceled")
     } else {
         Store::open(target.root, options.clone())?
     };
+    new_paths.warn("store", "spanlog init");
     Ok((Arc::new(store), options))
 }
 

@@ -108,7 +108,7 @@ fn root_gives_new_directories_and_backups_to_the_owner_of_the_store() {
     assert!(sudo("append --root secret --segment-size 64KiB --topic cards 4111").status.success());
     let link = format!("store/{:020}-0.records", 0);
     symlink(format!("../secret/commitlog/{:020}", 0), dir.path().join(&link)).unwrap();
-    for name in ["dump", "import"] {
+    for name in ["dump --kind segment", "import"] {
         let output = sudo(&format!("{name} {link}"));
         assert!(String::from_utf8_lossy(&output.stderr).contains("root acts as"), "{output:?}");
     }

@@ -195,6 +195,9 @@ fn root_of_another_store_cannot_be_a_segment_directory() {
         }
         let outcome = open(disk, &other, options().directory(&store));
         check_invalid(outcome, &store, "the root of another store");
+        let queues = store.join("consumequeue");
+        let outcome = open(disk, &other, options().directory(&queues));
+        check_invalid(outcome, &queues, "internal directory of another store");
         assert_eq!(append(disk, &store, options().adopt(is_rocketmq)), 2);
     });
 }

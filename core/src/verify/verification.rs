@@ -8,7 +8,7 @@ use serde::Serialize;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::Fault;
-use spanlog_engine::disk::{Disk, OsDisk, is_out_of_resources};
+use spanlog_engine::disk::{Disk, OsDisk, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{StoreFile, with_remedy};
 use spanlog_engine::log::{Scan, StopReason, written_after};
@@ -130,6 +130,9 @@ impl Verification {
         options.validate()?;
         let mut survey =
             Survey::read_only(&disk, root, &options.for_engine()).map_err(with_remedy)?;
+        if !options.allow_offline {
+            check_not_denied(&survey)?;
+        }
         let mut first_gaps = None;
         if !survey.clean && !survey.snapshot.gaps().is_empty() {
             // A writer may add segments while the directories are listed, so a second listing has
@@ -455,4 +458,17 @@ fn indexed_end(survey: &Survey) -> Position {
         (false, Some(_)) => table.map_or(Position::ZERO, |table| table.position),
         (false, None) => Position::new(survey.rocketmq.queue_position.unsigned_abs()),
     }
+}
+
+/// Fails if this process may not list a directory. That says nothing about its segments, so they
+/// must not be reported as missing.
+fn check_not_denied(survey: &Survey) -> Result<()> {
+    for (dir, _) in survey.directories.offline() {
+        if let Err(error) = survey.disk.list(&dir)
+            && is_denied(&error)
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
 }

@@ -10,6 +10,7 @@ use std::thread;
 
 use spanlog::config::DirectoryOptions;
 use spanlog::disk::{Disk, OsDisk};
+use spanlog::repair::Verification;
 use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
 use spanlog_tests::fork::succeeds_in_child;
 use spanlog_tests::mounts::{Mount, mounted};
@@ -353,4 +354,16 @@ fn a_store_of_rocketmq_keeps_its_mode() {
         permissions(&machine.path("home/store/commitlog")),
         [(STRANGER, STAFF, 0o664)].into()
     );
+}
+
+#[test]
+fn a_directory_that_the_owner_cannot_reach_is_an_error_and_not_damage() {
+    let Some(machine) = Machine::new() else { return };
+    let root = machine.path("home/store");
+    let disk = machine.create_dir("disk", ROOT, 0, 0o755);
+    let log = machine.create_dir("disk/log", SERVICE, STAFF, 0o700);
+    fill(&Store::open(&root, options().directory(&log)).unwrap(), "orders");
+    set_mode(&disk, 0o700);
+    let error = Verification::new(&root, &Options::new()).unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Io, Some(&*log)));
 }

@@ -236,6 +236,16 @@ fn check_distinct(disk: &dyn Disk, found: &[Directory]) -> Result<()> {
 /// The subdirectories of the root that a store or a RocketMQ broker uses.
 const STORE_DIRS: [&str; 5] = ["consumequeue", "batchconsumequeue", "index", "config", PRIVATE_DIR];
 
+fn is_internal_to_a_store(disk: &dyn Disk, path: &Path) -> bool {
+    for dir in path.ancestors() {
+        let has_name = STORE_DIRS.iter().any(|name| dir.ends_with(name));
+        if has_name && dir.parent().is_some_and(|above| is_root(disk, above)) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Checks that no directory is inside another one or contains files of a store.
 fn check_nesting(
     disk: &dyn Disk,
@@ -254,6 +264,8 @@ fn check_nesting(
             "the root of another store cannot be a segment directory".to_owned()
         } else if STORE_DIRS.iter().any(|name| path.starts_with(root.join(name))) {
             "a segment directory must not be inside an internal directory of the store".to_owned()
+        } else if is_new && is_internal_to_a_store(disk, path) {
+            "the directory is inside an internal directory of another store".to_owned()
         } else if let Some(other) = online().find(inside) {
             let other = other.path.display();
             format!("the directory is inside another segment directory, {other}")

@@ -229,7 +229,11 @@ impl Values {
         path: &Path,
     ) -> spanlog::Result<Option<String>> {
         let Property { key, value, line, .. } = property;
-        let remark = match setter(self, value) {
+        let outcome = setter(self, value);
+        if let Ok(()) | Err(Problem::Replaced(_)) = outcome {
+            self.mark_given(key)?;
+        }
+        let remark = match outcome {
             Ok(()) => suspicion(property),
             Err(Problem::Ignored(expected)) => {
                 Some(format!("using the default, because it is not {expected}"))
@@ -241,6 +245,28 @@ impl Values {
             }
         };
         Ok(remark.map(|remark| format!("{key} is {value:?}: {remark}")))
+    }
+
+    /// Makes the option of `key` count as given. Otherwise a value that equals the default would
+    /// not replace a saved one.
+    fn mark_given(&mut self, key: &str) -> spanlog::Result<()> {
+        let (name, prefix) = match key {
+            "fileReservedTime" => ("retention", ""),
+            "deleteWhen" => ("delete_hours", ""),
+            "diskMaxUsedSpaceRatio" => ("thresholds", "clean:"),
+            "diskSpaceCleanForciblyRatio" => ("thresholds", "force:"),
+            "diskSpaceWarningLevelRatio" => ("thresholds", "refuse:"),
+            "cleanFileForciblyEnable" => ("forced_clean", ""),
+            "deleteFileBatchMax" => ("max_forced_per_round", ""),
+            "cleanResourceInterval" => ("clean_interval", ""),
+            "messageIndexEnable" => ("key_index", ""),
+            "maxMessageSize" => ("max_body", ""),
+            "enabledAppendPropCRC" => ("record_checksum", ""),
+            _ => return Ok(()),
+        };
+        let text = self.options.get(name).expect("the option exists");
+        let parts: Vec<_> = text.split(',').filter(|part| part.starts_with(prefix)).collect();
+        self.options.set(name, &parts.join(","))
     }
 
     fn finish(mut self, path: &Path) -> spanlog::Result<Conf> {

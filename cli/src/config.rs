@@ -4,7 +4,8 @@ use std::path::Path;
 
 use clap::Args;
 use serde_json::json;
-use spanlog::config::{OptionChange, OptionInfo, OptionScope};
+use spanlog::config::{DirectoryOptions, OptionChange, OptionInfo, OptionScope};
+use spanlog::disk::{Disk, OsDisk};
 use spanlog::{Error, ErrorKind, Options, Store};
 
 use crate::directory;
@@ -87,8 +88,13 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
     let opening = StoreArgs { options: given.only(false), ..args.store.clone() };
     let mut target = opening.target()?;
     if target.saved.is_some() && target.conf.is_none() {
-        // Otherwise they are needed to find the log.
-        target.options.directories.clear();
+        // The opening needs only those that the store has: they may be mounted at a new path.
+        let disk = OsDisk::for_store(&target.root)?;
+        for given in std::mem::take(&mut target.options.directories) {
+            if let Ok(Some(_)) = disk.label(&given.path) {
+                target.options.directories.push(DirectoryOptions::new(given.path));
+            }
+        }
         changes.directories = directory::options(paths, changes.thresholds)?;
     }
     if given.only(true).is_empty() && changes.directories.is_empty() {

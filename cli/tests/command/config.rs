@@ -154,3 +154,46 @@ fn read_only_path_of_a_broker_keeps_its_segments_and_gets_no_more() {
     assert!(append("nowhere").stderr.contains("nowhere"));
     assert!(!cli.path("nowhere").exists());
 }
+
+/// Appends with the configuration of a broker that has the directories `a` and `b`.
+fn append_with_conf(cli: &Cli, line: &str) {
+    let text = format!(
+        "storePathRootDir=@store\nstorePathCommitLog=@a,@b\nmappedFileSizeCommitLog=65536\n\
+         messageIndexEnable=false\n{line}\n"
+    );
+    std::fs::write(cli.path("conf"), text.replace('@', &cli.text(""))).unwrap();
+    cli.run("append --conf @/conf --topic t tea").text_with_warnings();
+}
+
+#[test]
+fn a_conf_can_return_to_a_default_and_reopen_a_directory() {
+    let cli = Cli::new();
+    append_with_conf(&cli, "fileReservedTime=1\ndiskSpaceCleanForciblyRatio=80");
+    append_with_conf(&cli, "fileReservedTime=72\ndiskSpaceCleanForciblyRatio=85");
+    let saved = spanlog::Options::saved(cli.path("store")).unwrap().unwrap();
+    assert_eq!(saved.get("retention").unwrap(), "3d");
+    assert_eq!(saved.get("thresholds"), spanlog::Options::new().get("thresholds"));
+    append_with_conf(&cli, "readOnlyCommitLogStorePaths=@a");
+    // This fails unless `a` takes segments again.
+    append_with_conf(&cli, "readOnlyCommitLogStorePaths=@b");
+}
+
+/// Regression test: the plan showed nothing to delete, and `--apply` then deleted segments.
+#[test]
+fn a_plan_has_the_options_with_which_it_will_be_applied() {
+    let cli = Cli::new();
+    append_with_conf(&cli, "fileReservedTime=100");
+    let lines = format!("{}\n", "x".repeat(40_000)).repeat(3);
+    cli.run_with("append --topic t --lines", lines.as_bytes()).text_with_warnings();
+    cli.run("config --retention 0s").text_with_warnings();
+    let plan = cli.run("clean --conf @/conf").text_with_warnings();
+    assert!(plan.contains("2 segments would be deleted"), "{plan}");
+}
+
+#[test]
+fn config_saves_the_new_path_of_a_directory() {
+    let cli = Cli::filled(3);
+    std::fs::rename(cli.path("a"), cli.path("moved")).unwrap();
+    cli.run("config --directory @/moved").text_with_warnings();
+    assert_eq!(cli.run("read --json").objects().len(), 3);
+}

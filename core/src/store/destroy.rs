@@ -142,6 +142,10 @@ fn not_found(root: &Path) -> Error {
 fn directories(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Vec<PathBuf>> {
     let registry = read_registry(disk, root)?;
     let given = select_given(disk, root, &options.for_engine(), registry.as_ref())?;
+    if given.is_empty() && !options.directories.is_empty() {
+        let text = "none of the given directories belongs to this store: check its root";
+        return Err(Error::new(ErrorKind::Invalid, text).at(root));
+    }
     let mut requested = given.clone();
     let default = default_directory(root);
     if given.is_empty() && registry.is_none() && disk.stat(&default)?.is_some() {

@@ -225,4 +225,7 @@ fn destroying_a_copy_spares_the_directory_of_a_store_that_was_moved() {
     fs::rename(&old, &new).unwrap();
     assert_eq!(Store::destroy(&copied, &options()).unwrap_err().kind(), ErrorKind::Foreign);
     use_store(&new).unwrap();
+    // A list without any of its directories suggests a mistyped root.
+    let error = Store::destroy(&new, &options().directory(&old)).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Invalid);
 }

@@ -54,10 +54,11 @@ impl Directories {
         if is_unknown {
             known.settings = UNKNOWN.map(|(name, value)| (name.into(), value.into())).into();
         }
-        let new = if self.is_read_only { options.clone() } else { known.without_repeated(options) };
+        // Also in a read-only store, whose plans must show what a writer would do.
+        let new = known.without_repeated(options);
         let complete = known.complete(&new)?;
         complete.validate()?;
-        let given = options.given_settings(OptionScope::is_saved);
+        let given = new.given_settings(OptionScope::is_saved);
         if is_unknown && !self.is_read_only && given.iter().all(|(name, _)| name != "retention") {
             log::warn!(
                 "the store has no saved options, and deletes nothing until its retention is set \

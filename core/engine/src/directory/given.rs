@@ -45,9 +45,12 @@ pub fn is_given(disk: &dyn Disk, given: &[DirectoryOptions], dir: &Path) -> bool
 }
 
 /// Returns the role that an opening gives a saved directory, if it changes. The configuration of a
-/// broker can close a directory to new segments, which moves and deletes nothing.
+/// broker can close a directory to new segments and open it again, which moves and deletes nothing.
 pub(super) fn new_role(saved: &Directory, given: &DirectoryOptions) -> Option<Role> {
-    given.role.filter(|&role| role == Role::Retiring && saved.role == Role::ReadWrite)
+    match (saved.role, given.role?) {
+        (Role::ReadWrite, Role::Retiring) | (Role::Retiring, Role::ReadWrite) => given.role,
+        _ => None,
+    }
 }
 
 /// The directories that are given for an existing store.

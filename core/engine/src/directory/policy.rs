@@ -89,8 +89,8 @@ impl Policy {
         options.with_settings(&defaults)?.with_settings(&self.settings)?.with_settings(&given)
     }
 
-    /// Returns `options` for an opening that writes: a value that the last opening gave too does
-    /// not count as given, because it may have been changed on purpose since.
+    /// Returns `options` for an opening: a value that the last opening gave too does not count as
+    /// given, because it may have been changed on purpose since.
     #[must_use]
     pub fn without_repeated<T: Table>(&self, options: &T) -> T {
         let mut new = options.clone();

@@ -4,7 +4,6 @@ import os
 import subprocess
 
 import pytest
-
 import spanlog
 
 SMALL = {"segment_size": "64KiB"}

@@ -189,8 +189,8 @@ table::operations! {
     #[bindings(blocking)]
     fn delete_cursor(topic: &str, name: &str) -> ();
 
-    /// Changes those saved options of a cursor that `options` give, durably. Open handles follow,
-    /// unless they were opened with a value of their own.
+    /// Changes those saved options of a cursor that `options` give, durably. All open handles
+    /// follow, and a program that opens the cursor with its earlier values undoes nothing.
     ///
     /// # Errors
     /// `Invalid` if the cursor does not exist, a value is invalid, or the store was opened

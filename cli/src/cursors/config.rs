@@ -13,8 +13,8 @@ use crate::output::Output;
 use crate::table::Table;
 
 const AFTER_HELP: &str = "\
-Options that are not given stay as they are. A program that gives an option when it opens the cursor
-keeps its own value, except for the holds. In JSON the output is that of `spanlog cursors list`.";
+Options that are not given stay as they are. Running programs follow at once, and one that starts
+again with its old values undoes nothing. In JSON the output is that of `spanlog cursors list`.";
 
 /// The value of a limit that does not limit.
 const UNLIMITED: &str = "unlimited";

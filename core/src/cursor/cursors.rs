@@ -13,13 +13,13 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::{Holder, Reason};
 
+use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::hold::holder;
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
@@ -254,7 +254,13 @@ impl Cursors {
     ///
     /// # Errors
     /// `Invalid` if the cursor does not exist or a value is invalid, or any error of the disk.
-    pub fn configure(&self, topic: &str, name: &str, options: &CursorOptions) -> Result<()> {
+    pub fn configure(
+        &self,
+        topic: &str,
+        name: &str,
+        options: &CursorOptions,
+        origin: Origin,
+    ) -> Result<()> {
         options.validate()?;
         // Held so that the cursor is not deleted meanwhile.
         let entries = self.entries.lock();
@@ -263,24 +269,31 @@ impl Cursors {
             return Err(no_cursor(topic, name));
         };
         let mut state = entry.state();
-        let is_limit = |limit: &u64| *limit < u64::MAX;
-        let new = CursorState {
-            hold_age_ms: options.hold_age_ms().or(state.hold_age_ms).filter(is_limit),
-            hold_bytes: options.hold_bytes.or(state.hold_bytes).filter(is_limit),
-            settings: options.settings().or(state.settings),
-            queues: ProgressMap::default(),
-            ..*state
-        };
+        let mut new = state.without_queues();
+        let ignored = apply_options(&mut new, options, origin);
         let old_options = state.describe_options();
         let new_options = new.describe_options();
-        if old_options == new_options {
-            return Ok(());
+        let is_changed = old_options != new_options || new.history != state.history;
+        if is_changed {
+            entry.update(&mut state, new)?;
         }
-        entry.update(&mut state, new)?;
-        self.engine.directories.shortage.reconsider();
         drop(state);
         drop(entries);
-        log::info!("cursor {name} of topic {topic} changed from {old_options} to {new_options}");
+        for option in ignored {
+            log::warn!(
+                "ignoring {option} for cursor {name} of topic {topic}: it has since been changed \
+                 with `spanlog cursors config`"
+            );
+        }
+        if !is_changed {
+            return Ok(());
+        }
+        if old_options != new_options {
+            log::info!(
+                "cursor {name} of topic {topic} changed from {old_options} to {new_options}"
+            );
+        }
+        self.engine.directories.shortage.reconsider();
         // Handles may have room for more messages now.
         self.engine.wake_topic(&entry.queues);
         entry.make_durable()
@@ -348,9 +361,9 @@ impl Hold for Cursors {
         let is_durable = entries.is_empty() || self.journal.flush().is_ok();
         let of = |(entry, state): (&Arc<Entry>, Result<CursorState>)| {
             // If the progress cannot be saved, all messages are kept.
-            let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| {
-                let state = entry.state();
-                CursorState { queues: ProgressMap::default(), fixed_queues: false, ..*state }
+            let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| CursorState {
+                fixed_queues: false,
+                ..entry.state().without_queues()
             });
             holder(engine, &entry.topic, &entry.name, &state)
         };

@@ -11,6 +11,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
+use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::note_finished;
@@ -90,17 +91,18 @@ impl Member {
 
     /// Saves the options that were given for this handle.
     pub(crate) fn save_options(&self) -> Result<()> {
-        self.cursors.configure(self.topic(), self.name(), &self.options)
+        self.cursors.configure(self.topic(), self.name(), &self.options, Origin::Opening)
     }
 
-    /// Returns the options of this handle, and the saved ones in place of those it lacks.
+    /// Returns the options of this handle, and the saved ones in place of those that it lacks or
+    /// that an operator has replaced.
     pub(crate) fn settings(&self) -> Settings {
         self.settings_in(&self.entry.state())
     }
 
     /// Like [`Member::settings`], for callers that have locked the state.
     pub(super) fn settings_in(&self, state: &CursorState) -> Settings {
-        self.options.settings().or(state.settings)
+        state.history.without_overruled(self.options.settings()).or(state.settings)
     }
 
     pub fn name(&self) -> &str {
@@ -361,12 +363,11 @@ fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> Curso
         let Bounds { min, max } = queue.bounds();
         (queue.id(), if options.from_end { max } else { min }.get())
     });
-    CursorState {
-        hold_age_ms: options.hold_age_ms(),
-        hold_bytes: options.hold_bytes,
-        settings: options.settings(),
+    let mut state = CursorState {
         fixed_queues: options.queues.is_some(),
         queues: listed.chain(existing).map(|(id, offset)| (id, Progress::new(offset))).collect(),
         ..CursorState::default()
-    }
+    };
+    apply_options(&mut state, options, Origin::Opening);
+    state
 }

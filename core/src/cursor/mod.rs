@@ -16,6 +16,7 @@
 //! appended. So are `Entry::redriving`, while letters are sent back, and after it `Entry::tally`.
 //! Deleting a topic locks the states of all its cursors, in the order of their names.
 
+mod configure;
 mod counters;
 mod cursors;
 mod dead_letter;
@@ -48,6 +49,7 @@ mod time;
 mod unflushed;
 mod view;
 
+pub(crate) use configure::Origin;
 pub(crate) use cursors::{AppendDeadLetter, Cursors};
 pub use delivery::{Delivered, Delivery, DeliveryIter, MissedRange};
 pub use entry::Entry;

@@ -12,8 +12,9 @@ use crate::filter::PropertyFilter;
 ///
 /// The holds, `visibility`, `max_pending`, `max_attempts`, `by_priority` and `ordered` are saved
 /// with the cursor. A value changes the saved one. With `None`, the handle follows the saved one,
-/// also while it is open. The largest value removes a limit. The other options belong to one
-/// handle.
+/// also while it is open. The largest value removes a limit. What an operator has set with
+/// [`Store::configure_cursor`](crate::Store::configure_cursor) applies to all handles, until one
+/// gives a value that none gave before. The other options belong to one handle.
 ///
 /// ```
 /// use std::time::Duration;

@@ -18,6 +18,9 @@ const BY_PRIORITY: u8 = 1;
 const ORDERED: u8 = 2;
 
 impl Settings {
+    /// The length of the encoding.
+    pub const BYTES: usize = 17;
+
     /// Returns these settings, and those of `saved` that they lack.
     #[must_use]
     pub fn or(self, saved: Self) -> Self {
@@ -83,11 +86,8 @@ impl Settings {
         first.map(|(&offset, &pending)| (offset, pending)).into_iter().collect()
     }
 
-    /// Returns the bytes that follow the hold (`FORMAT.md`, section 8). Defaults need none.
+    /// Returns the bytes that follow the hold (`FORMAT.md`, section 8).
     pub fn encode(self) -> Vec<u8> {
-        if self == Self::default() {
-            return Vec::new();
-        }
         let flags = if self.by_priority() { BY_PRIORITY } else { 0 }
             | if self.ordered() { ORDERED } else { 0 };
         let max_pending = self.max_pending.map_or(0, |most| most as u32);

@@ -3,6 +3,7 @@
 
 use spanlog_engine::base::bytes::{array, put};
 
+use crate::cursor::configure::History;
 use crate::cursor::progress::Progress;
 use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::settings::Settings;
@@ -24,6 +25,8 @@ pub struct CursorState {
     pub hold_bytes: Option<u64>,
     /// The other saved options.
     pub settings: Settings,
+    /// Who has given the saved options.
+    pub history: History,
     /// True if the cursor has a fixed list of queues. False if it also covers queues created later.
     pub fixed_queues: bool,
     /// Progress by queue id.
@@ -49,6 +52,12 @@ impl CursorState {
         self.hold_age_ms != Some(0) && self.hold_bytes != Some(0)
     }
 
+    /// Returns a copy without the progress.
+    #[must_use]
+    pub fn without_queues(&self) -> Self {
+        Self { queues: ProgressMap::default(), history: self.history.clone(), ..*self }
+    }
+
     /// Returns the settings with the selection of queues of `given`. If that is a fixed list, the
     /// result has the queues that are missing here. A cursor that covered all queues reads them
     /// from their start.
@@ -59,7 +68,7 @@ impl CursorState {
         if !self.fixed_queues {
             queues.values_mut().for_each(|progress| progress.seek(0));
         }
-        Self { fixed_queues: given.fixed_queues, queues, ..*self }
+        Self { fixed_queues: given.fixed_queues, queues, ..self.without_queues() }
     }
 
     /// Describes the saved options.
@@ -84,7 +93,7 @@ impl CursorState {
     pub fn floors(&self) -> Self {
         let floor =
             |(&queue, progress): (&u32, &Progress)| (queue, Progress::new(progress.floor()));
-        Self { queues: self.queues.iter().map(floor).collect(), ..*self }
+        Self { queues: self.queues.iter().map(floor).collect(), ..self.without_queues() }
     }
 }
 
@@ -103,7 +112,10 @@ pub fn encode_settings(state: &CursorState) -> Vec<u8> {
         out[0] |= HAS_DEAD_FROM;
         out.extend(state.dead_from.to_be_bytes());
     }
-    out.extend(state.settings.encode());
+    if state.settings != Settings::default() || state.history != History::default() {
+        out.extend(state.settings.encode());
+        state.history.encode(&mut out);
+    }
     out
 }
 
@@ -121,6 +133,7 @@ pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
         hold_age_ms: (flags & HAS_AGE != 0).then_some(age),
         hold_bytes: (flags & HAS_BYTES != 0).then_some(bytes),
         settings: Settings::decode(&from[len..])?,
+        history: History::decode(from.get(len + Settings::BYTES..).unwrap_or_default())?,
         dead_from,
         fixed_queues: flags & FIXED_QUEUES != 0,
         ..CursorState::default()

@@ -7,7 +7,8 @@ use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::{
-    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress, Seek, check_name,
+    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Origin, Progress, Seek,
+    check_name,
 };
 use crate::store::LocalStore;
 
@@ -31,7 +32,7 @@ impl LocalStore {
         options: &CursorOptions,
     ) -> Result<()> {
         self.engine.check_writable()?;
-        self.cursors.configure(topic, name, options)
+        self.cursors.configure(topic, name, options, Origin::Configuration)
     }
 
     pub(crate) fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {

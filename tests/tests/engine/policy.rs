@@ -347,3 +347,100 @@ fn registry_that_is_older_than_the_log_is_refused() {
     assert_eq!(open(&disk, all()).unwrap_err().path(), Some(Path::new("/d3")));
     check(&open(&disk, all().adopt(true)).unwrap(), 0..count);
 }
+
+#[test]
+fn programs_with_different_values_do_not_undo_a_change() {
+    let disk = Arc::new(MemDisk::new());
+    let start = |days: u64| {
+        let options = options().retention(Duration::from_secs(days * 86_400));
+        open(&disk, options).unwrap().options().retention.as_secs() / 86_400
+    };
+    assert_eq!([1, 2, 1].map(start), [1, 2, 1]);
+    open(&disk, bare_options()).unwrap().configure(&parsed(&["retention=30d"])).unwrap();
+    assert_eq!([2, 1, 2].map(start), [30; 3]);
+    assert_eq!([7, 1].map(start), [7, 1]);
+}
+
+#[test]
+fn program_that_is_started_on_a_backup_does_not_return_to_its_old_retention() {
+    let program = || options().retention(Duration::from_secs(3600));
+    let source = open(&filled(program()), program()).unwrap();
+    let disk = Arc::new(MemDisk::new());
+    let back_up = || {
+        let backup = open(&disk, options()).unwrap();
+        let mut copy = spanlog::repair::StoreCopy::new(&source, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    };
+    back_up();
+    source.configure(&parsed(&["retention=30d"])).unwrap();
+    back_up();
+    assert_eq!(clean(&open_at(&disk, program(), NOW_MS + 10 * DAY_MS).unwrap()), 0);
+}
+
+#[test]
+fn restart_does_not_undo_the_configuration_of_a_cursor() {
+    let disk = filled(options());
+    let given = |attempts| CursorOptions::new().max_attempts(attempts).hold_bytes(0).ordered(true);
+    let in_force = |cursor: &spanlog::Cursor| {
+        let report = cursor.report().unwrap();
+        (report.max_attempts, report.hold_bytes, report.ordered)
+    };
+    let restart = |attempts| {
+        let store = open(&disk, bare_options()).unwrap();
+        in_force(&store.cursor(TOPIC, "workers", given(attempts)).unwrap())
+    };
+    assert_eq!(restart(3), (Some(3), Some(0), true));
+
+    let store = open(&disk, bare_options()).unwrap();
+    let running = store.cursor(TOPIC, "workers", given(5)).unwrap();
+    let change = CursorOptions::new().max_attempts(u32::MAX).hold_bytes(u64::MAX).ordered(false);
+    store.configure_cursor(TOPIC, "workers", &change).unwrap();
+    assert_eq!(in_force(&running), (None, None, false));
+    store.close().unwrap();
+    assert_eq!([3, 5].map(restart), [(None, None, false); 2]);
+    // A new release means its new value, and no other.
+    assert_eq!(restart(4), (Some(4), None, false));
+    assert_eq!(restart(3), (Some(3), None, false));
+}
+
+#[test]
+fn only_a_changed_configuration_of_a_broker_changes_a_role() {
+    for is_client in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let start = |role| {
+            let first = DirectoryOptions::new(path("a")).role(role);
+            let options = parsed(&["shared=true", "segment_size=4KiB"]);
+            Store::open(path("root"), options.directory(first).directory(path("b"))).unwrap()
+        };
+        let role_after = |role| start(role).disks().unwrap()[0].role;
+        let owner = start(Role::ReadWrite);
+        if !is_client {
+            owner.close().unwrap();
+        }
+        assert_eq!(role_after(Role::Retiring), Role::Retiring);
+        start(Role::Retiring).set_role(path("a"), Role::ReadWrite).unwrap();
+        assert_eq!(role_after(Role::Retiring), Role::ReadWrite);
+        start(Role::ReadWrite).set_role(path("a"), Role::Retiring).unwrap();
+        assert_eq!(role_after(Role::ReadWrite), Role::Retiring);
+    }
+}
+
+#[test]
+fn program_starts_after_its_only_disk_was_given_to_another_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let start =
+        |root, disk| Store::open(path(root), parsed(&["segment_size=4KiB"]).directory(path(disk)));
+    let store = start("first", "a").unwrap();
+    append(&store, 0..50);
+    store.add_directory(&path("b").into()).unwrap();
+    store.drain(path("a")).unwrap();
+    store.remove_directory(path("a")).unwrap();
+    store.close().unwrap();
+    append(&start("second", "a").unwrap(), 0..10);
+
+    check(&start("first", "a").unwrap(), 0..50);
+    // This store never had that directory, so the root is the wrong one.
+    assert_eq!(start("second", "b").unwrap_err().kind(), ErrorKind::Foreign);
+}

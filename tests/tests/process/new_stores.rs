@@ -342,6 +342,26 @@ fn search_after_corruption_reads_no_hole_of_a_full_tmpfs() {
     assert_eq!(store.query(TOPIC, &key(0), &Default::default()).unwrap().len(), 1);
 }
 
+/// Regression test: the hole was loaded, so the whole segment counted as unreadable.
+#[test]
+fn a_corrupt_size_costs_one_record_of_a_sparse_segment() {
+    for size in [20 * MIB as i32, i32::MAX] {
+        let dir = tempfile::tempdir().unwrap();
+        let Some(disk) = mount(dir.path(), None, 40 * MIB) else { return };
+        let root = dir.path().join("root");
+        let log = disk.dir().join("log");
+        let store = Store::open(&root, with_log_in(&log)).unwrap();
+        append_all(&store, 0..5);
+        store.close().unwrap();
+        let file = fs::File::options().write(true).open(log.join("0".repeat(20))).unwrap();
+        file.write_all_at(&size.to_be_bytes(), 0).unwrap();
+        drop(disk.fill());
+        let mut verification = Verification::new(&root, &Options::new()).unwrap();
+        verification.run().unwrap();
+        assert_eq!(verification.report().records, 4, "{:?}", verification.findings());
+    }
+}
+
 #[test]
 fn recovery_from_a_failed_flush_does_not_fill_the_hole_after_a_padding() {
     let memory = memory(GIB);

@@ -141,6 +141,28 @@ fn a_directory_with_other_files_keeps_its_mode() {
 }
 
 #[test]
+fn whoever_can_list_a_directory_with_other_files_cannot_lock_the_store_out() {
+    let Some(machine) = Machine::new() else { return };
+    let root = machine.path("store");
+    let disk = machine.create_dir("disk", ROOT, 0, 0o755);
+    fs::write(disk.join("letter.txt"), "").unwrap();
+    let lock_again = || OsDisk::new().lock(&disk).unwrap_err().kind();
+    let store = Store::open(&root, options().directory(&disk)).unwrap();
+    assert_eq!(lock_again(), ErrorKind::Locked);
+    store.close().unwrap();
+    run_as(STRANGER, 0, || assert!(File::open(disk.join(".spanlog/lock")).is_err()));
+
+    let listing = File::open(&disk).unwrap();
+    listing.lock().unwrap();
+    let store = open(&root);
+    listing.unlock().unwrap();
+    assert_eq!(lock_again(), ErrorKind::Locked);
+    store.close().unwrap();
+    Store::destroy(&root, &Options::new()).unwrap();
+    assert_eq!(below(&disk), [disk.join("letter.txt")]);
+}
+
+#[test]
 fn new_files_get_the_mode_of_the_store_whatever_the_umask_is() {
     for (dir_mode, umask) in [(0o700, 0), (0o750, 0), (0o755, 0o077), (0o2770, 0o077)] {
         let Some(machine) = Machine::new() else { return };

@@ -87,7 +87,10 @@ impl Directories {
         file.given = given;
         // The id of a removed directory is used again.
         policy.thresholds.retain(|id, _| !file.new_ids.contains(id));
+        let registry = self.registry();
         for (id, requested) in &file.requested {
+            let directory = registry.find(*id).expect("a requested directory is registered");
+            policy.remember_directory(&directory.path, requested.role);
             change_thresholds(&mut policy, *id, requested)?;
         }
         check_thresholds(&policy, in_force.thresholds)?;
@@ -118,33 +121,47 @@ impl Directories {
         given: &T,
         configure: impl FnOnce(&T) -> Result<Vec<OptionChange>>,
     ) -> Result<Joined> {
-        let new = self.policy_file.lock().current.without_repeated(given);
-        let settings = new.given_settings(OptionScope::is_saved);
+        let policy = self.policy_file.lock().current.clone();
+        let settings = policy.without_repeated(given).given_settings(OptionScope::is_saved);
         let mut new = T::from_settings(&settings)?;
+        let mut directories = Vec::new();
         for directory in given.directory_list() {
-            if let Ok(saved) = self.find_path(&directory.path)
-                && let Some(role) = new_role(&saved, directory)
-            {
-                new.directories_mut().push(DirectoryOptions::new(saved.path).role(role));
+            let Ok(saved) = self.find_path(&directory.path) else { continue };
+            let role = directory.role.and_then(|role| new_role(&policy, &saved, role));
+            let directory = DirectoryOptions { role, ..DirectoryOptions::new(saved.path) };
+            if role.is_some_and(|role| role != saved.role) {
+                new.directories_mut().push(directory.clone());
             }
+            directories.push(directory);
         }
         let changes = configure(&new)?;
-        self.save_given(&settings)?;
+        self.save_given(&settings, &directories)?;
         Ok(Joined { changes, warnings: self.describe_ignored(given) })
     }
 
-    fn save_given(&self, given: &[Setting]) -> Result<()> {
-        let mut policy = self.policy_file.lock().current.clone();
-        let before = policy.given.clone();
-        policy.remember(given);
+    /// Returns the values that openings of a store have given, and that an operator has replaced.
+    #[must_use]
+    pub fn overruled(&self) -> Vec<Setting> {
+        self.policy_file.lock().current.overruled::<Options>()
+    }
+
+    /// Saves that an opening has given these values and directories, whose paths are canonical.
+    pub fn save_given(&self, settings: &[Setting], directories: &[DirectoryOptions]) -> Result<()> {
+        let with_given = |mut policy: Policy| {
+            policy.remember(settings);
+            for directory in directories {
+                policy.remember_directory(&directory.path, directory.role);
+            }
+            policy
+        };
+        let current = self.policy_file.lock().current.clone();
         // Most clients repeat their options, and need not wait for a change of the directories.
-        if policy.given == before {
+        if with_given(current.clone()) == current {
             return Ok(());
         }
         let _locks = self.begin_change()?;
         let mut file = self.policy_file.lock();
-        let mut policy = file.current.clone();
-        policy.remember(given);
+        let policy = with_given(file.current.clone());
         self.write_policy(&mut file, policy)
     }
 
@@ -174,8 +191,9 @@ impl Directories {
                 continue;
             };
             // The configuration of a broker lists all other roles as read-only paths.
-            let differs = |&role: &Role| role != saved.role && role != Role::Retiring;
-            if let Some(role) = directory.role.filter(differs) {
+            let listed = if saved.role == Role::ReadWrite { saved.role } else { Role::Retiring };
+            if let Some(role) = directory.role.filter(|&role| role != saved.role && role != listed)
+            {
                 texts.push(format!("the role {role} of {path}: it is saved as {}", saved.role));
             }
             let thresholds = policy.thresholds.get(&saved.id).map_or("", String::as_str);
@@ -183,7 +201,7 @@ impl Directories {
                 texts.push(format!("the thresholds of {path}: others are saved"));
             }
         }
-        let advice = "`configure` and the command `config` change what is saved";
+        let advice = "`configure`, `spanlog config` and `spanlog disks` change what is saved";
         texts.iter().map(|text| format!("ignoring {text} ({advice})")).collect()
     }
 

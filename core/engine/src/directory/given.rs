@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::directory::ownership::is_labeled_for;
-use crate::directory::policy::policy_path;
+use crate::directory::policy::{Policy, policy_path};
 use crate::directory::registry::parse_label;
 use crate::directory::resolve::{find_path, inspect};
 use crate::directory::root::holds_segments;
@@ -44,13 +44,13 @@ pub fn is_given(disk: &dyn Disk, given: &[DirectoryOptions], dir: &Path) -> bool
     given.iter().any(|given| given.path == dir || leads_there(&given.path))
 }
 
-/// Returns the role that an opening gives a saved directory, if it changes. The configuration of a
-/// broker can close a directory to new segments and open it again, which moves and deletes nothing.
-pub(super) fn new_role(saved: &Directory, given: &DirectoryOptions) -> Option<Role> {
-    match (saved.role, given.role?) {
-        (Role::ReadWrite, Role::Retiring) | (Role::Retiring, Role::ReadWrite) => given.role,
-        _ => None,
-    }
+/// Returns the role that an opening gives a saved directory, unless it gave the same one before.
+/// The configuration of a broker can close a directory to new segments and open it again, which
+/// moves and deletes nothing.
+pub(super) fn new_role(policy: &Policy, saved: &Directory, role: Role) -> Option<Role> {
+    let is_of_broker = |role| matches!(role, Role::ReadWrite | Role::Retiring);
+    let is_repeated = policy.given_role(&saved.path) == Some(role);
+    (is_of_broker(saved.role) && is_of_broker(role) && !is_repeated).then_some(role)
 }
 
 /// The directories that are given for an existing store.
@@ -72,10 +72,11 @@ impl Selection<'_> {
         let dir = &stat.canonical;
         let is_named = |saved: &Directory| is_given(disk, self.given, &saved.path);
         let is_selected = match label.as_deref().and_then(parse_label) {
-            // Another store may have got a removed disk. But if no directory fits, the root is the
-            // wrong one, and opening fails.
+            // Another store may have got a removed disk. But if the store never had it and no other
+            // directory fits, the root is the wrong one, and opening fails.
             Some((store, _)) if store != registry.store => {
                 !registry.directories.iter().any(is_named)
+                    && self.policy()?.given_role(dir).is_none()
             }
             Some((_, id)) => match registry.find(id) {
                 Some(saved) if is_named(saved) || !self.is_in_place(saved)? => {
@@ -98,12 +99,20 @@ impl Selection<'_> {
 
     /// Returns `given` without the settings that would change the directory `saved`.
     fn locating(&self, saved: &Directory, given: &DirectoryOptions) -> Result<DirectoryOptions> {
-        let role = new_role(saved, given);
+        let role = match given.role {
+            Some(role) => new_role(&self.policy()?, saved, role),
+            None => None,
+        };
         // The file of the thresholds was lost, or creating the store was interrupted.
         if given.thresholds.is_some() && self.disk.stat(&policy_path(self.root))?.is_none() {
             return Ok(DirectoryOptions { role, ..given.clone() });
         }
         Ok(DirectoryOptions { role, ..DirectoryOptions::new(&given.path) })
+    }
+
+    /// An unreadable policy is no error here: the store can still be read, repaired or destroyed.
+    fn policy(&self) -> Result<Policy> {
+        Ok(ok_unless_exhausted(Policy::read_unchecked(self.disk, self.root))?.unwrap_or_default())
     }
 
     /// Returns true if a directory is still at its saved path, and belongs to this root.

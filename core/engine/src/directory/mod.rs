@@ -34,7 +34,7 @@ pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use given::{is_given, select_given};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
-pub use policy::{OptionChange, Policy};
+pub use policy::{MAX_GIVEN_VALUES, OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use reserve::with_reserve;
 pub use resolve::{resolve, split_lists};

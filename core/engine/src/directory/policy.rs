@@ -9,10 +9,13 @@ use crate::base::crc::checksum;
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{POLICY, private_dir};
-use crate::options::{OptionScope, Setting, Table, Thresholds};
+use crate::options::{OptionScope, Role, Setting, Table, Thresholds};
 
 /// The first line of the file.
 const HEADER: &str = "spanlog policy 1";
+
+/// Number of values that are remembered for an option. Several programs may each give their own.
+pub const MAX_GIVEN_VALUES: usize = 8;
 
 /// A change of a saved option, or of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,8 +44,10 @@ pub struct Policy {
     /// The values of the saved options. All are listed, so that a later release with other defaults
     /// changes no existing store.
     pub settings: Vec<Setting>,
-    /// The values that openings have last given, by name.
-    pub(super) given: BTreeMap<String, String>,
+    /// The distinct values that openings have given, by name. The latest is last.
+    pub(super) given: BTreeMap<String, Vec<String>>,
+    /// The roles with which openings have last given directories, by [`path_key`].
+    pub(super) given_roles: BTreeMap<u32, Role>,
     /// The thresholds that directories have instead of the store's, by id.
     pub(super) thresholds: BTreeMap<u64, String>,
 }
@@ -50,6 +55,11 @@ pub struct Policy {
 /// Returns the path of the policy of the store or queue at `root`.
 pub(super) fn policy_path(root: &Path) -> PathBuf {
     private_dir(root).join(POLICY)
+}
+
+/// Returns what stands for a path in the file, which cannot contain all bytes of paths.
+fn path_key(path: &Path) -> u32 {
+    checksum(path.as_os_str().as_encoded_bytes())
 }
 
 impl Policy {
@@ -62,8 +72,7 @@ impl Policy {
         let path = policy_path(root);
         let Some(bytes) = disk.read(&path)? else { return Ok(None) };
         let corrupt = || Error::new(ErrorKind::Corrupt, "the saved options are corrupt").at(&path);
-        let content = str::from_utf8(&bytes).ok().and_then(checked_content).ok_or_else(corrupt)?;
-        let (header, lines) = content.split_once('\n').ok_or_else(corrupt)?;
+        let (header, lines) = split_header(&bytes).ok_or_else(corrupt)?;
         let policy = Self::decode(lines).filter(|_| header == HEADER);
         let is_known = |(name, _): &Setting| {
             T::OPTIONS.iter().any(|option| option.name == name && option.scope.is_saved())
@@ -76,10 +85,18 @@ impl Policy {
         Ok(Some(policy))
     }
 
+    /// Reads the policy of a store or queue without checking its options. The result is empty if
+    /// the file is missing or invalid, which [`Policy::read`] reports.
+    pub(super) fn read_unchecked(disk: &dyn Disk, root: &Path) -> Result<Self> {
+        let bytes = disk.read(&policy_path(root))?.unwrap_or_default();
+        let Some((HEADER, lines)) = split_header(&bytes) else { return Ok(Self::default()) };
+        Ok(Self::decode(lines).unwrap_or_default())
+    }
+
     /// Returns true if the bytes of the file match their checksum.
     #[must_use]
     pub fn is_intact(bytes: &[u8]) -> bool {
-        str::from_utf8(bytes).ok().and_then(checked_content).is_some()
+        split_header(bytes).is_some()
     }
 
     /// Returns `options` with the saved values in place of those that are not given.
@@ -89,23 +106,60 @@ impl Policy {
         options.with_settings(&defaults)?.with_settings(&self.settings)?.with_settings(&given)
     }
 
-    /// Returns `options` for an opening: a value that the last opening gave too does not count as
-    /// given, because it may have been changed on purpose since.
+    /// Returns `options` for an opening. A value does not count as given if it was the last one, or
+    /// if an operator has changed the option since any opening gave it.
     #[must_use]
     pub fn without_repeated<T: Table>(&self, options: &T) -> T {
+        let overruled = self.overruled::<T>();
         let mut new = options.clone();
-        for (name, value) in options.given_settings(OptionScope::is_saved) {
-            if self.given.get(&name) == Some(&value) {
-                new.marks_mut().mark(&name, false);
+        for setting in options.given_settings(OptionScope::is_saved) {
+            let (name, value) = &setting;
+            let last = self.given.get(name).and_then(|values| values.last());
+            if last == Some(value) || overruled.contains(&setting) {
+                new.marks_mut().mark(name, false);
             }
         }
         new
     }
 
+    /// Returns the values that openings have given for the options that have another one now.
+    pub(super) fn overruled<T: Table>(&self) -> Vec<Setting> {
+        let saved = T::default().with_settings(&self.settings).expect("checked when it was read");
+        let mut overruled = Vec::new();
+        for (name, values) in &self.given {
+            let given: Vec<_> = values.iter().map(|value| (name.clone(), value.clone())).collect();
+            // All are applied, because a value may set only some of the thresholds.
+            let Ok(expected) = saved.with_settings(&given) else { continue };
+            if expected.text(name) != saved.text(name) {
+                overruled.extend(given);
+            }
+        }
+        overruled
+    }
+
     /// Remembers the values that an opening has given.
     pub(super) fn remember(&mut self, given: &[Setting]) {
-        // This one says how the process opens the store, so it always applies.
-        self.given.extend(given.iter().filter(|(name, _)| name != "shared").cloned());
+        // `shared` says how the process opens the store, so it always applies.
+        for (name, value) in given.iter().filter(|(name, _)| name != "shared") {
+            let values = self.given.entry(name.clone()).or_default();
+            values.retain(|earlier| earlier != value);
+            values.push(value.clone());
+            if values.len() > MAX_GIVEN_VALUES {
+                values.remove(0);
+            }
+        }
+    }
+
+    /// Remembers that an opening has given the directory of the store at a canonical path.
+    pub(super) fn remember_directory(&mut self, path: &Path, role: Option<Role>) {
+        let known = self.given_roles.entry(path_key(path)).or_default();
+        *known = role.unwrap_or(*known);
+    }
+
+    /// Returns the role with which an opening last gave a directory, if any has given it. It may
+    /// have been removed since.
+    pub(super) fn given_role(&self, path: &Path) -> Option<Role> {
+        self.given_roles.get(&path_key(path)).copied()
     }
 
     /// Returns the thresholds of the directory `id`, given those of the store.
@@ -134,7 +188,10 @@ impl Policy {
     pub(super) fn encode(&self) -> String {
         let mut text = format!("{HEADER}\n");
         text.extend(self.settings.iter().map(|(name, value)| format!("{name} {value}\n")));
-        text.extend(self.given.iter().map(|(name, value)| format!("given {name} {value}\n")));
+        for (name, values) in &self.given {
+            text.extend(values.iter().map(|value| format!("given {name} {value}\n")));
+        }
+        text.extend(self.given_roles.iter().map(|(key, role)| format!("path {key:08x} {role}\n")));
         text.extend(self.thresholds.iter().map(|(id, parts)| format!("directory {id} {parts}\n")));
         let sum = checksum(text.as_bytes());
         format!("{text}checksum {sum:08x}\n")
@@ -150,7 +207,10 @@ impl Policy {
                 policy.thresholds.insert(id.parse().ok()?, parts.to_owned());
             } else if name == "given" {
                 let (name, value) = value.split_once(' ')?;
-                policy.given.insert(name.to_owned(), value.to_owned());
+                policy.given.entry(name.to_owned()).or_default().push(value.to_owned());
+            } else if name == "path" {
+                let (key, role) = value.split_once(' ')?;
+                policy.given_roles.insert(u32::from_str_radix(key, 16).ok()?, role.parse().ok()?);
             } else {
                 policy.settings.push((name.to_owned(), value.to_owned()));
             }
@@ -159,10 +219,14 @@ impl Policy {
     }
 }
 
-/// Returns the text before the last line, if that contains its checksum.
-fn checked_content(text: &str) -> Option<&str> {
+/// Returns the first line of the file and those before the last, if that contains their checksum.
+fn split_header(bytes: &[u8]) -> Option<(&str, &str)> {
+    let text = str::from_utf8(bytes).ok()?;
     let (content, sum) = text.strip_suffix('\n')?.rsplit_once("checksum ")?;
-    (u32::from_str_radix(sum, 16).ok()? == checksum(content.as_bytes())).then_some(content)
+    if u32::from_str_radix(sum, 16).ok()? != checksum(content.as_bytes()) {
+        return None;
+    }
+    content.split_once('\n')
 }
 
 #[cfg(test)]
@@ -181,8 +245,10 @@ mod tests {
     #[test]
     fn only_a_whole_file_with_known_options_is_accepted() {
         let settings = Options::new().settings(OptionScope::is_saved);
-        let given = [("retention".into(), "1h".into())].into();
-        let mut policy = Policy { settings, given, thresholds: [(3, "force:0.8".into())].into() };
+        let thresholds = [(3, "force:0.8".into())].into();
+        let mut policy = Policy { settings, thresholds, ..Policy::default() };
+        policy.remember(&["1h", "2h"].map(|value| ("retention".into(), value.into())));
+        policy.remember_directory(Path::new("/b"), Some(Role::Retiring));
         let text = policy.encode();
         assert_eq!(read(&text).unwrap().unwrap(), policy);
         let kind = |text: &str| read(text).unwrap_err().kind();

@@ -17,7 +17,8 @@ use crate::base::watermark::Published;
 use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 use crate::record::{
-    Content, Damage, MessageView, PADDING_BYTES, classify, is_padding, resync_within,
+    Content, Damage, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, check_size, classify,
+    is_padding, resync_within,
 };
 use crate::segment::{Segment, SegmentList, increment_end};
 
@@ -146,8 +147,7 @@ impl Scan {
             }
             self.make_resident(segment, map, from)?;
             let rest = map.bytes(from..end, readable).expect("the whole segment is mapped");
-            self.make_record_resident(segment, map, from, rest)?;
-            match classify(rest, self.position.get()) {
+            match self.load(segment, map, from, rest)? {
                 Content::Record(view) => {
                     visit(view)?;
                     self.last = Some((self.position, view.store_ms()));
@@ -218,20 +218,28 @@ impl Scan {
         Ok(Some((segment, map)))
     }
 
-    /// Makes a record resident that extends past the window. A padding may cover a hole.
-    fn make_record_resident(
+    /// Returns what begins at `from`. Makes a record resident that extends past the window, unless
+    /// its size is corrupt: like a padding, it may then cover a hole.
+    fn load<'a>(
         &mut self,
         segment: &Segment,
         map: &Map,
         from: u64,
-        rest: &[u8],
-    ) -> Result<()> {
+        rest: &'a [u8],
+    ) -> Result<Content<'a>> {
         let size = read_i32(rest, 0).and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
         let end = (from + size).min(segment.len_bytes());
-        if end <= self.resident || is_padding(rest, segment.len_bytes() - from) {
-            return Ok(());
+        if end > self.resident && !is_padding(rest, segment.len_bytes() - from) {
+            let header_end = end.min(from + SIZE_PREFIX_BYTES);
+            if header_end > self.resident {
+                self.populate(segment, map, from..header_end)?;
+            }
+            if let Err(damage) = check_size(rest) {
+                return Ok(Content::Damaged(damage));
+            }
+            self.populate(segment, map, from..end)?;
         }
-        self.populate(segment, map, from..end)
+        Ok(classify(rest, self.position.get()))
     }
 
     /// Makes the head of the record at `from` resident, and the rest of its increment.

@@ -43,4 +43,4 @@ pub(crate) use encode::{checked_bytes, padding, stamp_checksum, stamp_fields, wr
 pub(crate) use properties::split_keys;
 pub(crate) use scan::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
 pub(crate) use topic::is_directory_name;
-pub(crate) use view::{STORE_TIME_PREFIX_BYTES, store_ms_of};
+pub(crate) use view::{SIZE_PREFIX_BYTES, STORE_TIME_PREFIX_BYTES, check_size, store_ms_of};

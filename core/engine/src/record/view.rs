@@ -455,6 +455,21 @@ fn split_record(bytes: &[u8]) -> Result<(i32, &[u8]), Damage> {
     }
 }
 
+/// Length of the prefix of a record that [`check_size`] reads, in bytes.
+pub const SIZE_PREFIX_BYTES: u64 = MIN_RECORD_BYTES + 2 * (V6_HOST_BYTES - V4_HOST_BYTES) as u64;
+
+/// Checks that the size of the record at the start of `bytes` agrees with the length of its body.
+/// Reads only its header, and returns the damage that parsing it would.
+pub fn check_size(bytes: &[u8]) -> Result<(), Damage> {
+    let (_, record) = split_record(bytes)?;
+    let (_, rest) = split_body(record).ok_or(Damage::BadLengths)?;
+    // The topic and the properties follow, each after a signed length of at most two bytes.
+    if rest.len() > 2 * (2 + i16::MAX as usize) {
+        return Err(Damage::BadLengths);
+    }
+    Ok(())
+}
+
 /// Returns the offset of the store time.
 fn store_ms_offset(sys_flag: i32) -> usize {
     BORN_HOST + host_bytes(sys_flag, sys_flag::BORN_V6)
@@ -466,13 +481,19 @@ fn reconsume_offset(sys_flag: i32) -> usize {
     store_ms_offset(sys_flag) + 8 + host_bytes(sys_flag, sys_flag::STORE_V6)
 }
 
+/// Returns the body and the bytes after it, or `None` if it does not fit in the record.
+#[inline]
+fn split_body(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let start = reconsume_offset(read_i32(record, SYS_FLAG)?);
+    let body_len = usize::try_from(read_i32(record, start + 12)?).ok()?;
+    record.get(start + 16..)?.split_at_checked(body_len)
+}
+
 /// Returns the body, topic and properties, or `None` if their lengths do not add up to the record
 /// size.
 #[inline]
 fn split_fields(record: &[u8], magic: i32) -> Option<(&[u8], &[u8], &[u8])> {
-    let start = reconsume_offset(read_i32(record, SYS_FLAG)?);
-    let body_len = usize::try_from(read_i32(record, start + 12)?).ok()?;
-    let (body, rest) = record.get(start + 16..)?.split_at_checked(body_len)?;
+    let (body, rest) = split_body(record)?;
     let (topic_len, rest) = if magic == MAGIC_V1 {
         let (len, rest) = rest.split_first()?;
         // RocketMQ reads the length as a signed byte.

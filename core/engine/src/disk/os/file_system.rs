@@ -1,15 +1,15 @@
 //! [`OsDisk`], the file system of the operating system.
 
-use std::fs::{self, File as SystemFile, OpenOptions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::file::OsFile;
-use super::fork::{CloseOnFork, ForkDelay};
+use super::fork::ForkDelay;
 use super::mode::Mode;
-use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_file, parent_of, read};
+use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
 use super::rights::Rights;
 use super::trial::try_out;
@@ -17,9 +17,6 @@ use super::{calls, label, owner, system};
 use crate::disk::access::{failed, none_if_missing};
 use crate::disk::{Access, Disk, Entry, EntryKind, File, FileSystem, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
-
-/// The content of RocketMQ's lock file.
-const LOCK_TEXT: &[u8] = b"lock";
 
 /// The operating system's file system. Thread-safe.
 ///
@@ -30,7 +27,7 @@ const LOCK_TEXT: &[u8] = b"lock";
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct OsDisk {
-    rights: Arc<Rights>,
+    pub(super) rights: Arc<Rights>,
 }
 
 impl OsDisk {
@@ -98,7 +95,7 @@ impl OsDisk {
         })
     }
 
-    fn access<T>(
+    pub(super) fn access<T>(
         &self,
         operation: &str,
         path: &Path,
@@ -109,21 +106,8 @@ impl OsDisk {
 
     /// Returns true if a directory has no label, and nothing in it can belong to another program.
     fn is_unused(&self, dir: &Path) -> Result<bool> {
-        for Entry { name, .. } in self.list(dir)? {
-            if !["lost+found", "lock", PRIVATE_DIR].contains(&name.as_str()) {
-                return Ok(false);
-            }
-        }
-        Ok(self.label(dir)?.is_none())
-    }
-
-    fn lock_directory(&self, path: &Path) -> Result<Lock> {
-        let dir = self.access("open directory", path, open_dir)?;
-        match calls::lock_directory(&dir) {
-            Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
-            Err(error) if is_held(&error) => Err(locked_by(None, path)),
-            Err(error) => Err(Error::io("lock directory", path, error)),
-        }
+        let has_foreign = self.list(dir)?.iter().any(|entry| is_foreign(&entry.name));
+        Ok(!has_foreign && self.label(dir)?.is_none())
     }
 }
 
@@ -199,19 +183,7 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
-        if path.is_dir() {
-            return self.lock_directory(path);
-        }
-        let mode = self.rights.mode();
-        let file = self.access("open lock file", path, |path| open_lock_file(path, mode))?;
-        match calls::lock(&file) {
-            Ok(()) => {
-                initialize_lock_file(&file);
-                Ok(held_by(file, calls::unlock))
-            }
-            Err(error) if is_held(&error) => Err(locked_by(calls::lock_holder(&file), path)),
-            Err(error) => Err(Error::io("lock file", path, error)),
-        }
+        if path.is_dir() { self.lock_directory(path) } else { self.lock_file(path) }
     }
 
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
@@ -247,6 +219,11 @@ impl Disk for OsDisk {
     fn remove(&self, path: &Path) -> Result<()> {
         self.access("remove file", path, remove)
     }
+}
+
+/// Returns true if an entry of a new directory may belong to another program.
+pub(super) fn is_foreign(name: &str) -> bool {
+    !["lost+found", "lock", PRIVATE_DIR].contains(&name)
 }
 
 fn stat(path: &Path) -> io::Result<Stat> {
@@ -299,43 +276,4 @@ pub(super) fn space_of([block_bytes, blocks, free, available]: [u64; 4]) -> Spac
         u64::try_from(wide).unwrap_or(u64::MAX)
     };
     Space { used: bytes(blocks - free), available: bytes(available.min(free)) }
-}
-
-fn is_held(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::PermissionDenied)
-}
-
-fn locked_by(pid: Option<u32>, path: &Path) -> Error {
-    let message = match pid {
-        Some(pid) => format!("the store is already open: its lock is held by process {pid}"),
-        None => String::from(
-            "the store is already open: another handle, of this or another process, holds its lock \
-             (to share it, all must set the option shared)",
-        ),
-    };
-    Error::new(ErrorKind::Locked, message).at(path)
-}
-
-fn open_lock_file(path: &Path, mode: Mode) -> io::Result<CloseOnFork<SystemFile>> {
-    match mode.create_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            open_file(path, OpenOptions::new().read(true).write(true), 0)
-        }
-        created => created,
-    }
-}
-
-/// Returns the lock that the descriptor `file` holds. `unlock` releases it: closing the descriptor
-/// would do so only after all copies of it are closed, such as those of a child that starts.
-fn held_by(file: CloseOnFork<SystemFile>, unlock: fn(&SystemFile) -> io::Result<()>) -> Lock {
-    Lock::new(move || drop(unlock(&file)))
-}
-
-/// Writes the content of RocketMQ's lock file, if the file is empty. The lock works without it, so
-/// errors such as a full disk are ignored.
-fn initialize_lock_file(file: &SystemFile) {
-    if file.metadata().is_ok_and(|found| found.len() == 0) {
-        let allowed = calls::check_length(LOCK_TEXT.len() as u64);
-        let _ = allowed.and_then(|()| file.write_all_at(LOCK_TEXT, 0));
-    }
 }

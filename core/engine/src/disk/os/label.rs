@@ -7,10 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::calls;
+use super::lock::lock_file_of;
 use super::mode::Mode;
 use super::opening::{PRIVATE_DIR, open_dir, read};
 use super::paths::{make_dir, replace, sync_dir};
-use crate::disk::access::{is_missing, none_if_missing};
+use crate::disk::access::none_if_missing;
 
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")
@@ -41,16 +42,16 @@ pub fn set_in_file(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
     replace(&path, label, mode)
 }
 
-/// Removes the label from both places.
+/// Removes the label from both places, and with it the lock file of the directory.
 pub fn remove(dir: &Path) -> io::Result<()> {
     match calls::remove_label(&*open_dir(dir)?) {
         Err(error) if !calls::is_unsupported(&error) => return Err(error),
         _ => {}
     }
-    match fs::remove_file(file_of(dir)) {
-        Err(error) if !is_missing(&error) => return Err(error),
-        // The directory is kept if it contains other files.
-        _ => drop(fs::remove_dir(dir.join(PRIVATE_DIR))),
+    for file in [file_of(dir), lock_file_of(dir)] {
+        none_if_missing(fs::remove_file(file))?;
     }
+    // The directory is kept if it contains other files.
+    let _ = fs::remove_dir(dir.join(PRIVATE_DIR));
     sync_dir(dir)
 }

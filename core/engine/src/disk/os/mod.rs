@@ -13,6 +13,7 @@ mod fork;
 mod label;
 #[cfg(not(fallbacks))]
 mod linux;
+mod lock;
 mod mode;
 mod opening;
 mod owner;

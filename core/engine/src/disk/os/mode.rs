@@ -147,12 +147,21 @@ impl Mode {
         Ok(())
     }
 
+    /// Returns true if users who may not access the store can list or change a directory.
+    pub fn is_exceeded_by(self, dir: &Path) -> bool {
+        fs::metadata(dir).is_ok_and(|found| self.excess(found.mode()) != 0)
+    }
+
+    fn excess(self, bits: u32) -> u32 {
+        bits & READ_WRITE & !self.dir_bits()
+    }
+
     /// Keeps the users who may not access the store from changing an existing directory, and from
     /// opening it, which would let them take its lock. They can still pass through it.
     pub fn restrict(self, dir: &Path) -> io::Result<()> {
         let dir = open_dir(dir)?;
         let before = dir.metadata()?.mode();
-        let excess = before & READ_WRITE & !self.dir_bits();
+        let excess = self.excess(before);
         if excess != 0 && before & STICKY == 0 {
             // The directory of another user stays as that user wants it.
             let _ = dir.set_permissions(Permissions::from_mode(before & !excess));

@@ -3065,7 +3065,7 @@ export type Role =
   | 'draining'
   /**
    * The directory is never changed; for file systems that are mounted read-only. Its segments are
-   * never deleted, and neither are any later ones, so use `Role.Draining` if the directory is
+   * never deleted, and neither are any later ones, so use `Role.Retiring` if the directory is
    * writable.
    */
   | 'read-only'

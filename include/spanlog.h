@@ -2199,7 +2199,8 @@ SPANLOG_API spanlog_status spanlog_store_topics(
  *
  * Arguments:
  * - `retention_ms`: the age at which segments expire in this call; with 0, all have expired. It is
- *   not saved. Without it, the option of the store applies. Can be -1 for none.
+ *   not saved. Without it, the option of the store applies. With -1, the option of the store
+ *   applies.
  * - `report`: receives the result. Its JSON text is an array of DeletedSegment.
  *
  * Errors:

@@ -95,7 +95,7 @@ fn path_lists() {
 
 /// With a single writable path, RocketMQ ignores the read-only paths.
 #[test]
-fn read_only_paths_drain() {
+fn read_only_paths_retire() {
     let one = directories("readOnlyCommitLogStorePaths=/old\n");
     let commitlog = ("/s/commitlog".to_owned(), Role::ReadWrite);
     assert_eq!(one, [commitlog, ("/old".to_owned(), Role::Retiring)]);

@@ -65,9 +65,7 @@ pub fn init(args: &InitArgs, output: &mut Output) -> Outcome<()> {
     }
     let is_shared = target.options.shared || !args.store.options.has("shared");
     target.options = target.options.exclusive().background(false);
-    for list in &target.options.directories {
-        directory::grant(&target.root, list)?;
-    }
+    directory::grant(&target.root, &target.options.directories)?;
     let store = target.clone().open(output)?;
     store.configure(&Options::new().shared(is_shared))?;
     store.close()?;
@@ -101,6 +99,11 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
         return show(target, &[], output);
     }
     let store = target.clone().open_for_change(output)?;
+    let disks = store.disks()?;
+    let mut new = changes.directories.clone();
+    // The empty mount point of a disk that is offline stays as it is.
+    new.retain(|given| disks.iter().all(|disk| disk.path != given.path));
+    directory::grant(store.root(), &new)?;
     let mut made = store.configure(&changes)?;
     if !store.options().shared {
         // No process has the store open with the old values.

@@ -125,7 +125,7 @@ fn prepare_owner(source: &Store, destination: &Path, options: &Options) -> spanl
     {
         log::warn!("the store cannot restore from this copy yet: {error}");
     }
-    options.directories.iter().try_for_each(|list| directory::grant(destination, list))
+    directory::grant(destination, &options.directories)
 }
 
 fn copy(source: &Store, target: &Store, output: &Output) -> Outcome<u64> {

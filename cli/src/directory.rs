@@ -19,7 +19,7 @@ pub fn options(texts: &[OsString], store: Thresholds) -> Result<Vec<DirectoryOpt
     texts.iter().map(|text| DirectoryOptions::parse(text, store)).collect()
 }
 
-/// What does not exist before a store or queue is opened. Its path may be mistyped.
+/// The paths that did not exist before a store or queue was opened. They may be mistyped.
 pub struct NewPaths {
     root: Option<PathBuf>,
     directories: Vec<PathBuf>,
@@ -53,13 +53,15 @@ impl NewPaths {
     }
 }
 
-/// Under `sudo`, gives the new directories in `list` to the user who owns the store at `root`.
+/// Under `sudo`, gives the new directories in `lists` to the user who owns the store at `root`.
 /// The store itself has only the rights of that user, who cannot write to a new disk.
-pub fn grant(root: &Path, list: &DirectoryOptions) -> Result<()> {
+pub fn grant(root: &Path, lists: &[DirectoryOptions]) -> Result<()> {
     let disk = OsDisk::for_store(root)?;
-    for directory in list.split(&Path::exists)? {
-        if matches!(directory.role, None | Some(Role::ReadWrite | Role::Cold)) {
-            disk.grant_dir(&directory.path)?;
+    for list in lists {
+        for directory in list.split(&Path::exists)? {
+            if matches!(directory.role, None | Some(Role::ReadWrite | Role::Cold)) {
+                disk.grant_dir(&directory.path)?;
+            }
         }
     }
     Ok(())

@@ -208,9 +208,8 @@ impl ReadArgs {
 
     fn show(&self, view: &MessageView<'_>, tally: &mut Tally, output: &mut Output) -> Outcome<()> {
         // If the clock was set back, messages of other times are among those of the range.
-        if let Some(until) = self.until
-            && !(self.since.unwrap_or(i64::MIN)..=until).contains(&view.store_ms())
-        {
+        let times = self.since.unwrap_or(i64::MIN)..=self.until.unwrap_or(i64::MAX);
+        if !times.contains(&view.store_ms()) {
             return Ok(());
         }
         if self.condition.as_ref().is_some_and(|condition| !condition.matches(view)) {

@@ -13,6 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::slice;
 use std::str::Utf8Error;
+use std::time::Duration;
 
 use spanlog_core::internal::bytes::{REPEAT_BYTE, all_words};
 use spanlog_core::{Error, Result};
@@ -293,6 +294,15 @@ pub fn optional_u32(number: i64, name: &str) -> Result<Option<u32>> {
     }
     let out_of_range = |_| invalid(format!("{name} is {number}, expected -1 to 2^32 - 1"));
     u32::try_from(number).map(Some).map_err(out_of_range)
+}
+
+/// Converts a time in milliseconds, where -1 means none.
+pub fn optional_duration(ms: i64, name: &str) -> Result<Option<Duration>> {
+    match u64::try_from(ms) {
+        Ok(ms) => Ok(Some(Duration::from_millis(ms))),
+        Err(_) if ms == -1 => Ok(None),
+        Err(_) => Err(invalid(format!("{name} is {ms}, expected at least -1"))),
+    }
 }
 
 /// Refuses values in reserved fields, so that later releases can give them a meaning.

@@ -10,7 +10,7 @@ use spanlog_core::{Position, QueueOffset};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::{In, optional_u32, required_choice};
+use crate::input::{In, optional_duration, optional_u32, required_choice};
 use crate::options::{JOB_STATES, ROLES};
 use crate::output::Out;
 use crate::report::{spanlog_report, write};
@@ -356,7 +356,8 @@ pub extern "C" fn spanlog_store_topics(
 ///
 /// Arguments:
 /// - `retention_ms`: the age at which segments expire in this call; with 0, all have expired. It is
-///   not saved. Without it, the option of the store applies. Can be -1 for none.
+///   not saved. Without it, the option of the store applies. With -1, the option of the store
+///   applies.
 /// - `report`: receives the result. Its JSON text is an array of DeletedSegment.
 ///
 /// Errors:
@@ -374,7 +375,7 @@ pub extern "C" fn spanlog_store_clean(
     call(error, || {
         let open = self::store(store)?;
         let report = report.required("report")?;
-        let retention = u64::try_from(retention_ms).ok().map(Duration::from_millis);
+        let retention = optional_duration(retention_ms, "retention_ms")?;
         write(report, &open.change(|store| store.clean(retention))?)
     })
 }

@@ -478,6 +478,10 @@ impl Disk for FaultDisk {
         self.inner().make_dir_unsynced(dir)
     }
 
+    fn prepare_dir(&self, dir: &Path) -> Result<()> {
+        self.inner().prepare_dir(dir)
+    }
+
     fn stat(&self, path: &Path) -> Result<Option<Stat>> {
         self.enter(Operation::Stat, path)?;
         let stat = self.inner().stat(path)?;

@@ -101,7 +101,7 @@ pub fn add(args: &AddArgs, target: Target, output: &mut Output) -> Outcome<()> {
                 format!("an offline directory has this path; to replace it, first run `{remove}`");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        directory::grant(store.root(), &options)?;
+        directory::grant(store.root(), std::slice::from_ref(&options))?;
         store.add_directory(&options)?;
         store.disks()
     })?;

@@ -45,6 +45,7 @@ pub fn init(args: &InitArgs, output: &mut Output) -> Outcome<()> {
     }
     let options = flags.options()?;
     let is_shared = options.shared || !flags.given.has("shared");
+    directory::grant(root, &options.directories)?;
     let queue = Queue::open(root, options.shared(is_shared))?;
     queue.close()?;
     show(&queue, &[], output)
@@ -64,6 +65,7 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
     }
     let is_shared = args.queue.saved().shared;
     let queue = Queue::open(root, options.clone().background(is_shared))?;
+    directory::grant(root, &changes.directories)?;
     let mut made = queue.configure(&changes)?;
     queue.close()?;
     made.iter_mut().for_each(|change| change.needs_reopen &= is_shared);

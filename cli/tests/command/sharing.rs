@@ -91,6 +91,7 @@ fn root_gives_new_directories_and_backups_to_the_owner_of_the_store() {
         "init --segment-size 64KiB --directory first",
         "append --topic orders tea",
         "disks add second",
+        "config --directory fourth",
         "disks drain first",
         "copy backup --copy-directory third",
     ] {

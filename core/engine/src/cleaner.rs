@@ -154,8 +154,8 @@ impl Cleaner {
         self.plan_with_holds(&self.engine.policy(), now_ms, manual, Position::ZERO).0
     }
 
-    /// Runs requested rounds until nothing more can be deleted, and returns the deleted segments.
-    /// `retention` replaces the option of that name.
+    /// Runs a requested round, and another one after each that parked messages have ended. Returns
+    /// the deleted segments. `retention` replaces the option of that name.
     pub fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
         let log = &self.engine.log;
         // Records that this call moves land after this position, and are not moved again.

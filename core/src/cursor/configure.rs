@@ -100,7 +100,7 @@ impl SavedOption {
     }
 }
 
-/// Who has given the saved options of a cursor.
+/// The origin of the saved options of a cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// One bit for each option whose saved value comes from [`Origin::Configuration`].

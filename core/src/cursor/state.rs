@@ -25,7 +25,7 @@ pub struct CursorState {
     pub hold_bytes: Option<u64>,
     /// The other saved options.
     pub settings: Settings,
-    /// Who has given the saved options.
+    /// The origin of the saved options.
     pub history: History,
     /// True if the cursor has a fixed list of queues. False if it also covers queues created later.
     pub fixed_queues: bool,

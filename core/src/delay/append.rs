@@ -25,11 +25,11 @@ pub fn write_delayed<T>(
     engine.check_appendable()?;
     check_batch(messages)?;
     let now_ms = engine.clock.now_ms_rounded_up();
-    let times = messages.iter().map(|message| due_ms(message, now_ms));
-    let times = times.collect::<Result<Vec<_>>>()?;
     for message in messages {
         engine.clock.check_unit("the delivery time", message.deliver_at_ms)?;
     }
+    let times = messages.iter().map(|message| due_ms(message, now_ms));
+    let times = times.collect::<Result<Vec<_>>>()?;
     // Not `now_ms`, which is still in the future.
     let past_ms = engine.clock.now_ms();
     if messages.iter().all(|message| message.delay_ms == 0 && message.deliver_at_ms <= past_ms) {

@@ -222,7 +222,8 @@ impl Store {
     /// thresholds, and those that are new are added. Once this returns, no segment is deleted by
     /// the old options. It works on a full disk.
     ///
-    /// `changes` can be an edited result of [`Store::options`]. Only the edits count then.
+    /// `changes` can be an edited result of [`Store::options`]. The values that differ from those
+    /// now in force count as given then.
     ///
     /// # Errors
     /// - `Invalid`: a value is invalid, an option that is not saved would change, or the store was

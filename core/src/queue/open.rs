@@ -143,8 +143,8 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result
     Ok(stat.canonical)
 }
 
-/// Reads the registry and the saved options. Completes `options` with these and with the segment
-/// length of an existing queue, and validates them.
+/// Reads the registry and the saved options. Gives `options` the segment length of an existing
+/// queue, and unmarks the values that they only repeat.
 fn read_saved(
     disk: &dyn Disk,
     root: &Path,
@@ -163,12 +163,8 @@ fn read_saved(
         };
     }
     if let Some(policy) = &policy {
-        if !options.read_only {
-            *options = policy.without_repeated(options);
-        }
-        *options = policy.complete(options)?;
+        *options = policy.without_repeated(options);
     }
-    options.validate()?;
     Ok((registry, policy))
 }
 
@@ -178,15 +174,11 @@ fn find_directories(
     clock: &Arc<Clock>,
     budget: &Arc<Budget>,
     root: &Path,
-    options: &mut QueueOptions,
+    options: &QueueOptions,
     registry: Option<Registry>,
 ) -> Result<Directories> {
     if registry.is_none() && !options.create {
         return Err(Error::new(ErrorKind::Invalid, "the queue does not exist").at(root));
-    }
-    let is_new = registry.as_ref().is_none_or(|known| known.directories.is_empty());
-    if options.directories.is_empty() && is_new {
-        options.directories.push(root.join("segments").into());
     }
     let directories =
         Directories::find(disk, clock, budget, root, &options.engine_options(), registry)?;
@@ -205,12 +197,16 @@ impl RecordQueue {
         mut options: QueueOptions,
     ) -> Result<Self> {
         let budget = Budget::new(options.max_maps);
-        let given = options.given_settings(OptionScope::is_saved);
-        let has_capacity = given.iter().any(|(name, _)| name == "capacity");
         let is_shared = options.shared;
         let (registry, policy) = read_saved(disk.as_ref(), &root, &mut options)?;
+        let given = options.given_settings(OptionScope::is_saved);
+        let has_capacity = given.iter().any(|(name, _)| name == "capacity");
+        if let Some(policy) = &policy {
+            options = policy.complete(&options)?;
+        }
+        options.validate()?;
         let directories =
-            Arc::new(find_directories(disk, &clock, &budget, &root, &mut options, registry)?);
+            Arc::new(find_directories(disk, &clock, &budget, &root, &options, registry)?);
         let registry = directories.registry();
         let identity = (registry.version >= QUEUE_VERSION).then_some(registry.store);
         let path = root.join(PRIVATE_DIR).join(QUEUE_META);

@@ -21,7 +21,6 @@ use spanlog_engine::read::{KeyQuery, ReadLimits};
 use spanlog_engine::record::{Message, MessageView, UniqueId, UniqueIds, property};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
-use crate::delay::record::{destination, is_parking_topic};
 use crate::encoding::{Bytes, encode};
 use crate::host::StateUpdate;
 use crate::host::table::Call;
@@ -163,8 +162,8 @@ impl<'a> SentMessage<'a> {
 
     /// Returns true if the record has this message's queue and body, and its id if it has one.
     pub fn is_stored_as(&self, view: &MessageView<'_>) -> bool {
-        let parked_for = if is_parking_topic(view.topic()) { destination(view) } else { None };
-        [Some((view.topic(), view.queue())), parked_for].contains(&Some((self.topic, self.queue)))
+        let places = [Some((view.topic(), view.queue())), view.destination()];
+        places.contains(&Some((self.topic, self.queue)))
             && view.stored_body() == self.body.0
             && self.message().unique_id().is_none_or(|id| view.unique_id() == Some(id))
     }

@@ -5,7 +5,7 @@ use spanlog_engine::disk::{OsDisk, effective_user};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::DirectoryOptions;
 
-/// Which rights of the owner a client has anyway, or a request would lend to it.
+/// The rights of the owner that a client has anyway, or that a request would lend to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trust {
     /// Access to the store.

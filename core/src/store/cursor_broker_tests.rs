@@ -139,7 +139,7 @@ fn concurrent_calls_move_a_dead_letter_once() {
 }
 
 #[test]
-fn name_that_is_no_topic_gets_a_derived_one_for_dead_letters() {
+fn invalid_topic_name_gets_a_derived_one_for_dead_letters() {
     let (world, _) = filled(1, quick());
     let cursor = world.store.cursor("orders", "two words", quick()).unwrap();
     poll(&cursor, 1);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use spanlog_engine::directory::Directories;
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::error::Result;
 use spanlog_engine::losses::Restoration;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::retention::Usage;
@@ -31,7 +31,7 @@ impl LocalStore {
 
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
-        if self.is_left_out(path) {
+        if self.engine.directories.was_removed(path) {
             return Ok(());
         }
         let was_waiting = self.engine.log.no_appends().is_some();
@@ -66,16 +66,6 @@ impl LocalStore {
             self.parking.find_restored(&before)?;
         }
         Ok(restored)
-    }
-
-    /// Returns true if the store was opened with this directory, and no longer has it. A program
-    /// that drains and removes one of its directories finds that done when it runs again.
-    pub(super) fn is_left_out(&self, path: &Path) -> bool {
-        // An offline directory is not found by a relative path.
-        let directories = &self.engine.directories;
-        self.options.directories.iter().any(|given| given.path == path)
-            && directories.offline().is_empty()
-            && directories.find_path(path).is_err_and(|error| error.kind() == ErrorKind::Invalid)
     }
 
     fn writable_directories(&self) -> Result<&Directories> {

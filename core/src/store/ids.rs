@@ -20,7 +20,7 @@ use spanlog_engine::options::millis;
 use spanlog_engine::read::{KeyQuery, position_before, query_in};
 use spanlog_engine::record::{Message, MessageView, property};
 
-use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC, destination, is_parking_topic};
+use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC};
 
 /// Number of ids that a store with a key index keeps in memory. They take about 40 MB.
 const MAX_RECENT: usize = if cfg!(test) { 100 } else { 250_000 };
@@ -282,7 +282,7 @@ impl Window {
 /// Returns the topic for which a record was appended, its id, and the time of that append.
 fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
     let time_ms = view.property(property::ID_MS)?.parse().ok()?;
-    let topic = if is_parking_topic(view.topic()) { destination(view)?.0 } else { view.topic() };
+    let topic = view.destination().map_or(view.topic(), |(topic, _)| topic);
     Some((topic, view.unique_id()?, time_ms))
 }
 

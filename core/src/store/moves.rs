@@ -14,7 +14,7 @@ impl LocalStore {
     pub(crate) fn drain(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.directories.probe();
-        if self.is_left_out(path) {
+        if self.engine.directories.was_removed(path) {
             return Ok(());
         }
         let directory = self.engine.directories.find_path(path)?;

@@ -441,6 +441,8 @@ fn program_starts_after_its_only_disk_was_given_to_another_store() {
     append(&start("second", "a").unwrap(), 0..10);
 
     check(&start("first", "a").unwrap(), 0..50);
+    let mistyped = start("first", "typo").unwrap().drain(path("typo"));
+    assert_eq!(mistyped.unwrap_err().kind(), ErrorKind::Invalid);
     // This store never had that directory, so the root is the wrong one.
     assert_eq!(start("second", "b").unwrap_err().kind(), ErrorKind::Foreign);
 }

@@ -213,6 +213,12 @@ fn a_link_cannot_claim_the_directory_of_another_store_or_program() {
     symlink(outside.join("disks/first/log"), untrusted.join("commitlog")).unwrap();
     assert_eq!(use_store(&untrusted).unwrap_err().kind(), ErrorKind::Foreign);
     check(&untrusted, &outside, "only a link");
+
+    let queue = untrusted.with_file_name("queue");
+    fs::create_dir(&queue).unwrap();
+    symlink(outside.join("disks/first/log"), queue.join("segments")).unwrap();
+    let error = spanlog::Queue::open(&queue, spanlog::QueueOptions::new()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Foreign);
 }
 
 /// Until the original is opened at its new place, the label of its directory names neither root.

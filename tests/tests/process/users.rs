@@ -141,7 +141,7 @@ fn a_directory_with_other_files_keeps_its_mode() {
 }
 
 #[test]
-fn whoever_can_list_a_directory_with_other_files_cannot_lock_the_store_out() {
+fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() {
     let Some(machine) = Machine::new() else { return };
     let root = machine.path("store");
     let disk = machine.create_dir("disk", ROOT, 0, 0o755);

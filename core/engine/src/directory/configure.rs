@@ -1,5 +1,6 @@
 //! Loads, changes and saves the policy. Every change is written before it takes effect.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -21,7 +22,7 @@ use crate::retention::Directory;
 /// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
 const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
 
-/// What has become of the options with which a client has opened a shared store or queue.
+/// The result of applying the options of a client of a shared store or queue.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Joined {
     changes: Vec<OptionChange>,
@@ -145,6 +146,28 @@ impl Directories {
         self.policy_file.lock().current.overruled::<Options>()
     }
 
+    /// Returns true if an opening has given the directory at `path`, and it has been removed from
+    /// the store since. A program that drains and removes it finds that done when it runs again.
+    #[must_use]
+    pub fn was_removed(&self, path: &Path) -> bool {
+        let is_unknown = |error: Error| error.kind() == ErrorKind::Invalid;
+        // An offline directory is not found by a relative path.
+        if !self.offline().is_empty() || !self.find_path(path).is_err_and(is_unknown) {
+            return false;
+        }
+        let Some(path) = self.resolve_existing_part(path) else { return false };
+        self.policy_file.lock().current.given_role(&path).is_some()
+    }
+
+    /// Returns the canonical form of a path whose last components may have been deleted.
+    fn resolve_existing_part(&self, path: &Path) -> Option<PathBuf> {
+        let path = std::path::absolute(path).ok()?;
+        match self.disk.stat(&path).ok()? {
+            Some(stat) => Some(stat.canonical),
+            None => Some(self.resolve_existing_part(path.parent()?)?.join(path.file_name()?)),
+        }
+    }
+
     /// Saves that an opening has given these values and directories, whose paths are canonical.
     pub fn save_given(&self, settings: &[Setting], directories: &[DirectoryOptions]) -> Result<()> {
         let with_given = |mut policy: Policy| {
@@ -167,15 +190,15 @@ impl Directories {
 
     /// Logs a warning for each directory and option of an opening that has not taken effect.
     pub fn warn_of_ignored<T: Table>(&self, given: &T) {
-        Joined { changes: Vec::new(), warnings: self.describe_ignored(given) }.log();
+        for warning in self.describe_ignored(given) {
+            log::warn!("{warning}");
+        }
     }
 
     fn describe_ignored<T: Table>(&self, given: &T) -> Vec<String> {
         let policy = self.policy_file.lock().current.clone();
         let mut texts = Vec::new();
-        if let Ok(wanted) = policy.complete(given)
-            && !self.is_read_only
-        {
+        if let Ok(wanted) = policy.complete(given) {
             let wanted =
                 Policy { settings: wanted.settings(OptionScope::is_saved), ..policy.clone() };
             for OptionChange { name, old, new, .. } in policy.changes_to(&wanted) {
@@ -198,7 +221,8 @@ impl Directories {
             }
             let thresholds = policy.thresholds.get(&saved.id).map_or("", String::as_str);
             if directory.changed_thresholds(thresholds) != thresholds {
-                texts.push(format!("the thresholds of {path}: others are saved"));
+                let saved = saved.thresholds;
+                texts.push(format!("the thresholds of {path}: the saved ones are {saved}"));
             }
         }
         let advice = "`configure`, `spanlog config` and `spanlog disks` change what is saved";

@@ -155,9 +155,12 @@ impl Directories {
         let is_new = registry.as_ref().is_none_or(|known| known.directories.is_empty());
         let mut named_count = requested.len();
         if requested.is_empty() && is_new {
-            let default = default_directory(root);
+            let is_queue = options.queue_file_size == NO_QUEUE_FILES;
+            let default = if is_queue { root.join("segments") } else { default_directory(root) };
             // It may be a link to the log of another store.
-            named_count = usize::from(!is_link_to_segments(disk.as_ref(), &default)?);
+            if !is_link_to_segments(disk.as_ref(), &default)? {
+                named_count = 1;
+            }
             requested.push(default.into());
         }
         let is_registered = registry.is_some();

@@ -25,7 +25,7 @@ pub enum Role {
     /// empty, the directory can be removed from the store.
     Draining,
     /// The directory is never changed; for file systems that are mounted read-only. Its segments
-    /// are never deleted, and neither are any later ones, so use [`Role::Draining`] if the
+    /// are never deleted, and neither are any later ones, so use [`Role::Retiring`] if the
     /// directory is writable.
     ReadOnly,
     /// For large, slow disks: receives the segments of read-write directories after `cold_after`,

@@ -103,8 +103,8 @@ impl Survey {
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());
         let fixed = tail.find(|segment| !self.directories.is_writable(segment.directory()));
         let Some(last) = fixed else { return Ok(()) };
-        let text = "the end of the log is in a read-only directory: give it another role together \
-                    with the option adopt, or open the store read-only";
+        let text = "the end of the log is in a read-only directory: open the store once with \
+                    another role for it and the option adopt, or open it read-only";
         Err(Error::new(ErrorKind::Invalid, text).at(last.path()).with_offset(end.get()))
     }
 }

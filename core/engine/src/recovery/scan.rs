@@ -267,7 +267,7 @@ impl Survey {
 fn refusal(damage: Damaged) -> Error {
     let text = format!("the log is corrupt before its end: {}", damage.reason);
     Error::new(ErrorKind::Corrupt, text)
-        .with_advice("the option on_damage opens the store nevertheless")
+        .with_advice("to open the store, set the option on_damage to skip or truncate")
         .at(&damage.path)
         .with_offset(damage.range.start.get())
         .with_range(damage.range.start.get()..damage.range.end.get())

@@ -19,7 +19,7 @@ use spanlog_core::{Position, QueueOffset};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::{In, optional_u32, required_choice};
+use crate::input::{In, optional_duration, optional_u32, required_choice};
 use crate::options::{JOB_STATES, ROLES};
 use crate::output::Out;
 use crate::report::{spanlog_report, write};

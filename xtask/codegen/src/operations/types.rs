@@ -162,8 +162,8 @@ const ARGUMENTS: &[ArgumentType] = &[
     ArgumentType {
         rust: "Option<Duration>",
         unit: "_ms",
-        c: converted("i64", "u64::try_from($).ok().map(Duration::from_millis)")
-            .noted("Can be -1 for none."),
+        c: converted("i64", r#"optional_duration($, "$")?"#)
+            .noted("With -1, the option of the store applies."),
         cpp: converted("std::optional<std::chrono::milliseconds>", "$ ? $->count() : -1"),
         python: converted("Option<f64>", r#"$.map(|time| duration("$", time)).transpose()?"#)
             .noted("In seconds."),

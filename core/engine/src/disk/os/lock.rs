@@ -1,6 +1,6 @@
 //! Locks on files and directories.
 //!
-//! Whoever can list a directory can take its lock. A segment directory that cannot be made private
+//! Any user who can list a directory can lock it. A segment directory that cannot be made private
 //! therefore gets a lock file, which then decides. Other directories have none, because RocketMQ
 //! 4.9 refuses a log directory that contains anything but segments.
 

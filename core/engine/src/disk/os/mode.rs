@@ -30,7 +30,7 @@ const GROUP: u32 = 0o070;
 const OTHERS: u32 = 0o007;
 const READ_WRITE: u32 = 0o666;
 
-/// Who may access what is created.
+/// The permissions of new files and directories.
 #[derive(Clone, Copy, Debug)]
 pub enum Mode {
     /// It belongs to no store, so only the umask decides.
@@ -41,7 +41,7 @@ pub enum Mode {
     Saved { bits: u32, group: Group },
 }
 
-/// What the permissions of the group mean.
+/// The meaning of the permissions of the group.
 #[derive(Clone, Copy, Debug)]
 pub enum Group {
     /// They are those of the group with this id.

@@ -15,7 +15,7 @@ use super::owner::{self, Owner};
 use crate::disk::access::failed;
 use crate::error::{Error, Result};
 
-/// Whose rights apply, and which permissions new files get.
+/// The credentials with which a store is accessed, and the mode of its new files.
 #[derive(Debug, Default)]
 pub struct Rights {
     /// The absolute path of the store's root. `None` for files that belong to no store.

@@ -101,6 +101,15 @@ impl Argument<'_, '_> for f64 {
         if value.is_instance_of::<PyDelta>() {
             return value.call_method0("total_seconds")?.extract();
         }
+        // Like the option of that name.
+        if name == "retention"
+            && let Ok(text) = value.extract::<&str>()
+        {
+            let mut options = spanlog::Options::new();
+            options.set(name, text).map_err(into_exception)?;
+            let is_unlimited = options.retention == std::time::Duration::MAX;
+            return Ok(if is_unlimited { Self::INFINITY } else { options.retention.as_secs_f64() });
+        }
         let expected = "a number of seconds or a timedelta";
         value.extract().map_err(|error| argument_error(name, expected, value, error))
     }

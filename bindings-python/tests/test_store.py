@@ -131,6 +131,7 @@ def test_iterator_skips_messages_that_retention_deleted(root: Path) -> None:
     with spanlog.Store(root, **options) as store:
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
+        assert store.clean(retention="1h") == store.clean(retention="unlimited") == []
         assert store.clean()
         bounds = store.bounds("orders")
         assert bounds is not None and 0 < bounds.min < 40

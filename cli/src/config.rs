@@ -8,7 +8,7 @@ use spanlog::config::{DirectoryOptions, OptionChange, OptionInfo, OptionScope};
 use spanlog::disk::{Disk, OsDisk};
 use spanlog::{Error, ErrorKind, Options, Store};
 
-use crate::directory;
+use crate::directory::{self, NewPaths};
 use crate::failure::{Failure, Outcome};
 use crate::opening::{StoreArgs, Target};
 use crate::options::{Initial, Saved};
@@ -103,8 +103,10 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
     let mut new = changes.directories.clone();
     // The empty mount point of a disk that is offline stays as it is.
     new.retain(|given| disks.iter().all(|disk| disk.path != given.path));
+    let new_paths = NewPaths::find(store.root(), &new);
     directory::grant(store.root(), &new)?;
     let mut made = store.configure(&changes)?;
+    new_paths.warn("store", "spanlog init");
     if !store.options().shared {
         // No process has the store open with the old values.
         made.iter_mut().for_each(|change| change.needs_reopen = false);

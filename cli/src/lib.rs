@@ -11,6 +11,7 @@ mod clean;
 mod conf;
 mod config;
 mod copy;
+mod count;
 mod cursors;
 mod delete_topic;
 mod destroy;

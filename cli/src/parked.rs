@@ -8,6 +8,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::report::ParkedMessage;
 use spanlog::{Error, ErrorKind, Store, quantity};
 
+use crate::count::Count;
 use crate::failure::Outcome;
 use crate::message::time_text;
 use crate::opening::StoreArgs;
@@ -79,9 +80,8 @@ enum Action {
 
 #[derive(Args, Debug)]
 struct ListArgs {
-    /// List at most N messages
-    #[arg(long, value_name = "N", default_value_t = 256)]
-    count: usize,
+    #[command(flatten)]
+    count: Count<256>,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -99,11 +99,14 @@ pub fn run(args: &ParkedArgs, output: &mut Output) -> Outcome<()> {
     match &args.action {
         Action::Delayed { topic, list } => {
             let store = list.store.target()?.open_read_only(output)?;
-            print(store.delayed(topic.as_deref(), list.count)?, "due", output)
+            let delayed = store.delayed(topic.as_deref(), list.count.get())?;
+            list.count.warn_if_reached(delayed.len());
+            print(delayed, "due", output)
         }
         Action::Transactions { min_age, list } => {
             let store = list.store.target()?.open_read_only(output)?;
-            let open = store.transactions(*min_age, list.count)?;
+            let open = store.transactions(*min_age, list.count.get())?;
+            list.count.warn_if_reached(open.len());
             print(open, "created", output)
         }
         Action::Cancel { topic, key, apply, store } => cancel(topic, key, *apply, store, output),

@@ -1,10 +1,11 @@
 //! `spanlog query`: finds messages by key, ID, tag or position.
 
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Args, ValueEnum};
 use spanlog::read::{KeyKind, KeyQuery};
 use spanlog::record::MessageView;
 use spanlog::{Error, ErrorKind, Position, Store};
 
+use crate::count::Count;
 use crate::failure::{Failure, Outcome};
 use crate::message::{self, since_ms, until_ms};
 use crate::opening::StoreArgs;
@@ -40,10 +41,8 @@ pub struct QueryArgs {
     /// Only messages stored at or before this time; a date includes its day
     #[arg(long, value_name = "TIME", value_parser = until_ms)]
     until: Option<i64>,
-    /// Maximum number of messages
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..),
-        default_value = "32")]
-    count: u32,
+    #[command(flatten)]
+    count: Count<32>,
     /// Print only the body of the newest message, byte for byte
     #[arg(long, conflicts_with_all = ["json", "count"])]
     body: bool,
@@ -89,7 +88,7 @@ impl QueryArgs {
         let query = KeyQuery::new()
             .from_ms(self.since.unwrap_or(i64::MIN))
             .to_ms(self.until.unwrap_or(i64::MAX))
-            .max_messages(if self.body { 1 } else { self.count as usize })
+            .max_messages(if self.body { 1 } else { self.count.get() })
             .kind(kind);
         let mut batch = store.query(topic, &self.value, &query)?;
         if self.by == By::Id && batch.is_empty() {
@@ -107,6 +106,7 @@ impl QueryArgs {
                 }
             }
         }
+        self.count.warn_if_reached(batch.len());
         first.map_or(Ok(is_found), |error| Err(error.into()))
     }
 

@@ -6,6 +6,7 @@ mod import;
 mod opening;
 mod pop;
 mod push;
+mod readers;
 mod satellite;
 mod stat;
 
@@ -50,6 +51,8 @@ pub enum Action {
     Peek(pop::PopArgs),
     /// Show positions, disk usage and readers
     Stat(stat::StatArgs),
+    /// Remove a reader, so that no records are kept for it
+    RemoveReader(readers::RemoveArgs),
     /// Verify the checksums of all records
     Verify(stat::VerifyArgs),
     /// Benchmark pushing and popping
@@ -67,6 +70,7 @@ pub fn run(command: &QueueCommand, output: &mut Output) -> Outcome<()> {
         Action::Pop(args) => pop::run(args, false, output),
         Action::Peek(args) => pop::run(args, true, output),
         Action::Stat(args) => stat::run(args, output),
+        Action::RemoveReader(args) => readers::remove(args, output),
         Action::Verify(args) => stat::verify(args, output),
         Action::Bench(args) => bench::run(args, output),
         Action::Import(args) => import::run(args, output),

@@ -147,6 +147,21 @@ def test_expired_task_is_revoked_and_ends_its_chord(site, url, app):
     assert site.notes("started") == ["3"]
 
 
+def test_expired_task_of_protocol_1_is_revoked(site, url, app):
+    message = app.amqp.as_task_v1("late", echo.name, [1], expires=0.001)
+    with app.producer_or_acquire() as producer:
+        app.amqp.send_task_message(producer, echo.name, message, expiration=0.001)
+    site.start(url)
+    with pytest.raises(TaskRevokedError):
+        get(app.AsyncResult("late"))
+
+
+def test_queue_with_a_dot_is_the_topic_of_that_name(store, app):
+    for name in ["shop.mail", "shop%2Email", ".mail"]:
+        echo.apply_async([1], queue=name)
+    assert store.topics() == ["%2Email", "shop%252Email", "shop.mail"]
+
+
 def test_command_needs_only_the_url(url, app):
     echo.delay(1)
     command = [sys.executable, "-P", "-m", "celery", "--broker", url, "purge", "--force"]

@@ -8,6 +8,7 @@ use spanlog::report::JobReport;
 use spanlog::{Error, ErrorKind};
 
 use super::name::CursorName;
+use crate::count::Count;
 use crate::failure::Outcome;
 use crate::message::time_text;
 use crate::output::{Output, counted};
@@ -20,9 +21,8 @@ const SHOWN_CHARS: usize = 40;
 /// The arguments of `spanlog cursors jobs`.
 #[derive(Args, Debug)]
 pub struct List {
-    /// List at most N jobs
-    #[arg(long, value_name = "N", default_value_t = 256)]
-    count: usize,
+    #[command(flatten)]
+    count: Count<256>,
     #[command(flatten)]
     jobs: Selection,
 }
@@ -61,7 +61,9 @@ impl List {
     pub fn run(&self, output: &mut Output) -> Outcome<()> {
         let CursorName { topic, name, store } = &self.jobs.cursor;
         let store = store.target()?.open_read_only(output)?;
-        list(store.jobs(topic, name, self.jobs.state, self.count)?, output)
+        let jobs = store.jobs(topic, name, self.jobs.state, self.count.get())?;
+        self.count.warn_if_reached(jobs.len());
+        list(jobs, output)
     }
 }
 

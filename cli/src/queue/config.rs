@@ -6,7 +6,7 @@ use spanlog::config::OptionChange;
 use spanlog::{Queue, QueueOptions};
 
 use crate::config::{exists, lasting, print_options};
-use crate::directory;
+use crate::directory::{self, NewPaths};
 use crate::failure::Outcome;
 use crate::options::{Initial, Saved};
 use crate::output::Output;
@@ -65,8 +65,10 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
     }
     let is_shared = args.queue.saved().shared;
     let queue = Queue::open(root, options.clone().background(is_shared))?;
+    let new_paths = NewPaths::find(root, &changes.directories);
     directory::grant(root, &changes.directories)?;
     let mut made = queue.configure(&changes)?;
+    new_paths.warn("queue", "spanlog queue init");
     queue.close()?;
     made.iter_mut().for_each(|change| change.needs_reopen &= is_shared);
     if output.is_json() || made.is_empty() {

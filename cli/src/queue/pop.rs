@@ -62,13 +62,21 @@ fn pop_all(
     interrupt: &Interrupt,
     output: &mut Output,
 ) -> Outcome<()> {
-    let is_new = queue.stat()?.readers.iter().all(|reader| reader.name != args.reader);
+    let readers = queue.stat()?.readers;
+    let is_new = readers.iter().all(|reader| reader.name != args.reader);
     if is_new && is_peek && args.wait.is_some() {
         // A new reader that never acknowledges would keep all records for good.
         let text = format!("peek with --wait needs an existing reader: {}", args.reader);
         return Err(Error::new(ErrorKind::Invalid, text).at(&args.queue.root).into());
     }
     let reader = queue.reader(&args.reader)?;
+    if is_new && !is_peek && !readers.is_empty() {
+        log::warn!(
+            "created a new reader {}: the queue keeps all records for it until \
+             `spanlog queue remove-reader`",
+            args.reader
+        );
+    }
     let mut left = args.count.unwrap_or(if is_peek { 1 } else { u64::MAX });
     let mut batch = QueueBatch::new();
     let mut flushed = Instant::now();

@@ -131,6 +131,7 @@ fn nothing_is_created_without_a_warning() {
         assert!(mistyped.stderr.contains("nowhere") && !cli.path("nowhere").exists());
     }
     assert_eq!(cli.run("init").created, "");
+    assert!(cli.run("config --directory @/unmounted/log").created.contains("unmounted"));
 }
 
 #[test]

@@ -49,3 +49,15 @@ fn jobs_are_managed_while_a_shared_store_is_in_use() {
     assert!(cli.run("cursors list --json").objects().is_empty());
     cli.run(&format!("cursors redrive {CURSOR} --json")).error(3);
 }
+
+#[test]
+fn a_list_says_that_its_default_limit_has_ended_it() {
+    let cli = Cli::new();
+    let store = Store::open(cli.path("store"), Options::new().segment_size(1 << 20)).unwrap();
+    store.cursor("mails", "mailer", CursorOptions::new()).unwrap();
+    store.append_many(&vec![Message::new("mails", 0, b"tea"); 300]).unwrap();
+    store.close().unwrap();
+    let list = "cursors jobs --topic mails --name mailer --json";
+    assert!(cli.run(list).stderr.contains("--count"));
+    assert_eq!(cli.run(&format!("{list} --count 300")).objects().len(), 300);
+}

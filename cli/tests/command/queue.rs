@@ -184,3 +184,17 @@ fn import_into_full_queue_reports_progress() {
     assert!(error["message"].as_str().unwrap().starts_with("after 256 records"), "{error}");
     assert_eq!(cli.run("queue stat --json").object()["records"], 256);
 }
+
+#[test]
+fn a_mistyped_reader_gets_a_warning_and_can_be_removed() {
+    let cli = Cli::new();
+    cli.run("queue init --segment-size 4KiB").text();
+    let readers = || cli.run("queue stat --json").object()["readers"].as_array().unwrap().len();
+    assert_eq!(cli.run("queue pop --reader upload").created, "");
+    assert!(cli.run("queue pop --reader uplaod").created.contains("remove-reader"));
+    cli.run("queue remove-reader uplaod").text();
+    assert_eq!(readers(), 2);
+    cli.run("queue remove-reader uplaod --apply").text();
+    assert_eq!(readers(), 1);
+    assert_ne!(cli.run("queue remove-reader uplaod").code, 0);
+}

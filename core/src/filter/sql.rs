@@ -215,6 +215,10 @@ fn operand(expression: &Expr) -> Parsed<Operand<'static>> {
     match expression {
         Expr::Nested(inner) => operand(inner),
         Expr::Identifier(name) => Ok(Operand::Property(name.value.clone())),
+        Expr::CompoundIdentifier(parts) => {
+            let parts: Vec<_> = parts.iter().map(|part| part.value.as_str()).collect();
+            Ok(Operand::Property(parts.join(".")))
+        }
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match number_in(expr) {
             Some(digits) => constant(&format!("-{digits}"), expression),
             None => unsupported("expected a number after the sign", expression),

@@ -61,6 +61,7 @@ fn properties_are_converted_to_numbers() {
         ("a >= -2", "a=-1", true),
         ("a < +2", "a=1", true),
         ("5 < a", "a=6", true),
+        ("order.total > 1", "order.total=2", true),
         ("a = 9223372036854775807", "a=9223372036854775807", true),
         ("a = 9223372036854775806", "a=9223372036854775807", false),
         ("a not between 2 and 10", "a=1", true),

@@ -22,7 +22,9 @@ use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::Deletions;
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, Moment, Values, change_bytes};
-use crate::journal::policy::{POLICY, apply_policy, encode_policy, has_group_options};
+use crate::journal::policy::{
+    POLICY, apply_policy, encode_options, encode_policy, has_group_options,
+};
 use crate::journal::reading::load_file;
 use crate::journal::records::{INCOMPLETE, Incoming, next_offset};
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
@@ -219,9 +221,7 @@ impl Journal {
         let engine = &self.engine;
         let term = self.term();
         let mut applied = self.policy.lock();
-        let policy = encode_policy(engine, changes)?;
-        let is_changed = policy != encode_policy(engine, &EngineOptions::new())?;
-        if is_changed {
+        if encode_options(engine, changes)? != encode_options(engine, &EngineOptions::new())? {
             self.check_leading()?;
             applied.clear();
         }
@@ -230,6 +230,7 @@ impl Journal {
         if term == 0 || engine.log.is_fenced() || !has_group_options(changes) {
             return Ok(made);
         }
+        let policy = encode_policy(engine)?;
         // An earlier call may have failed to make it durable. Otherwise a client that only repeats
         // the options must not wait for followers.
         let is_saved = self.read(|values| values.get(POLICY) == Some(&policy))?;
@@ -504,7 +505,7 @@ impl Journal {
             return Ok(());
         }
         let origin = (ORIGIN.to_owned(), Some(self.origin().to_be_bytes().to_vec()));
-        let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine, &EngineOptions::new())?));
+        let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine)?));
         self.with(|state| {
             let mut changes = vec![origin, policy, (INCOMPLETE.to_owned(), None)];
             changes.retain(|(key, value)| state.content.values().get(key) != value.as_ref());

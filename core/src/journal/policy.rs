@@ -25,8 +25,20 @@ pub(super) fn has_group_options(changes: &Options) -> bool {
     given.iter().any(|(name, _)| GROUP_OPTIONS.contains(&name.as_str()))
 }
 
-/// Returns the value of the entry for the saved options, after `changes`.
-pub(super) fn encode_policy(engine: &Engine, changes: &Options) -> Result<Vec<u8>> {
+/// Returns the value of the entry. It includes the values that an operator has replaced, so that a
+/// program does not return to them on the next leader.
+pub(super) fn encode_policy(engine: &Engine) -> Result<Vec<u8>> {
+    let mut entry = encode_options(engine, &Options::new())?;
+    for (name, value) in engine.directories.overruled() {
+        if GROUP_OPTIONS.contains(&name.as_str()) {
+            entry.extend(format!("given {name} {value}\n").bytes());
+        }
+    }
+    Ok(entry)
+}
+
+/// Returns the lines of the entry for the saved options, after `changes`.
+pub(super) fn encode_options(engine: &Engine, changes: &Options) -> Result<Vec<u8>> {
     let saved = engine.directories.changed_options(&*engine.policy(), changes)?;
     let line = |name: &&str| Some(format!("{name} {}\n", saved.get(name)?));
     Ok(GROUP_OPTIONS.iter().filter_map(line).collect::<String>().into_bytes())
@@ -35,10 +47,16 @@ pub(super) fn encode_policy(engine: &Engine, changes: &Options) -> Result<Vec<u8
 /// Saves the options of an entry, and puts them into force. Ignores those of a later release.
 pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     let mut changes = Options::new();
+    let mut overruled = Vec::new();
     for (name, text) in
         String::from_utf8_lossy(value).lines().filter_map(|line| line.split_once(' '))
     {
-        if GROUP_OPTIONS.contains(&name)
+        if name == "given"
+            && let Some((name, text)) = text.split_once(' ')
+            && GROUP_OPTIONS.contains(&name)
+        {
+            overruled.push((name.to_owned(), text.to_owned()));
+        } else if GROUP_OPTIONS.contains(&name)
             && let Err(error) = changes.put(name, text)
         {
             log::warn!("ignoring an option of the leader: {error}");
@@ -47,5 +65,5 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     for change in engine.configure(&changes)? {
         log::warn!("the options of the group apply: {change}");
     }
-    Ok(())
+    engine.directories.save_given(&overruled, &[])
 }

@@ -226,7 +226,9 @@ impl QueueOptions {
         if self.capacity > 0 {
             let min = MIN_SEGMENTS * self.segment_size;
             let max = MAX_SEGMENTS * self.segment_size;
-            check_range("capacity", self.capacity, min..=max)?;
+            check_range("capacity", self.capacity, min..=max).map_err(|error| {
+                error.with_advice("the range follows from the option segment_size")
+            })?;
         }
         if let QueueDurability::Async { interval, records } = self.durability {
             check_range("durability.interval in ms", millis(interval), 1..=DAY_MS)?;

@@ -153,7 +153,7 @@ impl RecordQueue {
         }
         let text = "the queue is full: the slowest reader has not acknowledged enough records";
         Err(Error::new(ErrorKind::Full, text)
-            .with_advice("raise the option capacity, or set on_full")
+            .with_advice("raise the option capacity, set on_full, or remove an unused reader")
             .at(&self.root)
             .with_offset(end.get())
             .with_limit(limit))

@@ -31,7 +31,8 @@ impl LocalStore {
         let mut cursors = self.cursors.all()?;
         cursors.retain(|cursor| &*cursor.topic == topic);
         if !force {
-            cursors.iter().try_for_each(|cursor| cursor.check_unused())?;
+            let unused = cursors.iter().try_for_each(|cursor| cursor.check_unused());
+            unused.map_err(|error| error.with_advice("close it, or use force"))?;
         }
         // Messages first: after a crash in between, a new cursor would deliver them again.
         self.cursors.clear(&cursors, || self.delete_messages(topic))?;

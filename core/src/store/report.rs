@@ -52,12 +52,18 @@ impl LocalStore {
     }
 
     pub(crate) fn queues(&self) -> Result<Vec<QueueReport>> {
+        // Like a read, the list includes what was appended before the call.
+        self.engine.index_appended();
+        Ok(self.readable_queues())
+    }
+
+    fn readable_queues(&self) -> Vec<QueueReport> {
         let readable = |report: QueueReport| {
             let queue = self.engine.queues.find(&report.topic, report.queue)?;
             let is_listed = !queue.is_deleted() && report.topic != JOURNAL_TOPIC;
             is_listed.then(|| QueueReport { bounds: queue.bounds(), ..report })
         };
-        Ok(self.indexed_queues().into_iter().filter_map(readable).collect())
+        self.indexed_queues().into_iter().filter_map(readable).collect()
     }
 
     pub(crate) fn topics(&self) -> Result<Vec<String>> {
@@ -96,7 +102,7 @@ impl LocalStore {
             capacity_bytes: self.capacity_bytes(),
             directories,
             segments: self.segments()?,
-            queues: self.queues()?,
+            queues: self.readable_queues(),
             offline: self.engine.offline_positions(),
             losses: self.known_losses()?,
             maps: self.engine.budget.in_use(),

@@ -165,3 +165,13 @@ fn offsets_of_new_queues_survive_the_expiry_of_their_messages() {
         assert_eq!(receipt.queue_offset.get(), 1, "topic {topic}");
     }
 }
+
+/// Regression test: the lists lacked a topic until the background thread had indexed its message.
+#[test]
+fn a_new_topic_is_listed_as_soon_as_its_append_returns() {
+    let store = small_store::open(&Arc::new(MemDisk::new()), options()).unwrap();
+    store.append(&Message::new("first", 0, b"tea")).unwrap();
+    assert_eq!(store.topics().unwrap(), ["first"]);
+    store.append(&Message::new("second", 0, b"tea")).unwrap();
+    assert_eq!(store.queues().unwrap()[1].bounds.max.get(), 1);
+}

@@ -444,5 +444,9 @@ fn program_starts_after_its_only_disk_was_given_to_another_store() {
     let mistyped = start("first", "typo").unwrap().drain(path("typo"));
     assert_eq!(mistyped.unwrap_err().kind(), ErrorKind::Invalid);
     // This store never had that directory, so the root is the wrong one.
-    assert_eq!(start("second", "b").unwrap_err().kind(), ErrorKind::Foreign);
+    for root in ["second", "frist"] {
+        let error = start(root, "b").unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Foreign);
+        assert!(error.message().contains("/first"), "{error}");
+    }
 }

@@ -167,7 +167,10 @@ class Catalog:
     def _place(self, queue: Queue) -> Queue:
         """Selects the topic and the cursor of a new queue."""
         if not queue.auto_delete and queue.expires is None:
-            return replace(queue, topic=escape_topic(queue.name), cursor=_CURSOR)
+            # A topic can have dots, except at its start.
+            escaped = escape_topic(queue.name)
+            topic = escaped[0] + escaped[1:].replace("%2E", ".")
+            return replace(queue, topic=topic, cursor=_CURSOR)
         # A store never forgets the name of a topic, so temporary queues reuse a few. Their tags
         # separate the messages of queues that have had the same one.
         used = {other.topic for other in self.queues()}

@@ -62,6 +62,15 @@ def _delay(headers: dict[str, Any]) -> float:
     return min(max(due.timestamp() - time.time() - ETA_LEAD_SECONDS, 0.0), _MAX_DELAY_SECONDS)
 
 
+def _is_expiring_task(headers: dict[str, Any], record: bytes) -> bool:
+    """Returns whether a message is a task of Celery that has a time at which it expires."""
+    if "task" in headers:
+        return bool(headers.get("expires"))
+    # Protocol 1 has these fields in the body. All serializers keep their names as they are, and
+    # unpickling a body could run code.
+    return all(name in record for name in (b"taskset", b"errbacks", b"expires"))
+
+
 class Channel(StdChannel):
     """A stored message is a line of JSON with its properties, followed by its body."""
 
@@ -222,8 +231,7 @@ class Channel(StdChannel):
         ttl = route.ttl
         expiration = _seconds(properties.get("expiration"))
         # A worker must receive an expired task to revoke it. Otherwise its result never ends.
-        is_revoked_by_worker = "task" in headers and headers.get("expires")
-        if expiration is not None and not is_revoked_by_worker:
+        if expiration is not None and not _is_expiring_task(headers, record):
             # The store counts it from the end of the delay.
             ttl = min(max(expiration - delay, 0.001), ttl or math.inf)
         id_ = properties.get("deduplication_id")

@@ -7,6 +7,7 @@ import inspect
 import logging
 import weakref
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -29,7 +30,11 @@ class SharedStore:
     """A store that is closed when the last user drops this object, or at exit."""
 
     def __init__(self, root: str, options: Mapping[str, Any]) -> None:
+        is_new = not Path(root).exists()
         self.store = _spanlog.Store(root, **options)
+        if is_new:
+            # With a mistyped URL, tasks would wait where no worker looks for them.
+            logger.warning("created a new store at %s", root)
         weakref.finalize(self, _close, self.store)
 
     @contextlib.contextmanager

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::directory::PRIVATE_DIR;
-use crate::directory::registry::{Registry, parse_label};
+use crate::directory::registry::{Registry, parse_label, root_of_label};
 use crate::directory::root::{holds_segments, is_root, labels_are_lost};
 use crate::disk::{Disk, EntryKind, Stat, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
@@ -126,13 +126,8 @@ fn resolve_requested(
             return Err(Error::new(ErrorKind::Invalid, text).at(&requested.path));
         }
     };
-    let id = match label.as_deref().and_then(parse_label) {
-        Some((store, id)) => {
-            check_label(registry, store, &stat.canonical)?;
-            Some(id)
-        }
-        None => known.map(|entry| entry.id),
-    };
+    let id = labeled_id(registry, label.as_deref(), &stat.canonical)?;
+    let id = id.or(known.map(|entry| entry.id));
     // An unregistered id in a label of this store is left over from a change that a crash or an
     // error interrupted. The directory is new.
     let entry = registry.zip(id).and_then(|(registry, id)| registry.find(id));
@@ -147,16 +142,27 @@ fn resolve_requested(
     Ok(Directory { path, device, inode, role, offline, ..entry })
 }
 
-/// Returns an error if a label with the id `store` does not belong to this store.
-fn check_label(registry: Option<&Registry>, store: u64, path: &Path) -> Result<()> {
-    let text = match registry {
-        Some(registry) if registry.store == store => return Ok(()),
-        Some(_) => "the directory belongs to another store",
-        None => {
-            "the directory belongs to a store with another root; if the registry of this store was \
-             lost, take over the directory with the option `adopt`"
-        }
-    };
+/// Returns the id in the label of a directory, if it has one.
+///
+/// # Errors
+/// `Foreign` if the label does not belong to this store.
+fn labeled_id(
+    registry: Option<&Registry>,
+    label: Option<&str>,
+    path: &Path,
+) -> Result<Option<u64>> {
+    let Some((store, id)) = label.and_then(parse_label) else { return Ok(None) };
+    if registry.is_some_and(|registry| registry.store == store) {
+        return Ok(Some(id));
+    }
+    let mut text = String::from("the directory belongs to another store");
+    if let Some(root) = label.and_then(root_of_label) {
+        text += &format!(", whose root is {}", root.display());
+    }
+    if registry.is_none() {
+        text += "; open that store, or if its registry was lost, take over the directory with the \
+                 option `adopt`";
+    }
     Err(Error::new(ErrorKind::Foreign, text).at(path))
 }
 
@@ -193,11 +199,8 @@ fn add_registered(
         found.push(match inspect(disk, &entry.path)? {
             Err(reason) => Directory { offline: Some(reason), ..entry.clone() },
             Ok((stat, label)) => {
-                let offline = match label.as_deref().and_then(parse_label) {
-                    Some((store, _)) => {
-                        check_label(Some(registry), store, &stat.canonical)?;
-                        None
-                    }
+                let offline = match labeled_id(Some(registry), label.as_deref(), &stat.canonical)? {
+                    Some(_) => None,
                     None => reason_if_unmounted(disk, root, registry, &stat)?,
                 };
                 let Stat { canonical: path, device, inode, .. } = stat;

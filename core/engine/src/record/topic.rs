@@ -58,6 +58,7 @@ fn bad_topic(topic: &str) -> Error {
             "the topic has the invalid character {character:?} at byte {at}, expected letters, \
              digits, '%', '|', '_', '-' or '.'"
         ))
+        .with_advice("escape_topic converts any name")
         .with_offset(at as u64),
     }
 }

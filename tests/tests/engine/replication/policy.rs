@@ -76,6 +76,21 @@ fn the_options_of_the_group_fail_over_and_those_of_a_machine_do_not() {
 }
 
 #[test]
+fn a_program_that_moves_to_the_next_leader_does_not_return_to_its_old_retention() {
+    let [leader, machine] = pair();
+    let program = [("retention", "1h")];
+    let leader = leader.with(&program).open();
+    let standby = machine.open();
+    configure(&leader, "retention=30d").unwrap();
+    wait_for(&standby, |_| option(&standby, "retention") == "30d");
+    drop(leader);
+    standby.promote(true).unwrap();
+    drop(standby);
+    let promoted = machine.with(&program).open();
+    assert_eq!(option(&promoted, "retention"), "30d");
+}
+
+#[test]
 fn the_leader_of_a_standby_sends_the_options_that_it_is_opened_with() {
     let [leader, standby] = pair();
     let standby = standby.open();

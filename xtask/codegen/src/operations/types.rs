@@ -167,7 +167,7 @@ const ARGUMENTS: &[ArgumentType] = &[
         cpp: converted("std::optional<std::chrono::milliseconds>", "$ ? $->count() : -1"),
         python: converted("Option<f64>", r#"$.map(|time| duration("$", time)).transpose()?"#)
             .noted("In seconds."),
-        stub: "_Duration | None",
+        stub: "_Duration | str | None",
         node: converted("number", "toDuration('$', $)"),
         node_field: "duration",
         rust_step: r#"step["$"].as_u64().map(Duration::from_millis)"#,

@@ -111,7 +111,7 @@ fn copied_root_can_adopt_directories() {
 fn read_only_role_for_active_segment_is_explained() {
     let cli = Cli::filled(100);
     let line = "append --adopt --directory @/a=read-only --directory @/b=read-only --topic web x";
-    advice(&cli, line, 3, "with the option adopt, or open the store read-only");
+    advice(&cli, line, 3, "the option adopt, or open it read-only");
     assert_eq!(cli.run("read --json").objects().len(), 100);
     assert_eq!(
         cli.run("append --directory @/a=read-write --directory @/b --topic web more").code,

@@ -23,6 +23,7 @@ mod dead_letter;
 mod delivery;
 mod entry;
 mod expiry;
+mod history;
 mod hold;
 mod jobs;
 mod lease;

@@ -3,7 +3,7 @@
 
 use spanlog_engine::base::bytes::{array, put};
 
-use crate::cursor::configure::History;
+use crate::cursor::history::History;
 use crate::cursor::progress::Progress;
 use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::settings::Settings;

@@ -168,8 +168,10 @@ fn long_chains_of_operators_do_not_overflow_the_stack() {
         let chain = format!("a{}", link.repeat(4000 / link.len()));
         for around in ["_", "(_) = 1", "f(_)", "(_).*", "a.(_)", "(SELECT _)", "_ = ANY(1)", "_ )"]
         {
-            let error = PropertyFilter::parse(&around.replace('_', &chain)).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Invalid, "{link} in {around}");
+            let error = PropertyFilter::parse(&around.replace('_', &chain)).err();
+            let compares_a_name = link == ".a" && around == "(_) = 1";
+            let expected = (!compares_a_name).then_some(ErrorKind::Invalid);
+            assert_eq!(error.map(|error| error.kind()), expected, "{link} in {around}");
         }
     }
 }

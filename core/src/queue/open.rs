@@ -21,7 +21,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
 use spanlog_engine::log::{Poison, rewrite};
 use spanlog_engine::options::millis;
-use spanlog_engine::options::{OptionScope, Table};
+use spanlog_engine::options::{OptionScope, Setting, Table};
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::segment::Budget;
 
@@ -144,7 +144,7 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result
 }
 
 /// Reads the registry and the saved options. Gives `options` the segment length of an existing
-/// queue, and unmarks the values that they only repeat.
+/// queue.
 fn read_saved(
     disk: &dyn Disk,
     root: &Path,
@@ -162,10 +162,18 @@ fn read_saved(
             policy => policy?,
         };
     }
-    if let Some(policy) = &policy {
-        *options = policy.without_repeated(options);
-    }
     Ok((registry, policy))
+}
+
+/// Completes `options` with the saved ones, and validates them. Returns those that count as given.
+fn complete(options: &mut QueueOptions, policy: Option<&Policy>) -> Result<Vec<Setting>> {
+    let mut given = options.clone();
+    if let Some(policy) = policy {
+        given = policy.without_repeated(options);
+        *options = policy.complete(&given)?;
+    }
+    options.validate()?;
+    Ok(given.given_settings(OptionScope::is_saved))
 }
 
 /// Finds the directories of the queue.
@@ -199,12 +207,8 @@ impl RecordQueue {
         let budget = Budget::new(options.max_maps);
         let is_shared = options.shared;
         let (registry, policy) = read_saved(disk.as_ref(), &root, &mut options)?;
-        let given = options.given_settings(OptionScope::is_saved);
+        let given = complete(&mut options, policy.as_ref())?;
         let has_capacity = given.iter().any(|(name, _)| name == "capacity");
-        if let Some(policy) = &policy {
-            options = policy.complete(&options)?;
-        }
-        options.validate()?;
         let directories =
             Arc::new(find_directories(disk, &clock, &budget, &root, &options, registry)?);
         let registry = directories.registry();

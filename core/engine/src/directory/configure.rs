@@ -198,7 +198,10 @@ impl Directories {
     fn describe_ignored<T: Table>(&self, given: &T) -> Vec<String> {
         let policy = self.policy_file.lock().current.clone();
         let mut texts = Vec::new();
-        if let Ok(wanted) = policy.complete(given) {
+        let mut ignored = given.given_settings(OptionScope::is_saved);
+        let overruled = policy.overruled::<T>();
+        ignored.retain(|setting| overruled.contains(setting));
+        if let Ok(wanted) = T::from_settings(&[policy.settings.clone(), ignored].concat()) {
             let wanted =
                 Policy { settings: wanted.settings(OptionScope::is_saved), ..policy.clone() };
             for OptionChange { name, old, new, .. } in policy.changes_to(&wanted) {

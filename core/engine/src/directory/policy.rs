@@ -124,7 +124,7 @@ impl Policy {
 
     /// Returns the values that openings have given for the options that have another one now.
     pub(super) fn overruled<T: Table>(&self) -> Vec<Setting> {
-        let saved = T::default().with_settings(&self.settings).expect("checked when it was read");
+        let Ok(saved) = T::default().with_settings(&self.settings) else { return Vec::new() };
         let mut overruled = Vec::new();
         for (name, values) in &self.given {
             let given: Vec<_> = values.iter().map(|value| (name.clone(), value.clone())).collect();

@@ -8,6 +8,9 @@ use std::sync::Arc;
 
 use super::file::OsFile;
 use super::fork::ForkDelay;
+use super::lock::{
+    held_by, initialize_lock_file, is_held, lock_file_of, locked_by, open_lock_file,
+};
 use super::mode::Mode;
 use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
@@ -27,7 +30,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct OsDisk {
-    pub(super) rights: Arc<Rights>,
+    rights: Arc<Rights>,
 }
 
 impl OsDisk {
@@ -95,7 +98,7 @@ impl OsDisk {
         })
     }
 
-    pub(super) fn access<T>(
+    fn access<T>(
         &self,
         operation: &str,
         path: &Path,
@@ -108,6 +111,52 @@ impl OsDisk {
     fn is_unused(&self, dir: &Path) -> Result<bool> {
         let has_foreign = self.list(dir)?.iter().any(|entry| is_foreign(&entry.name));
         Ok(!has_foreign && self.label(dir)?.is_none())
+    }
+
+    fn lock_file(&self, path: &Path) -> Result<Lock> {
+        let mode = self.rights.mode();
+        let file = self.access("open lock file", path, |path| open_lock_file(path, mode))?;
+        match calls::lock(&file) {
+            Ok(()) => {
+                initialize_lock_file(&file);
+                Ok(held_by(file, calls::unlock))
+            }
+            Err(error) if is_held(&error) => Err(locked_by(calls::lock_holder(&file), path)),
+            Err(error) => Err(Error::io("lock file", path, error)),
+        }
+    }
+
+    fn lock_directory(&self, path: &Path) -> Result<Lock> {
+        let dir = self.access("open directory", path, open_dir)?;
+        let lock = match calls::lock_directory(&dir) {
+            Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
+            Err(error) if is_held(&error) => Err(locked_by(None, path)),
+            Err(error) => return Err(Error::io("lock directory", path, error)),
+        };
+        // The file is created only under the lock of the directory, so no other store relies on
+        // that lock once the file exists.
+        if lock.is_ok()
+            && let Err(error) = self.create_lock_file_if_needed(path)
+        {
+            log::warn!("other users may be able to lock {}: {error}", path.display());
+        }
+        let file = lock_file_of(path);
+        if self.stat(&file)?.is_some() { self.lock_file(&file) } else { lock }
+    }
+
+    fn create_lock_file_if_needed(&self, dir: &Path) -> Result<()> {
+        let mode = self.rights.mode();
+        if self.rights.is_in_root(dir) || !mode.is_exceeded_by(dir) || self.label(dir)?.is_some() {
+            return Ok(());
+        }
+        let is_segment = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
+        let entries = self.list(dir)?;
+        if entries.iter().any(|entry| is_foreign(&entry.name) && !is_segment(&entry.name)) {
+            let file = lock_file_of(dir);
+            self.make_dir(parent_of(&file))?;
+            self.access("create lock file", &file, |path| open_lock_file(path, mode))?;
+        }
+        Ok(())
     }
 }
 
@@ -222,7 +271,7 @@ impl Disk for OsDisk {
 }
 
 /// Returns true if an entry of a new directory may belong to another program.
-pub(super) fn is_foreign(name: &str) -> bool {
+fn is_foreign(name: &str) -> bool {
     !["lost+found", "lock", PRIVATE_DIR].contains(&name)
 }
 

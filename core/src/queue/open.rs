@@ -80,14 +80,14 @@ pub fn open_read_only(
     disk: &Arc<dyn Disk>,
     clock: &Arc<Clock>,
     root: &Path,
-    options: QueueOptions,
+    given: QueueOptions,
 ) -> Result<Opened> {
     let disk: Arc<dyn Disk> = ReadOnlyDisk::new(disk);
-    let options = options.create(false).shared(false).background(false).capacity(0);
+    let options = given.clone().create(false).shared(false).background(false).capacity(0);
     let root = find_root(disk.as_ref(), root, &options)?;
     let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
     let opened = retry_reading(|| load(new()?, None))?;
-    opened.queue.directories.warn_of_ignored(&options);
+    opened.queue.directories.warn_of_ignored(&given);
     Ok(opened)
 }
 

@@ -65,5 +65,5 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     for change in engine.configure(&changes)? {
         log::warn!("the options of the group apply: {change}");
     }
-    engine.directories.save_given(&overruled, &[])
+    engine.directories.save_overruled(&overruled)
 }

@@ -248,13 +248,10 @@ impl<'a> StoreCopy<'a> {
     /// is started on the copy must not return to the values that an operator has replaced.
     fn copy_options(&self) -> Result<()> {
         let mut settings = self.source.options().settings(OptionScope::is_saved);
-        let overruled = self.source.local()?.engine.directories.overruled();
-        settings.retain(|(name, _)| COPIED_OPTIONS.contains(&name.as_str()));
-        if !self.is_new {
-            settings.retain(|(name, _)| overruled.iter().any(|(other, _)| other == name));
-        }
+        settings.retain(|(name, _)| self.is_new && COPIED_OPTIONS.contains(&name.as_str()));
         set_unless_given(self.target, settings)?;
-        self.target.local()?.engine.directories.save_given(&overruled, &[])
+        let source = &self.source.local()?.engine.directories;
+        self.target.local()?.engine.directories.copy_history(source, self.is_new)
     }
 }
 

@@ -357,7 +357,7 @@ fn programs_with_different_values_do_not_undo_a_change() {
     };
     assert_eq!([1, 2, 1].map(start), [1, 2, 1]);
     open(&disk, bare_options()).unwrap().configure(&parsed(&["retention=30d"])).unwrap();
-    assert_eq!([2, 1, 2].map(start), [30; 3]);
+    assert_eq!([2, 1, 30, 2].map(start), [30; 4]);
     assert_eq!([7, 1].map(start), [7, 1]);
 }
 
@@ -372,6 +372,12 @@ fn program_that_is_started_on_a_backup_does_not_return_to_its_old_retention() {
         while copy.step().unwrap().is_some() {}
     };
     back_up();
+    let started = |disk| open(&Arc::new(disk), program()).unwrap().options().retention.as_secs();
+    assert_eq!(started(disk.kill()), 3600, "no operator has changed it");
+    let configured = Arc::new(disk.kill());
+    open(&configured, options()).unwrap().configure(&parsed(&["retention=2h"])).unwrap();
+    assert_eq!(started(configured.kill()), 7200);
+
     source.configure(&parsed(&["retention=30d"])).unwrap();
     back_up();
     assert_eq!(clean(&open_at(&disk, program(), NOW_MS + 10 * DAY_MS).unwrap()), 0);
@@ -423,6 +429,9 @@ fn only_a_changed_configuration_of_a_broker_changes_a_role() {
         assert_eq!(role_after(Role::Retiring), Role::ReadWrite);
         start(Role::ReadWrite).set_role(path("a"), Role::Retiring).unwrap();
         assert_eq!(role_after(Role::ReadWrite), Role::Retiring);
+        start(Role::ReadWrite).set_role(path("a"), Role::Cold).unwrap();
+        start(Role::Retiring).set_role(path("a"), Role::ReadWrite).unwrap();
+        assert_eq!(role_after(Role::Retiring), Role::ReadWrite);
     }
 }
 

@@ -149,8 +149,12 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     let lock_again = || OsDisk::new().lock(&disk).unwrap_err().kind();
     let store = Store::open(&root, options().directory(&disk)).unwrap();
     assert_eq!(lock_again(), ErrorKind::Locked);
-    store.close().unwrap();
+    drop(store);
     run_as(STRANGER, 0, || assert!(File::open(disk.join(".spanlog/lock")).is_err()));
+
+    machine.mount.remount("ro").unwrap();
+    OsDisk::new().lock(&disk).expect("a read-only disk must not stop its store");
+    machine.mount.remount("rw").unwrap();
 
     let listing = File::open(&disk).unwrap();
     listing.lock().unwrap();

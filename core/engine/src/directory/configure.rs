@@ -85,6 +85,15 @@ impl Directories {
         let mut policy = saved.clone().unwrap_or_default();
         policy.settings = options.settings(OptionScope::is_saved);
         policy.remember(&given);
+        if let Some(saved) = &saved {
+            policy.clear_configured(&saved.changes_to(&policy));
+        }
+        // A role that is ignored now must not take effect at a later start either.
+        for directory in options.directory_list().iter().filter(|given| given.role.is_some()) {
+            if let Ok(found) = self.find_path(&directory.path) {
+                policy.remember_directory(&found.path, directory.role);
+            }
+        }
         file.given = given;
         // The id of a removed directory is used again.
         policy.thresholds.retain(|id, _| !file.new_ids.contains(id));
@@ -129,21 +138,26 @@ impl Directories {
         for directory in given.directory_list() {
             let Ok(saved) = self.find_path(&directory.path) else { continue };
             let role = directory.role.and_then(|role| new_role(&policy, &saved, role));
-            let directory = DirectoryOptions { role, ..DirectoryOptions::new(saved.path) };
-            if role.is_some_and(|role| role != saved.role) {
-                new.directories_mut().push(directory.clone());
+            if let Some(role) = role.filter(|&role| role != saved.role) {
+                new.directories_mut().push(DirectoryOptions::new(&saved.path).role(role));
             }
-            directories.push(directory);
+            directories.push((saved.path, directory.role));
         }
         let changes = configure(&new)?;
-        self.save_given(&settings, &directories)?;
+        self.save_history(|policy| {
+            policy.remember(&settings);
+            policy.clear_configured(&changes);
+            for (path, role) in &directories {
+                policy.remember_directory(path, *role);
+            }
+        })?;
         Ok(Joined { changes, warnings: self.describe_ignored(given) })
     }
 
     /// Returns the values that openings of a store have given, and that an operator has replaced.
     #[must_use]
     pub fn overruled(&self) -> Vec<Setting> {
-        self.policy_file.lock().current.overruled::<Options>()
+        self.policy_file.lock().current.overruled()
     }
 
     /// Returns true if an opening has given the directory at `path`, and it has been removed from
@@ -168,13 +182,31 @@ impl Directories {
         }
     }
 
-    /// Saves that an opening has given these values and directories, whose paths are canonical.
-    pub fn save_given(&self, settings: &[Setting], directories: &[DirectoryOptions]) -> Result<()> {
-        let with_given = |mut policy: Policy| {
-            policy.remember(settings);
-            for directory in directories {
-                policy.remember_directory(&directory.path, directory.role);
+    /// Saves values that an operator of the leader has replaced, so that openings ignore them.
+    pub fn save_overruled(&self, overruled: &[Setting]) -> Result<()> {
+        self.save_history(|policy| {
+            policy.remember(overruled);
+            policy.configured.extend(overruled.iter().map(|(name, _)| name.clone()));
+        })
+    }
+
+    /// Saves what the openings and the operators of `source` have given, in its copy. In a new
+    /// copy, the changes so far were made by copying and not by an operator.
+    pub fn copy_history(&self, source: &Self, is_new: bool) -> Result<()> {
+        let source = source.policy_file.lock().current.clone();
+        self.save_history(|policy| {
+            if is_new {
+                policy.configured.clear();
             }
+            policy.remember(&source.given_values());
+            policy.configured.extend(source.configured.iter().cloned());
+        })
+    }
+
+    /// Saves a change of the policy that leaves the options as they are.
+    fn save_history(&self, change: impl Fn(&mut Policy)) -> Result<()> {
+        let with_given = |mut policy: Policy| {
+            change(&mut policy);
             policy
         };
         let current = self.policy_file.lock().current.clone();
@@ -199,7 +231,7 @@ impl Directories {
         let policy = self.policy_file.lock().current.clone();
         let mut texts = Vec::new();
         let mut ignored = given.given_settings(OptionScope::is_saved);
-        let overruled = policy.overruled::<T>();
+        let overruled = policy.overruled();
         ignored.retain(|setting| overruled.contains(setting));
         if let Ok(wanted) = T::from_settings(&[policy.settings.clone(), ignored].concat()) {
             let wanted =
@@ -260,9 +292,10 @@ impl Directories {
         }
         let _locks = self.begin_change()?;
         let mut file = self.policy_file.lock();
-        let policy = Policy { settings, ..file.current.clone() };
+        let mut policy = Policy { settings, ..file.current.clone() };
         check_thresholds(&policy, thresholds)?;
         let mut changes = file.current.changes_to(&policy);
+        policy.configured.extend(changes.iter().map(|change| change.name.clone()));
         self.write_policy(&mut file, policy)?;
         for change in &mut changes {
             change.needs_reopen = find(T::OPTIONS, &change.name)?.scope == OptionScope::Reopen;

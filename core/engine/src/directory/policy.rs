@@ -1,6 +1,6 @@
 //! The saved options of a store or record queue: the file `.spanlog/policy` in its root.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,8 @@ pub struct Policy {
     pub settings: Vec<Setting>,
     /// The distinct values that openings have given, by name. The latest is last.
     pub(super) given: BTreeMap<String, Vec<String>>,
+    /// The names of the options that were last changed by an operator.
+    pub(super) configured: BTreeSet<String>,
     /// The roles with which openings have last given directories, by [`path_key`].
     pub(super) given_roles: BTreeMap<u32, Role>,
     /// The thresholds that directories have instead of the store's, by id.
@@ -106,35 +108,43 @@ impl Policy {
         options.with_settings(&defaults)?.with_settings(&self.settings)?.with_settings(&given)
     }
 
-    /// Returns `options` for an opening. A value does not count as given if it was the last one, or
-    /// if an operator has changed the option since any opening gave it.
+    /// Returns `options` for an opening. A value that an opening gave before does not count as
+    /// given if an operator has changed the option since, or if it is the saved one anyway.
     #[must_use]
     pub fn without_repeated<T: Table>(&self, options: &T) -> T {
-        let overruled = self.overruled::<T>();
+        let earlier = self.given_values();
         let mut new = options.clone();
         for setting in options.given_settings(OptionScope::is_saved) {
-            let (name, value) = &setting;
-            let last = self.given.get(name).and_then(|values| values.last());
-            if last == Some(value) || overruled.contains(&setting) {
+            let name = &setting.0;
+            let stays = self.configured.contains(name) || self.settings.contains(&setting);
+            if stays && earlier.contains(&setting) {
                 new.marks_mut().mark(name, false);
             }
         }
         new
     }
 
-    /// Returns the values that openings have given for the options that have another one now.
-    pub(super) fn overruled<T: Table>(&self) -> Vec<Setting> {
-        let Ok(saved) = T::default().with_settings(&self.settings) else { return Vec::new() };
-        let mut overruled = Vec::new();
+    /// Returns the values that openings have given.
+    pub(super) fn given_values(&self) -> Vec<Setting> {
+        let mut given = Vec::new();
         for (name, values) in &self.given {
-            let given: Vec<_> = values.iter().map(|value| (name.clone(), value.clone())).collect();
-            // All are applied, because a value may set only some of the thresholds.
-            let Ok(expected) = saved.with_settings(&given) else { continue };
-            if expected.text(name) != saved.text(name) {
-                overruled.extend(given);
-            }
+            given.extend(values.iter().map(|value| (name.clone(), value.clone())));
         }
-        overruled
+        given
+    }
+
+    /// Returns the values that openings have given for the options that an operator has changed.
+    pub(super) fn overruled(&self) -> Vec<Setting> {
+        let mut given = self.given_values();
+        given.retain(|(name, _)| self.configured.contains(name));
+        given
+    }
+
+    /// Records that an opening has made these changes, and not an operator.
+    pub(super) fn clear_configured(&mut self, changes: &[OptionChange]) {
+        for change in changes {
+            self.configured.remove(&change.name);
+        }
     }
 
     /// Remembers the values that an opening has given.
@@ -191,6 +201,7 @@ impl Policy {
         for (name, values) in &self.given {
             text.extend(values.iter().map(|value| format!("given {name} {value}\n")));
         }
+        text.extend(self.configured.iter().map(|name| format!("configured {name}\n")));
         text.extend(self.given_roles.iter().map(|(key, role)| format!("path {key:08x} {role}\n")));
         text.extend(self.thresholds.iter().map(|(id, parts)| format!("directory {id} {parts}\n")));
         let sum = checksum(text.as_bytes());
@@ -208,6 +219,8 @@ impl Policy {
             } else if name == "given" {
                 let (name, value) = value.split_once(' ')?;
                 policy.given.entry(name.to_owned()).or_default().push(value.to_owned());
+            } else if name == "configured" {
+                policy.configured.insert(value.to_owned());
             } else if name == "path" {
                 let (key, role) = value.split_once(' ')?;
                 policy.given_roles.insert(u32::from_str_radix(key, 16).ok()?, role.parse().ok()?);

@@ -17,6 +17,7 @@ use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, 
 use super::rights::Rights;
 use super::trial::try_out;
 use super::{calls, label, owner, system};
+use crate::base::sync::Mutex;
 use crate::disk::access::{failed, none_if_missing};
 use crate::disk::{Access, Disk, Entry, EntryKind, File, FileSystem, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
@@ -141,7 +142,18 @@ impl OsDisk {
             log::warn!("other users may be able to lock {}: {error}", path.display());
         }
         let file = lock_file_of(path);
-        if self.stat(&file)?.is_some() { self.lock_file(&file) } else { lock }
+        if !file.exists() {
+            return lock;
+        }
+        match self.lock_file(&file) {
+            Ok(file_lock) => {
+                let both = Mutex::new(Some((lock.ok(), file_lock)));
+                Ok(Lock::new(move || drop(both.lock().take())))
+            }
+            Err(error) if error.kind() == ErrorKind::Locked => Err(error),
+            // The file cannot be opened on a disk that is read-only or failing.
+            Err(_) => lock,
+        }
     }
 
     fn create_lock_file_if_needed(&self, dir: &Path) -> Result<()> {

@@ -50,7 +50,12 @@ impl EtcdArgs {
             };
             if has_copy == Some(true) {
                 log::warn!("discarding the log, to copy it from the group: {error}");
-                *options = Store::discard_log(&disk, root, options)?;
+                *options = match Store::discard_log(&disk, root, options) {
+                    // Another process of this node is opening the store. Opening waits for it, and
+                    // shows whether the damage is still there.
+                    Err(error) if error.kind() == ErrorKind::Locked => continue,
+                    outcome => outcome?,
+                };
                 return self.try_open(root, options, is_canceled);
             }
             let saved = Store::saved_group(&disk, root).unwrap_or_default();

@@ -16,6 +16,7 @@ use spanlog::{
 
 use crate::batch::MAX_BATCH_BYTES;
 use crate::errors::invalid;
+use crate::names::{camel, snake};
 
 /// The fields of a JSON object. Unknown fields are ignored here: `lib/fields.js` rejects them.
 pub struct Arguments(Map<String, Value>);
@@ -273,14 +274,6 @@ fn set_options(arguments: &Arguments, mut set: impl FnMut(&str, &str) -> Result<
     Ok(())
 }
 
-/// Converts a name from camel case.
-fn snake(name: &str) -> String {
-    let letter = |c: char| {
-        if c.is_ascii_uppercase() { format!("_{}", c.to_ascii_lowercase()) } else { c.to_string() }
-    };
-    name.chars().map(letter).collect()
-}
-
 fn directories(arguments: &Arguments, defaults: Thresholds) -> Result<Vec<DirectoryOptions>> {
     let parse = |value| directory(Field { name: "directories", value }, defaults);
     arguments.get("directories").map_or(Ok(&Vec::new()), Field::array)?.iter().map(parse).collect()
@@ -315,11 +308,6 @@ fn given_thresholds(field: Field<'_>) -> Result<String> {
 
 /// Converts the values of options to an object with names in camel case.
 pub fn options_to_json(values: BTreeMap<&str, OptionValue>) -> Value {
-    let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
-    let camel = |name: &str| {
-        let mut words = name.split('_');
-        words.next().unwrap_or_default().to_owned() + &words.map(capitalized).collect::<String>()
-    };
     values.into_iter().map(|(name, value)| (camel(name), serde_json::json!(value))).collect()
 }
 

@@ -7,6 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde_json::{Value, json};
 use spanlog::{Error, ErrorKind};
 
+use crate::names::respell_options;
+
 /// Converts a number that can exceed 2^53, which `JSON.parse` would round.
 fn digits(number: u64) -> String {
     number.to_string()
@@ -16,7 +18,7 @@ fn digits(number: u64) -> String {
 pub fn error_to_json(error: &Error) -> Value {
     json!({
         "kind": error.kind().name(),
-        "message": error.to_string(),
+        "message": respell_options(&error.to_string()),
         "path": error.path().map(|path| path.to_string_lossy()),
         "offset": error.offset().map(digits),
         "limit": error.limit().map(digits),

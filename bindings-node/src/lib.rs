@@ -20,6 +20,7 @@ mod cursors;
 mod errors;
 mod handle;
 mod logging;
+mod names;
 mod notifier;
 mod operations;
 mod queue;

@@ -10,6 +10,7 @@ use napi_derive::napi;
 use serde_json::json;
 
 use crate::errors::{guarded, invalid};
+use crate::names::respell_options;
 
 /// Maximum number of messages that wait for a logger. Further ones are only counted.
 const MAX_PENDING: usize = 1024;
@@ -68,7 +69,7 @@ impl Inbox {
             self.notify.call((), ThreadsafeFunctionCallMode::NonBlocking);
         }
         if messages.len() < MAX_PENDING {
-            messages.push((record.level().as_str(), record.args().to_string()))
+            messages.push((record.level().as_str(), respell_options(&record.args().to_string())))
         } else {
             *dropped += 1
         }

@@ -3,6 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
+const { setImmediate } = require('node:timers/promises');
 const spanlog = require('spanlog');
 const { folder } = require('./folder');
 
@@ -32,4 +33,19 @@ test('a queue keeps and changes its options', async () => {
   assert.equal(queue.stat().capacitySegments, 8);
   assert.deepEqual(await queue.configure(queue.options()), []);
   await queue.close();
+});
+
+test('errors and warnings spell options as open accepts them', async () => {
+  const root = `${folder()}/max_body`;
+  const warnings = [];
+  spanlog.setLogger((_, text) => warnings.push(text), 'warn');
+  await spanlog.open(root, { segmentSize: '64KiB' }).close();
+  const store = spanlog.open(root, { maxBody: 3 });
+  assert.throws(() => store.append('orders', 'four'), /\(raise the option maxBody\)/);
+  assert.throws(() => spanlog.open(root), (error) => error.message.includes(root));
+  assert.throws(() => store.cursor('orders', 'workers', { visibilityMs: 0 }), /visibilityMs is 0/);
+  await store.close();
+  while (!warnings.some((text) => text.includes('changed from'))) await setImmediate();
+  spanlog.setLogger(undefined);
+  assert.ok(warnings.includes('maxBody changed from 4MiB to 3B'), warnings.join('\n'));
 });

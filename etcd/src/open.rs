@@ -53,7 +53,10 @@ impl EtcdArgs {
                 *options = match Store::discard_log(&disk, root, options) {
                     // Another process of this node is opening the store. Opening waits for it, and
                     // shows whether the damage is still there.
-                    Err(error) if error.kind() == ErrorKind::Locked => continue,
+                    Err(error) if error.kind() == ErrorKind::Locked => {
+                        log::warn!("cannot discard the log yet: {error}");
+                        continue;
+                    }
                     outcome => outcome?,
                 };
                 return self.try_open(root, options, is_canceled);

@@ -147,10 +147,12 @@ def test_expired_task_is_revoked_and_ends_its_chord(site, url, app):
     assert site.notes("started") == ["3"]
 
 
-def test_expired_task_of_protocol_1_is_revoked(site, url, app):
+@pytest.mark.parametrize("compression", [None, "zlib"])
+def test_expired_task_of_protocol_1_is_revoked(site, url, app, compression):
     message = app.amqp.as_task_v1("late", echo.name, [1], expires=0.001)
     with app.producer_or_acquire() as producer:
-        app.amqp.send_task_message(producer, echo.name, message, expiration=0.001)
+        options = {"expiration": 0.001, "compression": compression}
+        app.amqp.send_task_message(producer, echo.name, message, **options)
     site.start(url)
     with pytest.raises(TaskRevokedError):
         get(app.AsyncResult("late"))

@@ -1,5 +1,6 @@
 """The agent against a real etcd. test_chaos.py has the faults of networks and disks."""
 
+import fcntl
 import json
 import os
 import shutil
@@ -253,6 +254,50 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     shutil.rmtree(nodes[1].root)
     serve(nodes[1])
     wait_until(lambda: nodes[1].bodies() == bodies)
+
+
+def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the_log(
+    create_etcd, create_node, tmp_path
+):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, "--lease=2s")
+    bodies = [letter * 40_000 for letter in "abcd"]
+    for body in bodies:
+        append(nodes, body)
+    node = nodes[0]
+    wait_until(lambda: node.bodies() == bodies)
+    node.stop()
+    wait_for_members(etcd, nodes[1:])
+    (node.root / f"commitlog/{1 << 16:020}").unlink()
+
+    # The server stops whenever it opens its lock file, which is before it takes the lock.
+    lock_path = node.root / "lock"
+    trace = tmp_path / "trace"
+    trace.touch()
+    node.launcher = ("strace", "-D", "-o", trace, "-P", lock_path, "--inject=%file:signal=STOP")
+    resumed = 0
+
+    def has_reached(condition):
+        """Resumes the server if it has stopped before the condition holds."""
+        nonlocal resumed
+        is_stopped = trace.read_text().count("stopped by SIGSTOP") > resumed
+        if condition() or started.done():
+            return True
+        if is_stopped:
+            resumed += 1
+            node.process.send_signal(signal.SIGCONT)
+        return False
+
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(node.serve, *flags(node, etcd), "--lease=2s")
+        wait_until(lambda: has_reached(lambda: "discarding the log" in node.output))
+        with lock_path.open("r+") as lock:
+            fcntl.lockf(lock, fcntl.LOCK_EX)
+            wait_until(lambda: has_reached(lambda: "cannot discard the log yet" in node.output))
+        wait_until(lambda: has_reached(started.done))
+        started.result()
+    assert "cannot discard the log yet" in node.output
+    wait_until(lambda: node.bodies() == bodies)
 
 
 def test_a_leader_that_loses_a_segment_while_it_runs_copies_the_log_again(create_etcd, create_node):

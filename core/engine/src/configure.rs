@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use crate::directory::OptionChange;
 use crate::engine::Engine;
 use crate::error::Result;
-use crate::options::{Durability, Options};
+use crate::options::{Durability, Options, Origin};
 
 impl Engine {
     /// Saves the options that are given in `changes`, all or none, and puts them into force.
     /// Ignores the directories.
-    pub fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
+    pub fn configure(&self, changes: &Options, origin: Origin) -> Result<Vec<OptionChange>> {
         let _configuring = self.configuring.lock();
         self.check_writable()?;
         let directories = &self.directories;
@@ -21,7 +21,7 @@ impl Engine {
             // Before any append returns without a flush.
             self.log.stop_staging()?;
         }
-        let outcome = directories.save_options(&changed, changed.thresholds);
+        let outcome = directories.save_options(changes, origin, &changed, changed.thresholds);
         let in_force = directories.live_options(&*before)?;
         if in_force != *before {
             self.flush_bytes.store(in_force.durability.flush_bytes(), Ordering::Release);

@@ -11,7 +11,7 @@ use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::with_remedy;
-use spanlog_engine::options::Table;
+use spanlog_engine::options::{Origin, Table};
 
 use crate::finding::VerificationReport;
 use crate::handle::backend::Backend::{self, Local, Remote};
@@ -186,7 +186,7 @@ impl Queue {
         let backend = self.backend()?;
         let changes = &changes.changes_from(&self.options())?;
         match backend {
-            Local(local) => local.queue.configure(changes),
+            Local(local) => local.queue.configure(changes, Origin::Configuration),
             Remote(remote) => {
                 remote.call(QueueRequest::Configure(Box::new(SentOptions::new(changes, |_| true)?)))
             }

@@ -8,7 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::Table;
+use spanlog_engine::options::{Origin, Table};
 use spanlog_engine::recovery::{Recovery, Rewind};
 
 use crate::handle::backend::Backend::{self, Local, Remote};
@@ -247,7 +247,7 @@ impl Store {
         let backend = self.backend()?;
         let changes = &changes.changes_from(&self.options())?;
         match backend {
-            Local(store) => store.configure(changes),
+            Local(store) => store.configure(changes, Origin::Configuration),
             Remote(remote) => {
                 remote.call(Request::Configure(Box::new(SentOptions::new(changes, |_| true)?)))
             }

@@ -15,7 +15,7 @@ use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{discard, is_unreadable, private_dir, with_remedy};
-use spanlog_engine::options::{OnDamage, Options as EngineOptions};
+use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
 use spanlog_engine::retention::{Holder, Reason};
 
 use crate::journal::content::{Content, ENDLESS};
@@ -217,7 +217,7 @@ impl Journal {
 
     /// Like [`Engine::configure`]. Only a leader changes the options of its group, and it waits
     /// until its followers have them.
-    pub fn configure(&self, changes: &EngineOptions) -> Result<Vec<OptionChange>> {
+    pub fn configure(&self, changes: &EngineOptions, origin: Origin) -> Result<Vec<OptionChange>> {
         let engine = &self.engine;
         let term = self.term();
         let mut applied = self.policy.lock();
@@ -226,7 +226,7 @@ impl Journal {
             applied.clear();
         }
         // First, because a shorter retention may be what makes room for the change.
-        let made = engine.configure(changes)?;
+        let made = engine.configure(changes, origin)?;
         if term == 0 || engine.log.is_fenced() || !has_group_options(changes) {
             return Ok(made);
         }

@@ -2,7 +2,7 @@
 
 use spanlog_engine::Engine;
 use spanlog_engine::error::Result;
-use spanlog_engine::options::{OptionScope, Options, Table};
+use spanlog_engine::options::{OptionScope, Options, Origin, Table};
 
 /// The key of the entry.
 pub const POLICY: &str = "$policy";
@@ -46,6 +46,7 @@ pub(super) fn encode_options(engine: &Engine, changes: &Options) -> Result<Vec<u
 
 /// Saves the options of an entry, and puts them into force. Ignores those of a later release.
 pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
+    let saved = engine.directories.changed_options(&*engine.policy(), &Options::new())?;
     let mut changes = Options::new();
     let mut overruled = Vec::new();
     for (name, text) in
@@ -57,12 +58,13 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
         {
             overruled.push((name.to_owned(), text.to_owned()));
         } else if GROUP_OPTIONS.contains(&name)
+            && saved.get(name).as_deref() != Some(text)
             && let Err(error) = changes.put(name, text)
         {
             log::warn!("ignoring an option of the leader: {error}");
         }
     }
-    for change in engine.configure(&changes)? {
+    for change in engine.configure(&changes, Origin::Configuration)? {
         log::warn!("the options of the group apply: {change}");
     }
     engine.directories.save_overruled(&overruled)

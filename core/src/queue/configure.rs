@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::OptionChange;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::{DirectoryOptions, Role};
+use spanlog_engine::options::{DirectoryOptions, Origin, Role};
 
 use crate::queue::frame::RecordBoundary;
 use crate::queue::options::{OnFull, QueueOptions};
@@ -14,10 +14,10 @@ use crate::queue::record_queue::RecordQueue;
 
 impl RecordQueue {
     /// See [`Queue::configure`](crate::Queue::configure).
-    pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
+    pub fn configure(&self, changes: &QueueOptions, origin: Origin) -> Result<Vec<OptionChange>> {
         self.check_writable()?;
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
-        let mut made = self.change_options(changes)?;
+        let mut made = self.change_options(changes, origin)?;
         let unsupported = |path: &Path| {
             let text = "a queue reuses its files, so a directory cannot become read-only";
             Err(Error::new(ErrorKind::Invalid, text).at(path))
@@ -41,7 +41,7 @@ impl RecordQueue {
         Ok(made)
     }
 
-    fn change_options(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
+    fn change_options(&self, changes: &QueueOptions, origin: Origin) -> Result<Vec<OptionChange>> {
         // No push runs meanwhile, and no other change.
         let mut tail = self.tail.lock();
         self.check_open()?;
@@ -49,7 +49,7 @@ impl RecordQueue {
         let changed = self.directories.changed_options(&before, changes)?;
         let start = self.meta.lock().start;
         self.check_capacity(start, tail.boundary(), changed.segments())?;
-        let outcome = self.directories.save_options(&changed, changed.thresholds);
+        let outcome = self.directories.save_options(changes, origin, &changed, changed.thresholds);
         let in_force = self.directories.live_options(&before)?;
         if in_force == before {
             return outcome;

@@ -12,7 +12,7 @@ use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::base::watermark::{Published, Watermark};
 use spanlog_engine::directory::{
     Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QUEUE_VERSION, Registry,
-    claim_links, read_registry, refuse_segment_directory,
+    claim_links, create_root, read_registry, refuse_segment_directory,
 };
 use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
@@ -127,14 +127,14 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
 /// Checks the options and returns the canonical path of the root. Creates it if necessary.
 pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
     // Invalid options must not create anything.
-    read_saved(disk, root, &mut options.clone())?;
+    let (registry, _) = read_saved(disk, root, &mut options.clone())?;
     refuse_segment_directory(disk, root)?;
     // Check before locking, which would create a lock file where there is no queue.
     if !options.create && disk.stat(&root.join(PRIVATE_DIR))?.is_none() {
         return Err(Error::new(ErrorKind::Invalid, "the queue does not exist").at(root));
     }
-    if disk.stat(root)?.is_none() {
-        disk.make_dir(root)?;
+    if registry.is_none() && options.create {
+        create_root(disk, root, &options.directories)?;
     }
     let stat = disk.stat(root)?.expect("created above if missing");
     if !options.read_only {

@@ -12,7 +12,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::OptionScope;
+use spanlog_engine::options::{OptionScope, Origin};
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::queue::{LeasingReader, LocalQueue, OnFull, QueueOptions, ReaderStat, RecordQueue};
@@ -156,9 +156,12 @@ impl Service for LocalQueue {
             QueueRequest::Recovery => encode(&self.recovery),
             QueueRequest::Stat => encode(&self.stat()),
             QueueRequest::PeekOldest => encode(&self.peek_oldest()?),
-            QueueRequest::Configure(changes) => encode(&self.queue.configure(&changes.0)?),
+            QueueRequest::Configure(changes) => {
+                encode(&self.queue.configure(&changes.0, Origin::Configuration)?)
+            }
             QueueRequest::Join(given) => {
-                encode(&self.queue.directories.join(&given.0, |new| self.queue.configure(new))?)
+                let configure = |new: &_, origin| self.queue.configure(new, origin);
+                encode(&self.queue.directories.join(&given.0, configure)?)
             }
             QueueRequest::Verify => encode(&self.verify()?),
         }

@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::Origin;
 
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
@@ -74,9 +75,12 @@ impl Service for LocalStore {
                 encode(&self.scan_state(prefix, after, max_entries)?)
             }
             Request::Join(given) => {
-                encode(&self.engine.directories.join(&given.0, |new| self.configure(new))?)
+                let configure = |new: &_, origin| self.configure(new, origin);
+                encode(&self.engine.directories.join(&given.0, configure)?)
             }
-            Request::Configure(changes) => encode(&self.configure(&changes.0)?),
+            Request::Configure(changes) => {
+                encode(&self.configure(&changes.0, Origin::Configuration)?)
+            }
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

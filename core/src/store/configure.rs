@@ -2,13 +2,13 @@
 
 use spanlog_engine::directory::{OptionChange, check_saved};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::{DirectoryOptions, Durability, OptionScope, Table};
+use spanlog_engine::options::{DirectoryOptions, Durability, OptionScope, Origin, Table};
 
 use crate::options::Options;
 use crate::store::LocalStore;
 
 impl LocalStore {
-    pub(crate) fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
+    pub(crate) fn configure(&self, changes: &Options, origin: Origin) -> Result<Vec<OptionChange>> {
         self.engine.check_writable()?;
         check_saved(changes)?;
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
@@ -21,7 +21,7 @@ impl LocalStore {
             let text = "option durability must be group: the store waits for other nodes";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let mut made = self.journal.configure(&changes.for_engine())?;
+        let mut made = self.journal.configure(&changes.for_engine(), origin)?;
         made.extend(self.engine.directories.configure(
             &changes.directories,
             |directory| self.add_directory(directory),

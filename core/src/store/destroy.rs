@@ -41,6 +41,10 @@ pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
 
 /// See [`Store::discard_log`](crate::Store::discard_log).
 pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Options> {
+    if !options.directories.is_empty() {
+        // They may have outlived the disk of the root.
+        disk.make_dir(root)?;
+    }
     let root = find_root(disk, root)?;
     let _lock = disk.lock(&root.join(LOCK))?;
     claim_links(disk, &root, options.adopt)?;

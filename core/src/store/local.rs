@@ -296,6 +296,7 @@ fn with_implied(options: &Options, can_refetch: bool) -> Result<Options> {
     let mut options = options.clone();
     if options.min_followers > 0 || options.group.is_some() && !options.read_only {
         options = options.durability(Durability::Group);
+        options.given.require("durability");
     }
     if can_refetch && options.on_damage == OnDamage::Refuse {
         // The rest is fetched again.

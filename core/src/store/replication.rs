@@ -2,7 +2,7 @@
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::Durability;
+use spanlog_engine::options::{Durability, Origin};
 
 use crate::options::Options;
 use crate::replication::{Assignment, Replication};
@@ -22,7 +22,8 @@ impl LocalStore {
     pub(crate) fn join_group(&self, options: &Options) -> Result<()> {
         options.validate()?;
         self.replica.join_group(options.clone())?;
-        self.configure(&Options::new().durability(Durability::Group)).map(drop)
+        let required = Options::new().durability(Durability::Group);
+        self.configure(&required, Origin::Configuration).map(drop)
     }
 
     pub(crate) fn assign(&self, assignment: &Assignment) -> Result<()> {

@@ -35,7 +35,7 @@ pub struct Backup {
 pub fn change_directories(world: &mut World) -> Checked {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     let new = dir_path(world.rng.usize(..MAX_DIRS));
-    let roles = [Role::ReadWrite, Role::ReadWrite, Role::Draining, Role::ReadOnly];
+    let roles = [Role::ReadWrite, Role::Retiring, Role::Draining, Role::ReadOnly];
     let role = roles[world.rng.usize(..roles.len())];
     world.snapshot = None;
     let (what, outcome) = match world.rng.u32(..3) {
@@ -60,19 +60,17 @@ fn check_restart_undoes_nothing(world: &World) -> Checked {
     let roles = |store: &Store| -> Checked<Vec<_>> {
         Ok(store.disks()?.into_iter().map(|disk| (disk.path, disk.role)).collect())
     };
-    let copy = FaultDisk::new(Arc::new(world.mem.kill()));
-    let mut options = world.options.clone().shared(false);
-    let saved = roles(&world.open_on(&copy, options.clone().read_only(true))?)?;
-    for at in 0..MAX_DIRS / 2 {
-        options = options.directory(DirectoryOptions::new(dir_path(at)).role(Role::ReadWrite));
-    }
-    let restarted = match world.open_on(&copy, options) {
-        // The log ends in a directory whose role is read-only: see `spawn_owner`.
-        Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => {
-            return Ok(());
+    let mut options = world.options.clone();
+    let saved = roles(&world.open_on(&world.healthy_disk(), options.clone().read_only(true))?)?;
+    let first = world.first_options.as_ref().map_or(&[][..], |first| &first.directories);
+    for path in (0..MAX_DIRS / 2).map(dir_path) {
+        // A role that no program gave before may open a retiring directory again.
+        let is_repeated = first.iter().any(|given| given.path == path);
+        if is_repeated || !saved.contains(&(path.clone(), Role::Retiring)) {
+            options = options.directory(DirectoryOptions::new(path).role(Role::ReadWrite));
         }
-        opened => Liveness.require("restart with other directories", opened)?,
-    };
+    }
+    let Some(restarted) = world.restart_on_copy(options)? else { return Ok(()) };
     let found = roles(&restarted)?;
     ensure!(Liveness, found == saved, "a restart has changed {saved:?} to {found:?}");
     Ok(())
@@ -243,6 +241,7 @@ fn copy_into_new_store(world: &mut World, source: &Store) -> Result<(), Error> {
     for dir in (0..MAX_DIRS).map(dir_path).chain([world.root.clone()]) {
         world.erase(&dir);
     }
+    world.first_options = Some(world.options_with_dirs());
     let disk = world.new_disk();
     let target = world.open_on(&disk, world.options_with_dirs().shared(false).deliver(false))?;
     copy(source, &target)?;

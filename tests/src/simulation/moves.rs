@@ -1,11 +1,13 @@
 //! Moves of segments. The checks after each step show that no reader notices them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::path::PathBuf;
 
-use spanlog::ErrorKind;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
+use spanlog::report::SegmentReport;
+use spanlog::{ErrorKind, Position};
 
 use super::Fault;
 use super::Guarantee::Survival;
@@ -29,6 +31,36 @@ pub fn move_segments(world: &mut World) -> Checked {
     let is_right = after.is_subset(&before) || world.past_faults.iter().any(may_fail_over);
     ensure!(Survival, is_right, "two files have one name: {after:?}");
     outcome
+}
+
+/// Runs an operation, and checks that no segment has entered or left a retiring directory.
+pub fn keeping_retiring(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
+    // The active segment leaves a failing disk whatever its role is.
+    if !world.past_faults.is_empty() {
+        return operation(world);
+    }
+    let before = retiring_segments(world)?;
+    operation(world)?;
+    let start = world.owner().watermarks()?.start;
+    for (dir, found) in retiring_segments(world)? {
+        let Some(old) = before.get(&dir) else { continue };
+        let expected: Vec<_> = old.iter().copied().filter(|&base| base >= start).collect();
+        ensure!(Survival, found == expected, "retiring {dir:?} has {found:?} after {old:?}");
+    }
+    Ok(())
+}
+
+/// Returns the positions of the segments in each retiring directory.
+fn retiring_segments(world: &World) -> Checked<BTreeMap<PathBuf, Vec<Position>>> {
+    let segments = world.owner().segments()?;
+    let mut found = BTreeMap::new();
+    for disk in world.owner().disks()?.into_iter().filter(|disk| disk.role == Role::Retiring) {
+        let is_inside =
+            |segment: &&SegmentReport| !segment.deleted && segment.path.starts_with(&disk.path);
+        let bases = segments.iter().filter(is_inside).map(|segment| segment.base).collect();
+        found.insert(disk.path, bases);
+    }
+    Ok(found)
 }
 
 fn run_steps(world: &mut World) -> Checked {

@@ -78,7 +78,7 @@ listed! {
 impl Operation {
     pub(super) fn run(self, world: &mut World) -> Checked {
         match self {
-            Self::Append => append(world, false),
+            Self::Append => moves::keeping_retiring(world, |world| append(world, false)),
             Self::AppendDurable => append(world, true),
             Self::Repeat => ids::repeat(world),
             Self::Read => read(world),
@@ -98,7 +98,7 @@ impl Operation {
             Self::DeleteTopic => delete_topic(world),
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
-            Self::Move => moves::move_segments(world),
+            Self::Move => moves::keeping_retiring(world, moves::move_segments),
             Self::Backup => maintenance::back_up(world),
             Self::Restore => maintenance::restore(world),
             Self::LoseDisk => loss::lose_and_restore(world),

@@ -63,7 +63,20 @@ pub fn configure(world: &mut World) -> Checked {
         world.other_options.push(changed);
     }
     world.learn_options()?;
-    Ok(outcome.map(drop)?)
+    outcome?;
+    check_restart_keeps(world, CHANGED[at])
+}
+
+/// Checks that a program which repeats its first value of an option does not undo a change.
+fn check_restart_keeps(world: &World, name: &str) -> Checked {
+    let Some(first) = &world.first_options else { return Ok(()) };
+    let mut options = world.options.clone();
+    options.set(name, &first.get(name).expect("the option exists"))?;
+    let Some(restarted) = world.restart_on_copy(options)? else { return Ok(()) };
+    let found = restarted.options().get(name);
+    let expected = world.options.get(name);
+    ensure!(Deletion, found == expected, "a restart has changed {name} to {found:?}");
+    Ok(())
 }
 
 impl World {
@@ -101,6 +114,7 @@ impl World {
 
     /// Notes that the file of the options is lost. The store must then delete nothing.
     pub fn lose_options(&mut self) {
+        self.first_options = None;
         let safe = Options::new().retention(Duration::MAX).forced_clean(false);
         self.options = with_values(&self.options, &safe);
         self.other_options.clear();

@@ -63,6 +63,8 @@ pub struct World {
     pub options: Options,
     /// Other options that the store may have saved, because a change has failed.
     pub other_options: Vec<Options>,
+    /// The options and directories with which the program created the store, while it knows them.
+    pub first_options: Option<Options>,
     pub cursor_options: CursorOptions,
     /// True while the store has a capacity that it reaches.
     pub has_capacity: bool,
@@ -112,6 +114,7 @@ impl World {
             is_sparse: rng.u32(..10) == 0,
             options: giving(&random_options(&mut rng).shared(is_shared), false),
             other_options: Vec::new(),
+            first_options: None,
             cursor_options,
             has_capacity: false,
             processes: Vec::new(),
@@ -242,6 +245,7 @@ impl World {
 
     /// Creates the store.
     pub fn start(&mut self) -> Checked {
+        self.first_options = Some(self.options_with_dirs());
         self.spawn(self.options_with_dirs())?;
         self.check_opened()
     }
@@ -299,6 +303,22 @@ impl World {
                 self.spawn(dirs.fold(self.options.clone().adopt(true), Options::directory))
             }
             outcome => outcome,
+        }
+    }
+
+    /// Opens a copy of the disks, as a program would after a kill. Returns `None` if faults may
+    /// prevent that.
+    pub fn restart_on_copy(&self, options: Options) -> Checked<Option<Store>> {
+        if !self.past_faults.is_empty() {
+            return Ok(None);
+        }
+        let copy = FaultDisk::new(Arc::new(self.mem.kill()));
+        match self.open_on(&copy, options.shared(false)) {
+            // The log ends in a directory whose role is read-only: see `spawn_owner`.
+            Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => {
+                Ok(None)
+            }
+            opened => Liveness.require("restart with the old options", opened).map(Some),
         }
     }
 

@@ -362,6 +362,59 @@ fn programs_with_different_values_do_not_undo_a_change() {
 }
 
 #[test]
+fn operator_who_confirms_the_saved_value_protects_it() {
+    let disk = Arc::new(MemDisk::new());
+    let start = |retention| open(&disk, options().retention(retention)).unwrap();
+    let short = Duration::from_secs(3600);
+    let long = Duration::from_secs(30 * 86_400);
+    drop(start(short));
+    let store = start(long);
+    assert_eq!(store.configure(&Options::new().retention(long)).unwrap(), []);
+    let crashed = Arc::new(disk.crash(&mut || false));
+    assert_eq!(open(&crashed, options().retention(short)).unwrap().options().retention, long);
+
+    let capacity = |segments: u64| QueueOptions::new().capacity(segments * 4096);
+    drop(open_queue(&disk, capacity(4).segment_size(4096)));
+    open_queue(&disk, capacity(8)).configure(&capacity(8)).unwrap();
+    assert_eq!(open_queue(&disk, capacity(4)).options().capacity, 8 * 4096);
+}
+
+#[test]
+fn client_does_not_count_as_an_operator() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = |retention| {
+        Store::open(dir.path(), parsed(&["shared=true", "segment_size=4KiB", retention])).unwrap()
+    };
+    let owner = start("retention=1h");
+    for retention in ["retention=2h", "retention=2h", "retention=1h"] {
+        start(retention);
+        assert_eq!(owner.options().retention, parsed(&[retention]).retention);
+    }
+}
+
+#[test]
+fn opening_that_its_directories_refuse_creates_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    Store::open(path("log"), Options::new().directory(path("a"))).unwrap();
+    std::fs::create_dir(path("empty")).unwrap();
+    let missing = DirectoryOptions::new(path("missing")).role(Role::Retiring);
+    for (last, kind) in [(path("a").into(), ErrorKind::Foreign), (missing, ErrorKind::Invalid)] {
+        for root in [path("mistyped/log"), path("empty")] {
+            for is_shared in [false, true] {
+                let options = Options::new().directory(path("new")).directory(last.clone());
+                let error = Store::open(&root, options.shared(is_shared)).unwrap_err();
+                assert_eq!(error.kind(), kind, "{error}");
+            }
+        }
+    }
+    let error = Queue::open(path("mistyped"), QueueOptions::new().directory(path("a")));
+    assert_eq!(error.unwrap_err().kind(), ErrorKind::Foreign);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 3);
+    assert_eq!(std::fs::read_dir(path("empty")).unwrap().count(), 0);
+}
+
+#[test]
 fn program_that_is_started_on_a_backup_does_not_return_to_its_old_retention() {
     let program = || options().retention(Duration::from_secs(3600));
     let source = open(&filled(program()), program()).unwrap();

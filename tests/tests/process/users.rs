@@ -167,6 +167,40 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
 }
 
 #[test]
+fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_out() {
+    let Some(machine) = Machine::new() else { return };
+    let root = machine.create_dir("store", ROOT, 0, 0o755);
+    let disks = ["store/log", "disk", "added"].map(|name| machine.create_dir(name, ROOT, 0, 0o755));
+    let listings = disks.each_ref().map(|disk| File::open(disk).unwrap());
+    listings.iter().for_each(|listing| listing.lock().unwrap());
+    let store = Store::open(&root, options().directory(&disks[0]).directory(&disks[1])).unwrap();
+    store.add_directory(&disks[2].clone().into()).unwrap();
+    fill(&store, "orders");
+    store.close().unwrap();
+
+    let _store = open(&root);
+    drop(listings);
+    for disk in &disks {
+        assert_eq!(OsDisk::new().lock(disk).unwrap_err().kind(), ErrorKind::Locked);
+    }
+}
+
+#[test]
+fn two_new_stores_cannot_both_lock_an_empty_directory() {
+    let Some(machine) = Machine::new() else { return };
+    let lock = |root, dir: &Path| OsDisk::for_store(machine.path(root)).unwrap().lock(dir);
+    let owned = machine.create_dir("owned", SERVICE, STAFF, 0o755);
+    let not_owned = machine.create_dir("not-owned", ROOT, STAFF, 0o775);
+    run_as(SERVICE, 0, || {
+        for dir in [&owned, &not_owned] {
+            let _first = lock("home/first", dir).unwrap();
+            assert_eq!(lock("home/second", dir).unwrap_err().kind(), ErrorKind::Locked);
+        }
+    });
+    assert!(below(&owned).is_empty(), "RocketMQ 4.9 accepts no lock file");
+}
+
+#[test]
 fn new_files_get_the_mode_of_the_store_whatever_the_umask_is() {
     for (dir_mode, umask) in [(0o700, 0), (0o750, 0), (0o755, 0o077), (0o2770, 0o077)] {
         let Some(machine) = Machine::new() else { return };

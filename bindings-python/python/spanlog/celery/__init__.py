@@ -15,10 +15,11 @@ any option of spanlog.Store.
 from typing import Any
 
 from celery.app.backends import BACKEND_ALIASES  # type: ignore[import-untyped]
-from celery.signals import worker_init  # type: ignore[import-untyped]
+from celery.signals import before_task_publish, worker_init  # type: ignore[import-untyped]
 from kombu.transport import TRANSPORT_ALIASES
 
 from .backend import Backend
+from .channel import note_task
 from .transport import Transport
 
 __all__ = ["Backend", "Transport"]
@@ -37,3 +38,4 @@ def _enable_mingle(**_: Any) -> None:
 
 
 worker_init.connect(_enable_mingle)
+before_task_publish.connect(note_task)

@@ -10,6 +10,7 @@ import time
 import uuid
 from collections import defaultdict
 from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -44,6 +45,7 @@ _MAX_PRIORITY = 255
 _IN_FLIGHT = 8
 
 _numbers = itertools.count(1)
+_expiring_task_id = ContextVar("expiring_task_id", default="")
 
 
 def _seconds(milliseconds: float | str | None) -> float | None:
@@ -62,13 +64,22 @@ def _delay(headers: dict[str, Any]) -> float:
     return min(max(due.timestamp() - time.time() - ETA_LEAD_SECONDS, 0.0), _MAX_DELAY_SECONDS)
 
 
-def _is_expiring_task(headers: dict[str, Any], record: bytes) -> bool:
+def note_task(body: Any, **_: Any) -> None:
+    """Receives the signal before_task_publish.
+
+    Protocol 1 has the expiry in the body, which a channel gets only after it was serialized, and
+    perhaps compressed or encrypted.
+    """
+    is_expiring = isinstance(body, dict) and body.get("expires")
+    _expiring_task_id.set(body["id"] if is_expiring else "")
+
+
+def _is_expiring_task(headers: dict[str, Any], properties: dict[str, Any]) -> bool:
     """Returns whether a message is a task of Celery that has a time at which it expires."""
     if "task" in headers:
         return bool(headers.get("expires"))
-    # Protocol 1 has these fields in the body. All serializers keep their names as they are, and
-    # unpickling a body could run code.
-    return all(name in record for name in (b"taskset", b"errbacks", b"expires"))
+    task_id = _expiring_task_id.get()
+    return bool(task_id) and task_id == properties.get("correlation_id")
 
 
 class Channel(StdChannel):
@@ -231,7 +242,7 @@ class Channel(StdChannel):
         ttl = route.ttl
         expiration = _seconds(properties.get("expiration"))
         # A worker must receive an expired task to revoke it. Otherwise its result never ends.
-        if expiration is not None and not _is_expiring_task(headers, record):
+        if expiration is not None and not _is_expiring_task(headers, properties):
             # The store counts it from the end of the delay.
             ttl = min(max(expiration - delay, 0.001), ttl or math.inf)
         id_ = properties.get("deduplication_id")

@@ -15,7 +15,9 @@ use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::private_dir;
 use crate::options::table::find;
-use crate::options::{DirectoryOptions, OptionScope, Options, Role, Setting, Table, Thresholds};
+use crate::options::{
+    DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
+};
 use crate::retention::Directory;
 
 /// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
@@ -84,10 +86,8 @@ impl Directories {
         let mut file = self.policy_file.lock();
         let mut policy = saved.clone().unwrap_or_default();
         policy.settings = options.settings(OptionScope::is_saved);
-        policy.remember(&given);
-        if let Some(saved) = &saved {
-            policy.clear_configured(&saved.changes_to(&policy));
-        }
+        let changes = saved.as_ref().map(|saved| saved.changes_to(&policy)).unwrap_or_default();
+        policy.record(Origin::Opening, &given, &changes);
         // A role that is ignored now must not take effect at a later start either.
         for directory in options.directory_list().iter().filter(|given| given.role.is_some()) {
             if let Ok(found) = self.find_path(&directory.path) {
@@ -129,7 +129,7 @@ impl Directories {
     pub fn join<T: Table>(
         &self,
         given: &T,
-        configure: impl FnOnce(&T) -> Result<Vec<OptionChange>>,
+        configure: impl FnOnce(&T, Origin) -> Result<Vec<OptionChange>>,
     ) -> Result<Joined> {
         let policy = self.policy_file.lock().current.clone();
         let settings = policy.without_repeated(given).given_settings(OptionScope::is_saved);
@@ -143,13 +143,12 @@ impl Directories {
             }
             directories.push((saved.path, directory.role));
         }
-        let changes = configure(&new)?;
-        self.save_history(|policy| {
-            policy.remember(&settings);
-            policy.clear_configured(&changes);
+        let changes = configure(&new, Origin::Opening)?;
+        self.change_policy(|policy| {
             for (path, role) in &directories {
                 policy.remember_directory(path, *role);
             }
+            Ok(())
         })?;
         Ok(Joined { changes, warnings: self.describe_ignored(given) })
     }
@@ -184,9 +183,10 @@ impl Directories {
 
     /// Saves values that an operator of the leader has replaced, so that openings ignore them.
     pub fn save_overruled(&self, overruled: &[Setting]) -> Result<()> {
-        self.save_history(|policy| {
+        self.change_policy(|policy| {
             policy.remember(overruled);
-            policy.configured.extend(overruled.iter().map(|(name, _)| name.clone()));
+            policy.record(Origin::Configuration, overruled, &[]);
+            Ok(())
         })
     }
 
@@ -194,29 +194,31 @@ impl Directories {
     /// copy, the changes so far were made by copying and not by an operator.
     pub fn copy_history(&self, source: &Self, is_new: bool) -> Result<()> {
         let source = source.policy_file.lock().current.clone();
-        self.save_history(|policy| {
+        self.change_policy(|policy| {
             if is_new {
                 policy.configured.clear();
             }
             policy.remember(&source.given_values());
             policy.configured.extend(source.configured.iter().cloned());
+            Ok(())
         })
     }
 
-    /// Saves a change of the policy that leaves the options as they are.
-    fn save_history(&self, change: impl Fn(&mut Policy)) -> Result<()> {
-        let with_given = |mut policy: Policy| {
-            change(&mut policy);
-            policy
-        };
-        let current = self.policy_file.lock().current.clone();
-        // Most clients repeat their options, and need not wait for a change of the directories.
-        if with_given(current.clone()) == current {
-            return Ok(());
+    /// Saves the policy as `change` leaves it. May call `change` twice.
+    fn change_policy(&self, mut change: impl FnMut(&mut Policy) -> Result<()>) -> Result<()> {
+        {
+            let file = self.policy_file.lock();
+            let mut policy = file.current.clone();
+            change(&mut policy)?;
+            // Most clients repeat their options, and need not wait for a change of the directories.
+            if file.has(&policy) {
+                return Ok(());
+            }
         }
         let _locks = self.begin_change()?;
         let mut file = self.policy_file.lock();
-        let policy = with_given(file.current.clone());
+        let mut policy = file.current.clone();
+        change(&mut policy)?;
         self.write_policy(&mut file, policy)
     }
 
@@ -278,25 +280,25 @@ impl Directories {
         Ok(changed)
     }
 
-    /// Saves the options `changed`, whose thresholds are `thresholds`, and logs and returns the
-    /// changes. The file may have changed even after an error, so always call
+    /// Saves the options `changed`, which result from `given` and have the `thresholds`, and logs
+    /// and returns the changes. The file may have changed even after an error, so always call
     /// [`Directories::live_options`] afterwards. Requires: the caller makes one change at a time.
     pub fn save_options<T: Table>(
         &self,
+        given: &T,
+        origin: Origin,
         changed: &T,
         thresholds: Thresholds,
     ) -> Result<Vec<OptionChange>> {
-        let settings = changed.settings(OptionScope::is_saved);
-        if self.policy_file.lock().has(&settings) {
-            return Ok(Vec::new());
-        }
-        let _locks = self.begin_change()?;
-        let mut file = self.policy_file.lock();
-        let mut policy = Policy { settings, ..file.current.clone() };
-        check_thresholds(&policy, thresholds)?;
-        let mut changes = file.current.changes_to(&policy);
-        policy.configured.extend(changes.iter().map(|change| change.name.clone()));
-        self.write_policy(&mut file, policy)?;
+        let given = given.given_settings(OptionScope::is_saved);
+        let mut changes = Vec::new();
+        self.change_policy(|policy| {
+            let old = policy.clone();
+            policy.settings = changed.settings(OptionScope::is_saved);
+            changes = old.changes_to(policy);
+            policy.record(origin, &given, &changes);
+            check_thresholds(policy, thresholds)
+        })?;
         for change in &mut changes {
             change.needs_reopen = find(T::OPTIONS, &change.name)?.scope == OptionScope::Reopen;
             log::info!("{change}");
@@ -367,7 +369,7 @@ impl Directories {
     /// Afterwards, `file` has the policy that the next opening would find.
     fn write_policy(&self, file: &mut PolicyFile, policy: Policy) -> Result<()> {
         assert!(!self.is_read_only, "a read-only store saves nothing");
-        if file.is_durable && file.current == policy {
+        if file.has(&policy) {
             return Ok(());
         }
         let path = policy_path(&self.root);

@@ -109,9 +109,9 @@ pub(super) struct PolicyFile {
 }
 
 impl PolicyFile {
-    /// Returns true if these values are saved durably.
-    pub(super) fn has(&self, settings: &[Setting]) -> bool {
-        self.is_durable && self.current.settings == settings
+    /// Returns true if `policy` is saved durably.
+    pub(super) fn has(&self, policy: &Policy) -> bool {
+        self.is_durable && self.current == *policy
     }
 }
 

@@ -31,7 +31,7 @@ pub use crate::disk::PRIVATE_DIR;
 pub use aside::{aside_dirs, find_aside, set_aside};
 pub use configure::{Joined, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
-pub use given::{is_given, select_given};
+pub use given::{create_root, is_given, select_given};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
 pub use policy::{MAX_GIVEN_VALUES, OptionChange, Policy};

@@ -9,7 +9,7 @@ use crate::base::crc::checksum;
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{POLICY, private_dir};
-use crate::options::{OptionScope, Role, Setting, Table, Thresholds};
+use crate::options::{OptionScope, Origin, Role, Setting, Table, Thresholds};
 
 /// The first line of the file.
 const HEADER: &str = "spanlog policy 1";
@@ -46,7 +46,7 @@ pub struct Policy {
     pub settings: Vec<Setting>,
     /// The distinct values that openings have given, by name. The latest is last.
     pub(super) given: BTreeMap<String, Vec<String>>,
-    /// The names of the options that were last changed by an operator.
+    /// The names of the options that were last set by an operator.
     pub(super) configured: BTreeSet<String>,
     /// The roles with which openings have last given directories, by [`path_key`].
     pub(super) given_roles: BTreeMap<u32, Role>,
@@ -117,7 +117,7 @@ impl Policy {
         for setting in options.given_settings(OptionScope::is_saved) {
             let name = &setting.0;
             let stays = self.configured.contains(name) || self.settings.contains(&setting);
-            if stays && earlier.contains(&setting) {
+            if stays && earlier.contains(&setting) && !options.marks().is_required(name) {
                 new.marks_mut().mark(name, false);
             }
         }
@@ -140,10 +140,19 @@ impl Policy {
         given
     }
 
-    /// Records that an opening has made these changes, and not an operator.
-    pub(super) fn clear_configured(&mut self, changes: &[OptionChange]) {
-        for change in changes {
-            self.configured.remove(&change.name);
+    /// Records who has given values, and thereby made `changes`. An operator who confirms the saved
+    /// value has decided on it too.
+    pub(super) fn record(&mut self, origin: Origin, given: &[Setting], changes: &[OptionChange]) {
+        match origin {
+            Origin::Opening => {
+                self.remember(given);
+                for change in changes {
+                    self.configured.remove(&change.name);
+                }
+            }
+            Origin::Configuration => {
+                self.configured.extend(given.iter().map(|(name, _)| name.clone()));
+            }
         }
     }
 

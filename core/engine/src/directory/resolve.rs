@@ -29,11 +29,9 @@ pub fn resolve(
     let mut found = Vec::new();
     for requested in requested {
         // A registered directory is never created: the result would be an empty mount point.
-        // Neither is one that only supplies segments: its path is mistyped.
         if create
-            && requested.role != Some(Role::Retiring)
             && find_path(disk, registered, &requested.path).is_none()
-            && disk.stat(&requested.path)?.is_none()
+            && is_to_be_created(disk, requested)?
         {
             disk.make_dir(&requested.path)?;
         }
@@ -47,6 +45,12 @@ pub fn resolve(
     check_distinct(disk, &found)?;
     check_nesting(disk, root, registered, &found)?;
     Ok(found)
+}
+
+/// Returns true if a new directory does not exist yet. One that only supplies segments is never
+/// created: its path is mistyped.
+pub(super) fn is_to_be_created(disk: &dyn Disk, new: &DirectoryOptions) -> Result<bool> {
+    Ok(new.role != Some(Role::Retiring) && disk.stat(&new.path)?.is_none())
 }
 
 /// Replaces each list of directories with its entries. A registered directory is never split, even

@@ -9,11 +9,27 @@ use super::value::OptionKind;
 /// The name of an option and its value as text.
 pub type Setting = (String, String);
 
+/// The call that gives saved options (decision 93).
+#[derive(Clone, Copy, Debug)]
+pub enum Origin {
+    /// A program opens a store, a queue or a cursor. It gives the same values at each start.
+    Opening,
+    /// An operator sets values, which the next start of a program must not undo.
+    Configuration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+enum Mark {
+    NotGiven,
+    Given,
+    Required,
+}
+
 /// Remembers which options were set, so that a default value can be given too.
 ///
 /// It is not part of the value of the options: all instances are equal.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Given(BTreeMap<String, bool>);
+pub struct Given(BTreeMap<String, Mark>);
 
 impl PartialEq for Given {
     fn eq(&self, _: &Self) -> bool {
@@ -24,7 +40,20 @@ impl PartialEq for Given {
 impl Given {
     /// Marks an option as given, or as not given whatever its value.
     pub fn mark(&mut self, name: &str, is_given: bool) {
-        self.0.insert(name.to_owned(), is_given);
+        let mark = if is_given { Mark::Given } else { Mark::NotGiven };
+        self.0.insert(name.to_owned(), mark);
+    }
+
+    /// Marks an option as given with a value without which the opening cannot keep its promises.
+    /// It applies even if an operator has replaced that value before.
+    pub fn require(&mut self, name: &str) {
+        self.0.insert(name.to_owned(), Mark::Required);
+    }
+
+    /// Returns true after [`Given::require`].
+    #[must_use]
+    pub fn is_required(&self, name: &str) -> bool {
+        self.0.get(name) == Some(&Mark::Required)
     }
 
     /// Marks an option that was set to `text`. Of thresholds, only the named ones are given.
@@ -43,7 +72,7 @@ impl Given {
     /// Returns whether the option is given, if it is marked.
     #[must_use]
     pub fn of(&self, name: &str) -> Option<bool> {
-        self.0.get(name).copied()
+        self.0.get(name).map(|&mark| mark != Mark::NotGiven)
     }
 
     /// Returns what is given of the value `text` of an option: all of it, some thresholds, or

@@ -20,7 +20,7 @@ pub mod value;
 pub use directory::DirectoryOptions;
 pub use disks::{Placement, Quantifier, Role, Thresholds, check_range};
 pub use durability::{Durability, OnDamage, millis};
-pub use given::{Given, Setting};
+pub use given::{Given, Origin, Setting};
 pub use hours::DeleteHours;
 pub use store::{Options, multiple};
 pub use table::{OptionInfo, OptionScope, Table};

@@ -9,8 +9,9 @@ use crate::base::offsets::Position;
 use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::consume_queue::{QueueStorage, Queues};
 use crate::directory::{
-    Directories, Inventory, SavedWatermarks, claim_links, default_directory, files_aside, is_lost,
-    read_registry, refuse_dledger_root, refuse_segment_directory, with_reserve,
+    Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
+    files_aside, is_lost, read_registry, refuse_dledger_root, refuse_segment_directory,
+    with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -89,17 +90,16 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Path
     let not_found = || Error::new(ErrorKind::Invalid, "no store found").at(root);
     let may_create = options.create && !options.read_only;
     refuse_segment_directory(disk, root)?;
-    if disk.stat(root)?.is_none() {
-        if !may_create {
-            return Err(not_found());
-        }
-        disk.make_dir(root)?;
-    } else if !holds_store(disk, root)? {
+    if !holds_store(disk, root)? {
         refuse_dledger_root(disk, root)?;
         // RocketMQ's log may be elsewhere, but then the root has other files.
-        let is_blank = !options.read_only && disk.list(root)?.is_empty();
+        let is_blank =
+            disk.stat(root)?.is_none() || !options.read_only && disk.list(root)?.is_empty();
         if !may_create && (is_blank || options.directories.is_empty()) {
             return Err(not_found());
+        }
+        if !options.read_only {
+            create_root(disk, root, if options.adopt { &[] } else { &options.directories })?;
         }
     }
     let stat = disk.stat(root)?.expect("it exists or was created above");

@@ -54,6 +54,16 @@ fn option(store: &Store, name: &str) -> String {
 }
 
 #[test]
+fn a_leader_has_group_durability_although_an_operator_once_replaced_it() {
+    let machine = Machine::listening().with(&[("durability", "group")]);
+    configure(&machine.open(), "durability=async").unwrap();
+    assert_ne!(option(&machine.open(), "durability"), "group");
+    // Otherwise its appends would return before a follower has them.
+    let leader = machine.with(&[("min_followers", "1")]).open();
+    assert_eq!(option(&leader, "durability"), "group");
+}
+
+#[test]
 fn the_options_of_the_group_fail_over_and_those_of_a_machine_do_not() {
     let [first, second] = group::<2>();
     let first = first.with(&[("id_window", "1h")]).open();

@@ -108,10 +108,15 @@ impl OsDisk {
         self.rights.access(path, call).map_err(|error| self.rights.error(operation, path, error))
     }
 
-    /// Returns true if a directory has no label, and nothing in it can belong to another program.
-    fn is_unused(&self, dir: &Path) -> Result<bool> {
+    /// Makes a directory private if it has no label, and nothing in it can belong to another
+    /// program.
+    fn restrict_if_unused(&self, dir: &Path) -> Result<()> {
         let has_foreign = self.list(dir)?.iter().any(|entry| is_foreign(&entry.name));
-        Ok(!has_foreign && self.label(dir)?.is_none())
+        if dir.is_symlink() || has_foreign || self.label(dir)?.is_some() {
+            return Ok(());
+        }
+        let mode = self.rights.mode();
+        self.access("set permissions", dir, |dir| mode.restrict(dir))
     }
 
     fn lock_file(&self, path: &Path) -> Result<Lock> {
@@ -134,12 +139,12 @@ impl OsDisk {
             Err(error) if is_held(&error) => Err(locked_by(None, path)),
             Err(error) => return Err(Error::io("lock directory", path, error)),
         };
-        // The file is created only under the lock of the directory, so no other store relies on
-        // that lock once the file exists.
-        if lock.is_ok()
-            && let Err(error) = self.create_lock_file_if_needed(path)
-        {
-            log::warn!("other users may be able to lock {}: {error}", path.display());
+        match self.exclude_other_users(path, lock.is_ok()) {
+            Err(error) if lock.is_ok() => {
+                log::warn!("other users may be able to lock {}: {error}", path.display());
+            }
+            // Without the file, the lock of the directory decides.
+            Ok(()) | Err(_) => {}
         }
         let file = lock_file_of(path);
         if !file.exists() {
@@ -156,19 +161,41 @@ impl OsDisk {
         }
     }
 
-    fn create_lock_file_if_needed(&self, dir: &Path) -> Result<()> {
-        let mode = self.rights.mode();
-        if self.rights.is_in_root(dir) || !mode.is_exceeded_by(dir) || self.label(dir)?.is_some() {
+    /// Makes a directory private or gives it a lock file, if other users can lock it before it has
+    /// a store. `is_locked` is true if the caller has the lock of the directory.
+    fn exclude_other_users(&self, dir: &Path, is_locked: bool) -> Result<()> {
+        if !self.is_exposed(dir)? {
             return Ok(());
         }
-        let is_segment = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
-        let entries = self.list(dir)?;
-        if entries.iter().any(|entry| is_foreign(&entry.name) && !is_segment(&entry.name)) {
-            let file = lock_file_of(dir);
-            self.make_dir(parent_of(&file))?;
-            self.access("create lock file", &file, |path| open_lock_file(path, mode))?;
+        if is_locked {
+            self.restrict_if_unused(dir)?;
+            if !self.is_exposed(dir)? {
+                return Ok(());
+            }
+        }
+        let file = lock_file_of(dir);
+        let mode = self.rights.mode();
+        self.make_dir(parent_of(&file))?;
+        self.access("create lock file", &file, |path| open_lock_file(path, mode))?;
+        // A store may have made the directory private and looked for the file in the meantime.
+        if !is_locked && !mode.is_exceeded_by(dir) {
+            self.remove(&file)?;
+            self.remove(parent_of(&file))?;
         }
         Ok(())
+    }
+
+    /// Returns true if a directory without a label can be listed by users who may not access the
+    /// store, and is not the log of a broker.
+    fn is_exposed(&self, dir: &Path) -> Result<bool> {
+        let is_listable = self.rights.mode().is_exceeded_by(dir);
+        if !is_listable || dir.ends_with(PRIVATE_DIR) || self.label(dir)?.is_some() {
+            return Ok(false);
+        }
+        let is_segment = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
+        let mut entries = self.list(dir)?;
+        entries.retain(|entry| is_foreign(&entry.name));
+        Ok(entries.is_empty() || entries.iter().any(|entry| !is_segment(&entry.name)))
     }
 }
 
@@ -192,11 +219,7 @@ impl Disk for OsDisk {
         let absolute = std::path::absolute(dir).map_err(failed("resolve path", dir))?;
         owner::follow(&absolute).map_err(failed("use directory", dir))?;
         try_out(self, dir)?;
-        if !dir.is_symlink() && self.is_unused(dir)? {
-            let mode = self.rights.mode();
-            self.access("set permissions", dir, |dir| mode.restrict(dir))?;
-        }
-        Ok(())
+        self.restrict_if_unused(dir)
     }
 
     // Metadata is read with the rights of the process: a canonical path names all directories above

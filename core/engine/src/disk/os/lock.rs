@@ -1,7 +1,9 @@
 //! Locks on files and directories.
 //!
-//! Any user who can list a directory can lock it. A segment directory that cannot be made private
-//! therefore gets a lock file, which then decides. Other directories have none, because RocketMQ
+//! Any user who can list a directory can lock it. A new segment directory is therefore made private
+//! as soon as it is locked. If that is impossible, or if it is already locked, it gets a lock file,
+//! which then decides. No store relies on the lock of a new directory that others can list, so one
+//! that finds it held need not know by whom. Other directories have no lock file, because RocketMQ
 //! 4.9 refuses a log directory that contains anything but segments.
 
 use std::fs::{File as SystemFile, OpenOptions};

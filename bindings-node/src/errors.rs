@@ -18,7 +18,7 @@ fn digits(number: u64) -> String {
 pub fn error_to_json(error: &Error) -> Value {
     json!({
         "kind": error.kind().name(),
-        "message": respell_options(&error.to_string()),
+        "message": error.to_string().replacen(error.message(), &respell_options(error.message()), 1),
         "path": error.path().map(|path| path.to_string_lossy()),
         "offset": error.offset().map(digits),
         "limit": error.limit().map(digits),

@@ -1,15 +1,18 @@
 //! The names of options. The core separates their words by underscores, and JavaScript uses camel
 //! case.
 
+use spanlog::config::OptionChange;
 use spanlog::{Options, QueueOptions};
 
-/// The options of cursors that messages of the core mention, with their names in JavaScript.
-const CURSOR_OPTIONS: [(&str, &str); 8] = [
+/// The other names that messages of the core mention, with their spelling in JavaScript.
+const OTHER_NAMES: [(&str, &str); 10] = [
     ("by_priority", "byPriority"),
+    ("escape_topic", "escapeTopic"),
     ("hold_age", "holdAgeMs"),
     ("hold_age_ms", "holdAgeMs"),
     ("hold_bytes", "holdBytes"),
     ("max_attempts", "maxAttempts"),
+    ("max_messages", "maxMessages"),
     ("max_pending", "maxPending"),
     ("visibility", "visibilityMs"),
     ("visibility_ms", "visibilityMs"),
@@ -30,14 +33,32 @@ pub fn camel(name: &str) -> String {
     words.next().unwrap_or_default().to_owned() + &words.map(capitalized).collect::<String>()
 }
 
-/// Spells the options in a message of the core as JavaScript accepts them. Paths and quoted values
-/// stay as they are.
+/// Spells the options in a message of the core as JavaScript accepts them. What comes from the user
+/// stays as it is: quoted values, names of topics and cursors, and all from the first path on.
 pub fn respell_options(message: &str) -> String {
-    let respell = |word: &str| {
+    let (text, path) = message.split_at(message.find(" /").unwrap_or(message.len()));
+    let mut words = Vec::new();
+    let mut is_quoted = false;
+    let mut previous = "";
+    for word in text.split(' ') {
         let name = word.trim_matches(['(', ')', '`', ',', ':', ';']);
-        javascript_name(name).map_or(word.to_owned(), |spelled| word.replace(name, &spelled))
-    };
-    message.split(' ').map(respell).collect::<Vec<_>>().join(" ")
+        let is_from_user = is_quoted || ["topic", "cursor", "reader"].contains(&previous);
+        words.push(match javascript_name(name) {
+            Some(spelled) if !is_from_user => word.replace(name, &spelled),
+            _ => word.to_owned(),
+        });
+        is_quoted ^= word.matches('"').count() % 2 == 1;
+        previous = word;
+    }
+    words.join(" ") + path
+}
+
+/// Returns the changes of options with their names in JavaScript.
+pub fn respell_changes(mut changes: Vec<OptionChange>) -> Vec<OptionChange> {
+    for change in &mut changes {
+        change.name = respell_options(&change.name);
+    }
+    changes
 }
 
 /// Returns `None` if no option has this name.
@@ -45,6 +66,6 @@ fn javascript_name(name: &str) -> Option<String> {
     if Options::LIST.iter().chain(QueueOptions::LIST).any(|option| option.name == name) {
         return Some(camel(name));
     }
-    let (_, spelled) = CURSOR_OPTIONS.iter().find(|(known, _)| *known == name)?;
+    let (_, spelled) = OTHER_NAMES.iter().find(|(known, _)| *known == name)?;
     Some((*spelled).to_owned())
 }

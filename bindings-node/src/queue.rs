@@ -16,6 +16,7 @@ use crate::block;
 use crate::calls::Calls;
 use crate::errors::{error_to_json, guarded, invalid};
 use crate::handle::{Handle, Shared};
+use crate::names::respell_changes;
 use crate::notifier::{NativeNotifier, duplicate};
 use crate::requests::{next, unknown};
 use crate::scratch::Scratch;
@@ -160,7 +161,7 @@ impl NativeQueue {
             ("flush", queue) => queue.flush().map(|()| Value::Null),
             ("configure", queue) => {
                 let changes = arguments::queue_options(&Arguments::parse(&args)?)?;
-                Ok(json!(queue.configure(&changes)?))
+                Ok(json!(respell_changes(queue.configure(&changes)?)))
             }
             ("verify", queue) => Ok(json!(queue.verify()?)),
             _ => Err(unknown(&method)),

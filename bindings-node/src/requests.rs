@@ -12,6 +12,7 @@ use spanlog::{Error, QueueOffset, ReadLimits, Result, Store};
 use crate::arguments::{Arguments, directory, options, options_to_json};
 use crate::batch::Messages;
 use crate::errors::invalid;
+use crate::names::respell_changes;
 use crate::operations::OPERATIONS;
 
 /// Looks up messages by position, key or id.
@@ -73,7 +74,7 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
         "commit" => json!(store.commit(args.text("id")?)?),
         "rollback" => json!(store.rollback(args.text("id")?)?),
         "options" => options_to_json(store.options().values()),
-        "configure" => json!(store.configure(&options(args)?)?),
+        "configure" => json!(respell_changes(store.configure(&options(args)?)?)),
         "addDirectory" => {
             let directory = directory(args.required("directory")?, Thresholds::default())?;
             json!(store.add_directory(&directory)?)

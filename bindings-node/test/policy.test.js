@@ -15,7 +15,7 @@ test('only the options and thresholds that are given change', async () => {
   assert.equal(store.options().retention, '30d');
   const changes = await store.configure({ forcedClean: false, thresholds: { force: 0.8 } });
   assert.deepEqual(changes.at(-1), {
-    name: 'forced_clean', old: 'true', new: 'false', needsReopen: false,
+    name: 'forcedClean', old: 'true', new: 'false', needsReopen: false,
   });
   const { clean, force } = store.disks()[0].thresholds;
   assert.deepEqual([clean, force, store.options().forcedClean], [0.6, 0.8, false]);
@@ -36,14 +36,18 @@ test('a queue keeps and changes its options', async () => {
 });
 
 test('errors and warnings spell options as open accepts them', async () => {
-  const root = `${folder()}/max_body`;
+  const root = `${folder()}/my max_body store`;
   const warnings = [];
   spanlog.setLogger((_, text) => warnings.push(text), 'warn');
   await spanlog.open(root, { segmentSize: '64KiB' }).close();
   const store = spanlog.open(root, { maxBody: 3 });
   assert.throws(() => store.append('orders', 'four'), /\(raise the option maxBody\)/);
   assert.throws(() => spanlog.open(root), (error) => error.message.includes(root));
-  assert.throws(() => store.cursor('orders', 'workers', { visibilityMs: 0 }), /visibilityMs is 0/);
+  const invisible = store.cursor('orders', 'workers', { visibilityMs: 0 });
+  await assert.rejects(invisible, /visibilityMs is 0/);
+  const missing = store.deleteCursor('visibility', 'max_pending');
+  await assert.rejects(missing, /topic visibility has no cursor max_pending/);
+  await assert.rejects(store.configure({ idWindow: 'a max_body b' }), /idWindow is "a max_body b"/);
   await store.close();
   while (!warnings.some((text) => text.includes('changed from'))) await setImmediate();
   spanlog.setLogger(undefined);

@@ -151,7 +151,7 @@ def test_expired_task_is_revoked_and_ends_its_chord(site, url, app):
 def test_expired_task_of_protocol_1_is_revoked(site, url, app, compression):
     message = app.amqp.as_task_v1("late", echo.name, [1], expires=0.001)
     with app.producer_or_acquire() as producer:
-        options = {"expiration": 0.001, "compression": compression}
+        options = {"expiration": 0.001, "compression": compression, "correlation_id": "other"}
         app.amqp.send_task_message(producer, echo.name, message, **options)
     site.start(url)
     with pytest.raises(TaskRevokedError):

@@ -1,6 +1,7 @@
 //! The options of a replication group, as an entry of the journal (decision 88).
 
 use spanlog_engine::Engine;
+use spanlog_engine::directory::History;
 use spanlog_engine::error::Result;
 use spanlog_engine::options::{OptionScope, Options, Origin, Table};
 
@@ -29,11 +30,7 @@ pub(super) fn has_group_options(changes: &Options) -> bool {
 /// program does not return to them on the next leader.
 pub(super) fn encode_policy(engine: &Engine) -> Result<Vec<u8>> {
     let mut entry = encode_options(engine, &Options::new())?;
-    for (name, value) in engine.directories.overruled() {
-        if GROUP_OPTIONS.contains(&name.as_str()) {
-            entry.extend(format!("given {name} {value}\n").bytes());
-        }
-    }
+    entry.extend(engine.directories.history().of_configured(&GROUP_OPTIONS).encode().bytes());
     Ok(entry)
 }
 
@@ -48,16 +45,12 @@ pub(super) fn encode_options(engine: &Engine, changes: &Options) -> Result<Vec<u
 pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     let saved = engine.directories.changed_options(&*engine.policy(), &Options::new())?;
     let mut changes = Options::new();
-    let mut overruled = Vec::new();
+    let mut history = History::default();
     for (name, text) in
         String::from_utf8_lossy(value).lines().filter_map(|line| line.split_once(' '))
     {
-        if name == "given"
-            && let Some((name, text)) = text.split_once(' ')
+        if !history.decode_line(name, text)
             && GROUP_OPTIONS.contains(&name)
-        {
-            overruled.push((name.to_owned(), text.to_owned()));
-        } else if GROUP_OPTIONS.contains(&name)
             && saved.get(name).as_deref() != Some(text)
             && let Err(error) = changes.put(name, text)
         {
@@ -67,5 +60,6 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     for change in engine.configure(&changes, Origin::Configuration)? {
         log::warn!("the options of the group apply: {change}");
     }
-    engine.directories.save_overruled(&overruled)
+    let history = history.of_configured(&GROUP_OPTIONS);
+    engine.directories.inherit_history(&history, |name| GROUP_OPTIONS.contains(&name))
 }

@@ -126,7 +126,6 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
 
 /// Checks the options and returns the canonical path of the root. Creates it if necessary.
 pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
-    // Invalid options must not create anything.
     let (registry, _) = read_saved(disk, root, &mut options.clone())?;
     refuse_segment_directory(disk, root)?;
     // Check before locking, which would create a lock file where there is no queue.
@@ -134,6 +133,8 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result
         return Err(Error::new(ErrorKind::Invalid, "the queue does not exist").at(root));
     }
     if registry.is_none() && options.create {
+        // Invalid options must not create anything.
+        options.validate()?;
         create_root(disk, root, &options.directories)?;
     }
     let stat = disk.stat(root)?.expect("created above if missing");

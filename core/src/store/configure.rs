@@ -12,16 +12,19 @@ impl LocalStore {
         self.engine.check_writable()?;
         check_saved(changes)?;
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
-        let given = changes.given_settings(OptionScope::is_saved);
-        let has_durability = given.iter().any(|(name, _)| name == "durability");
-        if has_durability
-            && changes.durability != Durability::Group
-            && self.engine.log.requires_acks()
-        {
+        let mut of_engine = changes.for_engine();
+        if self.weakens_replication(changes) {
             let text = "option durability must be group: the store waits for other nodes";
-            return Err(Error::new(ErrorKind::Invalid, text));
+            match origin {
+                Origin::Configuration => return Err(Error::new(ErrorKind::Invalid, text)),
+                // A program that opens the files gets group durability too.
+                Origin::Opening => {
+                    log::warn!("ignoring the durability of a client: {text}");
+                    of_engine.given.mark("durability", false);
+                }
+            }
         }
-        let mut made = self.journal.configure(&changes.for_engine(), origin)?;
+        let mut made = self.journal.configure(&of_engine, origin)?;
         made.extend(self.engine.directories.configure(
             &changes.directories,
             |directory| self.add_directory(directory),
@@ -34,6 +37,14 @@ impl LocalStore {
             self.cleaner.wait_for_deletion();
         }
         Ok(made)
+    }
+
+    /// Returns true if appends would no longer wait for the nodes that have to acknowledge them.
+    fn weakens_replication(&self, changes: &Options) -> bool {
+        let given = changes.given_settings(OptionScope::is_saved);
+        given.iter().any(|(name, _)| name == "durability")
+            && changes.durability != Durability::Group
+            && self.engine.log.requires_acks()
     }
 
     /// Returns the options in force.

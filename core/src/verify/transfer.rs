@@ -244,14 +244,21 @@ impl<'a> StoreCopy<'a> {
         }
     }
 
-    /// Gives a new target the options of the source that do not depend on its disks. A program that
-    /// is started on the copy must not return to the values that an operator has replaced.
+    /// Gives a new target the options of the source that do not depend on its disks, and an old one
+    /// those that an operator has set there, unless one has set them in the target too. A program
+    /// that is started on the copy must not return to the values that an operator has replaced.
     fn copy_options(&self) -> Result<()> {
+        let target = &self.target.local()?.engine.directories;
         let mut settings = self.source.options().settings(OptionScope::is_saved);
-        settings.retain(|(name, _)| self.is_new && COPIED_OPTIONS.contains(&name.as_str()));
+        let of_source = self.source.local()?.engine.directories.history();
+        let of_target = target.history();
+        let follows_source = |name: &str| self.is_new || !of_target.is_configured_here(name);
+        settings.retain(|(name, _)| {
+            let is_due = self.is_new || of_source.is_configured(name);
+            COPIED_OPTIONS.contains(&name.as_str()) && is_due && follows_source(name)
+        });
         set_unless_given(self.target, settings)?;
-        let source = &self.source.local()?.engine.directories;
-        self.target.local()?.engine.directories.copy_history(source, self.is_new)
+        target.inherit_history(&of_source, follows_source)
     }
 }
 

@@ -380,6 +380,42 @@ fn operator_who_confirms_the_saved_value_protects_it() {
 }
 
 #[test]
+fn each_threshold_has_a_history_of_its_own() {
+    let disk = Arc::new(MemDisk::new());
+    let start = |text| {
+        let mut options = options();
+        options.set("thresholds", text).unwrap();
+        let found = open(&disk, options).unwrap().options().thresholds;
+        (found.clean, found.force)
+    };
+    assert_eq!(start("clean:70%,force:80%"), (0.7, 0.8));
+    open(&disk, options()).unwrap().configure(&parsed(&["thresholds=force:88%"])).unwrap();
+    assert_eq!(start("clean:60%"), (0.6, 0.88));
+    assert_eq!(start("force:80%"), (0.6, 0.88));
+    assert_eq!(start("clean:70%,force:80%"), (0.7, 0.88));
+    assert_eq!(start("force:82%"), (0.7, 0.82));
+}
+
+#[test]
+fn updated_backup_follows_the_operator_of_its_source_unless_it_has_its_own() {
+    let program = || options().id_window(Duration::from_secs(60));
+    let source = open(&filled(program()), program()).unwrap();
+    let disk = Arc::new(MemDisk::new());
+    let window_after_update = |text| {
+        source.configure(&parsed(&[text])).unwrap();
+        let backup = open(&disk, options()).unwrap();
+        let mut copy = spanlog::repair::StoreCopy::new(&source, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+        open(&Arc::new(disk.kill()), program()).unwrap().options().get("id_window").unwrap()
+    };
+    assert_eq!(window_after_update("retention=30d"), "1m");
+    assert_eq!(window_after_update("id_window=1h"), "1h");
+    assert_eq!(window_after_update("id_window=2h"), "2h");
+    open(&disk, options()).unwrap().configure(&parsed(&["id_window=3h"])).unwrap();
+    assert_eq!(window_after_update("id_window=4h"), "3h");
+}
+
+#[test]
 fn client_does_not_count_as_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let start = |retention| {
@@ -393,7 +429,7 @@ fn client_does_not_count_as_an_operator() {
 }
 
 #[test]
-fn opening_that_its_directories_refuse_creates_nothing() {
+fn opening_with_a_mistyped_root_or_invalid_options_creates_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
     Store::open(path("log"), Options::new().directory(path("a"))).unwrap();
@@ -410,6 +446,10 @@ fn opening_that_its_directories_refuse_creates_nothing() {
     }
     let error = Queue::open(path("mistyped"), QueueOptions::new().directory(path("a")));
     assert_eq!(error.unwrap_err().kind(), ErrorKind::Foreign);
+    let too_small = QueueOptions::new().segment_size(4096).capacity(1);
+    assert_eq!(Queue::open(path("mistyped"), too_small).unwrap_err().kind(), ErrorKind::Invalid);
+    let existing = Options::new().create(false).directory(path("empty"));
+    assert_eq!(Store::open(dir.path(), existing).unwrap_err().kind(), ErrorKind::Invalid);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 3);
     assert_eq!(std::fs::read_dir(path("empty")).unwrap().count(), 0);
 }

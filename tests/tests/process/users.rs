@@ -150,7 +150,7 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     let store = Store::open(&root, options().directory(&disk)).unwrap();
     assert_eq!(lock_again(), ErrorKind::Locked);
     drop(store);
-    run_as(STRANGER, 0, || assert!(File::open(disk.join(".spanlog/lock")).is_err()));
+    assert_eq!(below(&disk).iter().filter(|path| path.is_dir()).count(), 0, "no lock file yet");
 
     machine.mount.remount("ro").unwrap();
     OsDisk::new().lock(&disk).expect("a read-only disk must not stop its store");
@@ -159,6 +159,7 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     let listing = File::open(&disk).unwrap();
     listing.lock().unwrap();
     let store = open(&root);
+    run_as(STRANGER, 0, || assert!(File::open(disk.join(".spanlog/lock")).is_err()));
     listing.unlock().unwrap();
     assert_eq!(lock_again(), ErrorKind::Locked);
     store.close().unwrap();
@@ -167,17 +168,21 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
 }
 
 #[test]
-fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_out() {
+fn a_user_who_opened_a_directory_before_it_was_private_cannot_lock_the_store_out() {
     let Some(machine) = Machine::new() else { return };
     let root = machine.create_dir("store", ROOT, 0, 0o755);
     let disks = ["store/log", "disk", "added"].map(|name| machine.create_dir(name, ROOT, 0, 0o755));
     let listings = disks.each_ref().map(|disk| File::open(disk).unwrap());
-    listings.iter().for_each(|listing| listing.lock().unwrap());
+    listings[0].lock().unwrap();
+    listings[2].lock().unwrap();
     let store = Store::open(&root, options().directory(&disks[0]).directory(&disks[1])).unwrap();
+    store.add_directory(&disks[2].clone().into()).unwrap();
+    store.remove_directory(&disks[2]).unwrap();
     store.add_directory(&disks[2].clone().into()).unwrap();
     fill(&store, "orders");
     store.close().unwrap();
 
+    listings[1].lock().unwrap();
     let _store = open(&root);
     drop(listings);
     for disk in &disks {
@@ -186,18 +191,30 @@ fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_ou
 }
 
 #[test]
-fn two_new_stores_cannot_both_lock_an_empty_directory() {
+fn another_store_that_has_locked_a_directory_is_not_taken_for_a_stranger() {
     let Some(machine) = Machine::new() else { return };
-    let lock = |root, dir: &Path| OsDisk::for_store(machine.path(root)).unwrap().lock(dir);
-    let owned = machine.create_dir("owned", SERVICE, STAFF, 0o755);
-    let not_owned = machine.create_dir("not-owned", ROOT, STAFF, 0o775);
-    run_as(SERVICE, 0, || {
-        for dir in [&owned, &not_owned] {
-            let _first = lock("home/first", dir).unwrap();
-            assert_eq!(lock("home/second", dir).unwrap_err().kind(), ErrorKind::Locked);
-        }
-    });
-    assert!(below(&owned).is_empty(), "RocketMQ 4.9 accepts no lock file");
+    let dir = machine.create_dir("disk", ROOT, 0, 0o755);
+    let disk_of = |name| {
+        let root = machine.create_dir(name, ROOT, 0, 0o700);
+        fs::write(root.join("lock"), "").unwrap();
+        OsDisk::for_store(root).unwrap()
+    };
+    let second = disk_of("second");
+    for first in [disk_of("first"), OsDisk::new()] {
+        drop(second.lock(&dir).unwrap());
+        let _lock = first.lock(&dir).unwrap();
+        assert_eq!(second.lock(&dir).unwrap_err().kind(), ErrorKind::Locked);
+    }
+}
+
+#[test]
+fn empty_directories_that_were_made_for_a_store_do_not_make_it_public() {
+    let Some(machine) = Machine::new() else { return };
+    for name in ["store", "store/commitlog", "store/consumequeue"] {
+        machine.create_dir(name, ROOT, 0, 0o755);
+    }
+    fill(&open(&machine.path("store")), "orders");
+    assert_eq!(permissions(&machine.path("store/commitlog")), [(ROOT, 0, 0o600)].into());
 }
 
 #[test]
@@ -409,6 +426,7 @@ fn a_store_of_rocketmq_keeps_its_mode() {
     for name in ["home/store", "home/store/commitlog", "home/store/consumequeue"] {
         machine.create_dir(name, SERVICE, STAFF, 0o775);
     }
+    run_as(SERVICE, 0o002, || fs::write(machine.path("home/store/checkpoint"), [0; 4096]).unwrap());
     run_as(STRANGER, 0o077, || fill(&open(&machine.path("home/store")), "orders"));
     assert_eq!(
         permissions(&machine.path("home/store/commitlog")),

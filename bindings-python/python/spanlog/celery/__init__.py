@@ -19,7 +19,7 @@ from celery.signals import before_task_publish, worker_init  # type: ignore[impo
 from kombu.transport import TRANSPORT_ALIASES
 
 from .backend import Backend
-from .channel import note_task
+from .channel import mark_expiring_task
 from .transport import Transport
 
 __all__ = ["Backend", "Transport"]
@@ -38,4 +38,4 @@ def _enable_mingle(**_: Any) -> None:
 
 
 worker_init.connect(_enable_mingle)
-before_task_publish.connect(note_task)
+before_task_publish.connect(mark_expiring_task)

@@ -10,7 +10,6 @@ import time
 import uuid
 from collections import defaultdict
 from collections.abc import Callable
-from contextvars import ContextVar
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -40,12 +39,12 @@ EXCHANGE_TYPES = frozenset(["direct", "topic", "fanout"])
 # So a task is a delayed message of the store until this many seconds before its time.
 ETA_LEAD_SECONDS = 3600.0
 
+_EXPIRING_HEADER = "spanlog_expiring_task"
 _MAX_DELAY_SECONDS = 3650 * 86400.0
 _MAX_PRIORITY = 255
 _IN_FLIGHT = 8
 
 _numbers = itertools.count(1)
-_expiring_task_id = ContextVar("expiring_task_id", default="")
 
 
 def _seconds(milliseconds: float | str | None) -> float | None:
@@ -64,22 +63,19 @@ def _delay(headers: dict[str, Any]) -> float:
     return min(max(due.timestamp() - time.time() - ETA_LEAD_SECONDS, 0.0), _MAX_DELAY_SECONDS)
 
 
-def note_task(body: Any, **_: Any) -> None:
+def mark_expiring_task(body: Any, headers: dict[str, Any], **_: Any) -> None:
     """Receives the signal before_task_publish.
 
     Protocol 1 has the expiry in the body, which a channel gets only after it was serialized, and
     perhaps compressed or encrypted.
     """
-    is_expiring = isinstance(body, dict) and body.get("expires")
-    _expiring_task_id.set(body["id"] if is_expiring else "")
+    if isinstance(body, dict) and body.get("expires"):
+        headers[_EXPIRING_HEADER] = True
 
 
-def _is_expiring_task(headers: dict[str, Any], properties: dict[str, Any]) -> bool:
+def _is_expiring_task(headers: dict[str, Any]) -> bool:
     """Returns whether a message is a task of Celery that has a time at which it expires."""
-    if "task" in headers:
-        return bool(headers.get("expires"))
-    task_id = _expiring_task_id.get()
-    return bool(task_id) and task_id == properties.get("correlation_id")
+    return _EXPIRING_HEADER in headers or ("task" in headers and bool(headers.get("expires")))
 
 
 class Channel(StdChannel):
@@ -242,7 +238,7 @@ class Channel(StdChannel):
         ttl = route.ttl
         expiration = _seconds(properties.get("expiration"))
         # A worker must receive an expired task to revoke it. Otherwise its result never ends.
-        if expiration is not None and not _is_expiring_task(headers, properties):
+        if expiration is not None and not _is_expiring_task(headers):
             # The store counts it from the end of the delay.
             ttl = min(max(expiration - delay, 0.001), ttl or math.inf)
         id_ = properties.get("deduplication_id")

@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::directory::directories::PolicyFile;
 use crate::directory::given::new_role;
 use crate::directory::policy::{OptionChange, Policy, policy_path};
-use crate::directory::{Directories, split_lists};
+use crate::directory::{Directories, History, split_lists};
 use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::private_dir;
 use crate::options::table::find;
 use crate::options::{
     DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
+    option_of_key, split_parts,
 };
 use crate::retention::Directory;
 
@@ -85,9 +86,8 @@ impl Directories {
     ) -> Result<()> {
         let mut file = self.policy_file.lock();
         let mut policy = saved.clone().unwrap_or_default();
+        policy.history.record(Origin::Opening, &given, &policy.settings);
         policy.settings = options.settings(OptionScope::is_saved);
-        let changes = saved.as_ref().map(|saved| saved.changes_to(&policy)).unwrap_or_default();
-        policy.record(Origin::Opening, &given, &changes);
         // A role that is ignored now must not take effect at a later start either.
         for directory in options.directory_list().iter().filter(|given| given.role.is_some()) {
             if let Ok(found) = self.find_path(&directory.path) {
@@ -153,10 +153,10 @@ impl Directories {
         Ok(Joined { changes, warnings: self.describe_ignored(given) })
     }
 
-    /// Returns the values that openings of a store have given, and that an operator has replaced.
+    /// Returns who has given which values for the saved options.
     #[must_use]
-    pub fn overruled(&self) -> Vec<Setting> {
-        self.policy_file.lock().current.overruled()
+    pub fn history(&self) -> History {
+        self.policy_file.lock().current.history.clone()
     }
 
     /// Returns true if an opening has given the directory at `path`, and it has been removed from
@@ -181,25 +181,12 @@ impl Directories {
         }
     }
 
-    /// Saves values that an operator of the leader has replaced, so that openings ignore them.
-    pub fn save_overruled(&self, overruled: &[Setting]) -> Result<()> {
+    /// Saves the history of a leader in its follower, or of a store in its backup, so that a program
+    /// which starts there does not return to values that an operator has replaced. For the options
+    /// that are `selected`, only the operators of the source count.
+    pub fn inherit_history(&self, source: &History, selected: impl Fn(&str) -> bool) -> Result<()> {
         self.change_policy(|policy| {
-            policy.remember(overruled);
-            policy.record(Origin::Configuration, overruled, &[]);
-            Ok(())
-        })
-    }
-
-    /// Saves what the openings and the operators of `source` have given, in its copy. In a new
-    /// copy, the changes so far were made by copying and not by an operator.
-    pub fn copy_history(&self, source: &Self, is_new: bool) -> Result<()> {
-        let source = source.policy_file.lock().current.clone();
-        self.change_policy(|policy| {
-            if is_new {
-                policy.configured.clear();
-            }
-            policy.remember(&source.given_values());
-            policy.configured.extend(source.configured.iter().cloned());
+            policy.history.inherit(source, &selected);
             Ok(())
         })
     }
@@ -232,9 +219,12 @@ impl Directories {
     fn describe_ignored<T: Table>(&self, given: &T) -> Vec<String> {
         let policy = self.policy_file.lock().current.clone();
         let mut texts = Vec::new();
-        let mut ignored = given.given_settings(OptionScope::is_saved);
-        let overruled = policy.overruled();
-        ignored.retain(|setting| overruled.contains(setting));
+        let mut ignored = Vec::new();
+        for part in split_parts(&given.given_settings(OptionScope::is_saved)) {
+            if policy.history.is_configured(&part.0) && policy.history.was_given(&part) {
+                ignored.push((option_of_key(&part.0).to_owned(), part.1));
+            }
+        }
         if let Ok(wanted) = T::from_settings(&[policy.settings.clone(), ignored].concat()) {
             let wanted =
                 Policy { settings: wanted.settings(OptionScope::is_saved), ..policy.clone() };
@@ -296,7 +286,7 @@ impl Directories {
             let old = policy.clone();
             policy.settings = changed.settings(OptionScope::is_saved);
             changes = old.changes_to(policy);
-            policy.record(origin, &given, &changes);
+            policy.history.record(origin, &given, &old.settings);
             check_thresholds(policy, thresholds)
         })?;
         for change in &mut changes {

@@ -1,21 +1,19 @@
 //! The saved options of a store or record queue: the file `.spanlog/policy` in its root.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::crc::checksum;
+use crate::directory::History;
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{POLICY, private_dir};
-use crate::options::{OptionScope, Origin, Role, Setting, Table, Thresholds};
+use crate::options::{OptionScope, Role, Setting, Table, Thresholds, split_parts};
 
 /// The first line of the file.
 const HEADER: &str = "spanlog policy 1";
-
-/// Number of values that are remembered for an option. Several programs may each give their own.
-pub const MAX_GIVEN_VALUES: usize = 8;
 
 /// A change of a saved option, or of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,10 +42,8 @@ pub struct Policy {
     /// The values of the saved options. All are listed, so that a later release with other defaults
     /// changes no existing store.
     pub settings: Vec<Setting>,
-    /// The distinct values that openings have given, by name. The latest is last.
-    pub(super) given: BTreeMap<String, Vec<String>>,
-    /// The names of the options that were last set by an operator.
-    pub(super) configured: BTreeSet<String>,
+    /// Who has given which values for them.
+    pub(super) history: History,
     /// The roles with which openings have last given directories, by [`path_key`].
     pub(super) given_roles: BTreeMap<u32, Role>,
     /// The thresholds that directories have instead of the store's, by id.
@@ -112,61 +108,16 @@ impl Policy {
     /// given if an operator has changed the option since, or if it is the saved one anyway.
     #[must_use]
     pub fn without_repeated<T: Table>(&self, options: &T) -> T {
-        let earlier = self.given_values();
+        let saved = split_parts(&self.settings);
         let mut new = options.clone();
-        for setting in options.given_settings(OptionScope::is_saved) {
-            let name = &setting.0;
-            let stays = self.configured.contains(name) || self.settings.contains(&setting);
-            if stays && earlier.contains(&setting) && !options.marks().is_required(name) {
-                new.marks_mut().mark(name, false);
+        for part in split_parts(&options.given_settings(OptionScope::is_saved)) {
+            let key = &part.0;
+            let stays = self.history.is_configured(key) || saved.contains(&part);
+            if stays && self.history.was_given(&part) && !options.marks().is_required(key) {
+                new.marks_mut().mark(key, false);
             }
         }
         new
-    }
-
-    /// Returns the values that openings have given.
-    pub(super) fn given_values(&self) -> Vec<Setting> {
-        let mut given = Vec::new();
-        for (name, values) in &self.given {
-            given.extend(values.iter().map(|value| (name.clone(), value.clone())));
-        }
-        given
-    }
-
-    /// Returns the values that openings have given for the options that an operator has changed.
-    pub(super) fn overruled(&self) -> Vec<Setting> {
-        let mut given = self.given_values();
-        given.retain(|(name, _)| self.configured.contains(name));
-        given
-    }
-
-    /// Records who has given values, and thereby made `changes`. An operator who confirms the saved
-    /// value has decided on it too.
-    pub(super) fn record(&mut self, origin: Origin, given: &[Setting], changes: &[OptionChange]) {
-        match origin {
-            Origin::Opening => {
-                self.remember(given);
-                for change in changes {
-                    self.configured.remove(&change.name);
-                }
-            }
-            Origin::Configuration => {
-                self.configured.extend(given.iter().map(|(name, _)| name.clone()));
-            }
-        }
-    }
-
-    /// Remembers the values that an opening has given.
-    pub(super) fn remember(&mut self, given: &[Setting]) {
-        // `shared` says how the process opens the store, so it always applies.
-        for (name, value) in given.iter().filter(|(name, _)| name != "shared") {
-            let values = self.given.entry(name.clone()).or_default();
-            values.retain(|earlier| earlier != value);
-            values.push(value.clone());
-            if values.len() > MAX_GIVEN_VALUES {
-                values.remove(0);
-            }
-        }
     }
 
     /// Remembers that an opening has given the directory of the store at a canonical path.
@@ -207,10 +158,7 @@ impl Policy {
     pub(super) fn encode(&self) -> String {
         let mut text = format!("{HEADER}\n");
         text.extend(self.settings.iter().map(|(name, value)| format!("{name} {value}\n")));
-        for (name, values) in &self.given {
-            text.extend(values.iter().map(|value| format!("given {name} {value}\n")));
-        }
-        text.extend(self.configured.iter().map(|name| format!("configured {name}\n")));
+        text += &self.history.encode();
         text.extend(self.given_roles.iter().map(|(key, role)| format!("path {key:08x} {role}\n")));
         text.extend(self.thresholds.iter().map(|(id, parts)| format!("directory {id} {parts}\n")));
         let sum = checksum(text.as_bytes());
@@ -225,15 +173,10 @@ impl Policy {
                 let (id, parts) = value.split_once(' ')?;
                 Thresholds::default().change(parts)?;
                 policy.thresholds.insert(id.parse().ok()?, parts.to_owned());
-            } else if name == "given" {
-                let (name, value) = value.split_once(' ')?;
-                policy.given.entry(name.to_owned()).or_default().push(value.to_owned());
-            } else if name == "configured" {
-                policy.configured.insert(value.to_owned());
             } else if name == "path" {
                 let (key, role) = value.split_once(' ')?;
                 policy.given_roles.insert(u32::from_str_radix(key, 16).ok()?, role.parse().ok()?);
-            } else {
+            } else if !policy.history.decode_line(name, value) {
                 policy.settings.push((name.to_owned(), value.to_owned()));
             }
         }
@@ -255,7 +198,7 @@ fn split_header(bytes: &[u8]) -> Option<(&str, &str)> {
 mod tests {
     use super::*;
     use crate::disk::MemDisk;
-    use crate::options::Options;
+    use crate::options::{Options, Origin};
 
     fn read(text: &str) -> Result<Option<Policy>> {
         let disk = MemDisk::new();
@@ -269,7 +212,9 @@ mod tests {
         let settings = Options::new().settings(OptionScope::is_saved);
         let thresholds = [(3, "force:0.8".into())].into();
         let mut policy = Policy { settings, thresholds, ..Policy::default() };
-        policy.remember(&["1h", "2h"].map(|value| ("retention".into(), value.into())));
+        let given = ["1h", "2h"].map(|value| ("retention".into(), value.into()));
+        policy.history.record(Origin::Opening, &given, &[]);
+        policy.history.record(Origin::Configuration, &given, &[]);
         policy.remember_directory(Path::new("/b"), Some(Role::Retiring));
         let text = policy.encode();
         assert_eq!(read(&text).unwrap().unwrap(), policy);

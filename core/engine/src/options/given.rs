@@ -65,7 +65,7 @@ impl Given {
             self.0.remove(name);
         }
         for part in text.split(',') {
-            self.mark(&format!("{name}.{}", part_name(part)), true);
+            self.mark(&part_key(name, part), true);
         }
     }
 
@@ -85,17 +85,41 @@ impl Given {
         text: &str,
         default: &str,
     ) -> Option<String> {
-        let is_given = self.of(name);
-        if is_given.is_some() || kind != OptionKind::Thresholds {
-            return is_given.unwrap_or(text != default).then(|| text.to_owned());
+        let whole = self.of(name);
+        if whole == Some(false) || kind != OptionKind::Thresholds {
+            return whole.unwrap_or(text != default).then(|| text.to_owned());
         }
         let is_given = |part: &&str| {
-            self.of(&format!("{name}.{}", part_name(part))).is_some()
-                || default.split(',').all(|other| other != *part)
+            let differs = || default.split(',').all(|other| other != *part);
+            self.of(&part_key(name, part)).or(whole).unwrap_or_else(differs)
         };
         let parts: Vec<_> = text.split(',').filter(is_given).collect();
         (!parts.is_empty()).then(|| parts.join(","))
     }
+}
+
+/// Returns the settings with one for each threshold, such as `thresholds.force` and `force:0.8`.
+#[must_use]
+pub fn split_parts(settings: &[Setting]) -> Vec<Setting> {
+    let mut parts = Vec::new();
+    for (name, value) in settings {
+        if name == "thresholds" {
+            parts.extend(value.split(',').map(|part| (part_key(name, part), part.to_owned())));
+        } else {
+            parts.push((name.clone(), value.clone()));
+        }
+    }
+    parts
+}
+
+/// Returns the name of the option in a key of [`split_parts`].
+#[must_use]
+pub fn option_of_key(key: &str) -> &str {
+    key.split_once('.').map_or(key, |(name, _)| name)
+}
+
+fn part_key(name: &str, part: &str) -> String {
+    format!("{name}.{}", part_name(part))
 }
 
 /// Returns the name in a threshold such as `force:80%`.

@@ -21,6 +21,7 @@ pub use directory::DirectoryOptions;
 pub use disks::{Placement, Quantifier, Role, Thresholds, check_range};
 pub use durability::{Durability, OnDamage, millis};
 pub use given::{Given, Origin, Setting};
+pub(crate) use given::{option_of_key, split_parts};
 pub use hours::DeleteHours;
 pub use store::{Options, multiple};
 pub use table::{OptionInfo, OptionScope, Table};

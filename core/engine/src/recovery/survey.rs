@@ -16,8 +16,8 @@ use crate::directory::{
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, LOSSES, OFFSET_TABLE,
-    QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
+    ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, CHECKPOINT, DESTROYING, FLOORS, KEYS, LOSSES,
+    OFFSET_TABLE, QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
 };
 use crate::log::read_acknowledged;
 use crate::options::{OptionScope, Options, Table};
@@ -92,10 +92,7 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Path
     refuse_segment_directory(disk, root)?;
     if !holds_store(disk, root)? {
         refuse_dledger_root(disk, root)?;
-        // RocketMQ's log may be elsewhere, but then the root has other files.
-        let is_blank =
-            disk.stat(root)?.is_none() || !options.read_only && disk.list(root)?.is_empty();
-        if !may_create && (is_blank || options.directories.is_empty()) {
+        if !may_create && !has_log_elsewhere(disk, root, options)? {
             return Err(not_found());
         }
         if !options.read_only {
@@ -112,6 +109,16 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Path
 /// Returns true if `root` has a registry of spanlog or a log directory of RocketMQ.
 fn holds_store(disk: &dyn Disk, root: &Path) -> Result<bool> {
     Ok(disk.stat(&private_dir(root))?.is_some() || disk.stat(&default_directory(root))?.is_some())
+}
+
+/// Returns true if the directories of `options` may have the log of a root that has none itself.
+fn has_log_elsewhere(disk: &dyn Disk, root: &Path, options: &Options) -> Result<bool> {
+    let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
+    if options.directories.is_empty() || !exists(root)? {
+        return Ok(false);
+    }
+    // A writer would turn a mistyped root into a store, so it needs a file of RocketMQ there.
+    Ok(options.read_only || exists(&root.join(CHECKPOINT))? || exists(&root.join(QUEUES))?)
 }
 
 fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermarks>> {

@@ -101,6 +101,30 @@ fn a_program_that_moves_to_the_next_leader_does_not_return_to_its_old_retention(
 }
 
 #[test]
+fn a_value_of_the_leaders_program_does_not_count_as_that_of_an_operator() {
+    let [leader, machine] = pair();
+    let leader = leader.with(&[("retention", "1h")]).open();
+    let upgraded = machine.with(&[("retention", "30d")]);
+    let standby = upgraded.open();
+    wait_for(&standby, |_| option(&standby, "retention") == "1h");
+    drop(leader);
+    standby.promote(true).unwrap();
+    drop(standby);
+    assert_eq!(option(&upgraded.with(&[("leader", "none")]).open(), "retention"), "30d");
+}
+
+#[test]
+fn a_client_that_gives_another_durability_can_share_a_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [("min_followers", "1"), ("shared", "true"), ("durability", "async=50ms,1MiB")];
+    let options = Machine::listening().with(&settings).options;
+    let owner = Store::open(dir.path(), options.clone()).unwrap();
+    let client = Store::open(dir.path(), options).unwrap();
+    assert_eq!(option(&owner, "durability"), "group");
+    assert_eq!(configure(&client, "durability=async").unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[test]
 fn the_leader_of_a_standby_sends_the_options_that_it_is_opened_with() {
     let [leader, standby] = pair();
     let standby = standby.open();

@@ -1,6 +1,6 @@
 //! [`OsDisk`], the file system of the operating system.
 
-use std::fs;
+use std::fs::{self, File as SystemFile};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::file::OsFile;
 use super::fork::ForkDelay;
 use super::lock::{
-    held_by, initialize_lock_file, is_held, lock_file_of, locked_by, open_lock_file,
+    Holder, held_by, initialize_lock_file, is_held, lock_file_of, locked_by, open_lock_file,
 };
 use super::mode::Mode;
 use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
@@ -108,15 +108,10 @@ impl OsDisk {
         self.rights.access(path, call).map_err(|error| self.rights.error(operation, path, error))
     }
 
-    /// Makes a directory private if it has no label, and nothing in it can belong to another
-    /// program.
-    fn restrict_if_unused(&self, dir: &Path) -> Result<()> {
+    /// Returns true if a directory has no label, and nothing in it can belong to another program.
+    fn is_unused(&self, dir: &Path) -> Result<bool> {
         let has_foreign = self.list(dir)?.iter().any(|entry| is_foreign(&entry.name));
-        if dir.is_symlink() || has_foreign || self.label(dir)?.is_some() {
-            return Ok(());
-        }
-        let mode = self.rights.mode();
-        self.access("set permissions", dir, |dir| mode.restrict(dir))
+        Ok(!has_foreign && self.label(dir)?.is_none())
     }
 
     fn lock_file(&self, path: &Path) -> Result<Lock> {
@@ -134,19 +129,23 @@ impl OsDisk {
 
     fn lock_directory(&self, path: &Path) -> Result<Lock> {
         let dir = self.access("open directory", path, open_dir)?;
-        let lock = match calls::lock_directory(&dir) {
-            Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
-            Err(error) if is_held(&error) => Err(locked_by(None, path)),
+        let is_locked = match calls::lock_directory(&dir) {
+            Ok(()) => true,
+            Err(error) if is_held(&error) => false,
             Err(error) => return Err(Error::io("lock directory", path, error)),
         };
-        match self.exclude_other_users(path, lock.is_ok()) {
-            Err(error) if lock.is_ok() => {
-                log::warn!("other users may be able to lock {}: {error}", path.display());
-            }
-            // Without the file, the lock of the directory decides.
-            Ok(()) | Err(_) => {}
-        }
         let file = lock_file_of(path);
+        // The processes of a shared store compete for the lock of its private directory.
+        let is_for_segments = !path.ends_with(PRIVATE_DIR);
+        if is_for_segments
+            && !file.exists()
+            && let Err(error) = self.create_lock_file_if_needed(path, &dir, is_locked)
+        {
+            // The disk is read-only, full or failing, so the lock of the directory decides.
+            log::debug!("other users may be able to lock {}: {error}", path.display());
+        }
+        let lock = is_locked.then(|| held_by(dir, calls::unlock_directory));
+        let lock = lock.ok_or_else(|| locked_by(None, path));
         if !file.exists() {
             return lock;
         }
@@ -161,41 +160,46 @@ impl OsDisk {
         }
     }
 
-    /// Makes a directory private or gives it a lock file, if other users can lock it before it has
-    /// a store. `is_locked` is true if the caller has the lock of the directory.
-    fn exclude_other_users(&self, dir: &Path, is_locked: bool) -> Result<()> {
-        if !self.is_exposed(dir)? {
-            return Ok(());
+    /// `dir` is the open directory `path`, and `is_locked` is true if the caller has its lock.
+    fn create_lock_file_if_needed(
+        &self,
+        path: &Path,
+        dir: &SystemFile,
+        is_locked: bool,
+    ) -> Result<()> {
+        let holder = Holder::of_store(self.rights.root());
+        let is_stranger = || self.rights.access(path, |_| Ok(!holder.has_rival(dir)?));
+        let is_needed = if is_locked {
+            self.rights.access(path, |_| holder.claim(dir)).map(|()| false)
+        } else {
+            is_stranger()
+        };
+        match is_needed {
+            Ok(false) => return Ok(()),
+            Ok(true) => {}
+            // Without extended attributes, the directory has a file for its label anyway.
+            Err(error) if calls::is_unsupported(&error) => return self.create_lock_file(path),
+            Err(error) => return Err(Error::io("name the holder of the lock", path, error)),
         }
-        if is_locked {
-            self.restrict_if_unused(dir)?;
-            if !self.is_exposed(dir)? {
-                return Ok(());
-            }
+        self.create_lock_file(path)?;
+        // A store that had only just taken the lock may have looked for the file too early.
+        if !is_stranger().unwrap_or(false) {
+            self.remove(&lock_file_of(path))?;
+            return self.remove(&path.join(PRIVATE_DIR));
         }
-        let file = lock_file_of(dir);
-        let mode = self.rights.mode();
-        self.make_dir(parent_of(&file))?;
-        self.access("create lock file", &file, |path| open_lock_file(path, mode))?;
-        // A store may have made the directory private and looked for the file in the meantime.
-        if !is_locked && !mode.is_exceeded_by(dir) {
-            self.remove(&file)?;
-            self.remove(parent_of(&file))?;
-        }
+        log::warn!(
+            "another program has locked a directory, so it now has a lock file, which RocketMQ 4.9 \
+             does not accept: {}",
+            lock_file_of(path).display()
+        );
         Ok(())
     }
 
-    /// Returns true if a directory without a label can be listed by users who may not access the
-    /// store, and is not the log of a broker.
-    fn is_exposed(&self, dir: &Path) -> Result<bool> {
-        let is_listable = self.rights.mode().is_exceeded_by(dir);
-        if !is_listable || dir.ends_with(PRIVATE_DIR) || self.label(dir)?.is_some() {
-            return Ok(false);
-        }
-        let is_segment = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
-        let mut entries = self.list(dir)?;
-        entries.retain(|entry| is_foreign(&entry.name));
-        Ok(entries.is_empty() || entries.iter().any(|entry| !is_segment(&entry.name)))
+    fn create_lock_file(&self, dir: &Path) -> Result<()> {
+        let file = lock_file_of(dir);
+        let mode = self.rights.mode();
+        self.make_dir(parent_of(&file))?;
+        self.access("create lock file", &file, |path| open_lock_file(path, mode)).map(drop)
     }
 }
 
@@ -219,7 +223,11 @@ impl Disk for OsDisk {
         let absolute = std::path::absolute(dir).map_err(failed("resolve path", dir))?;
         owner::follow(&absolute).map_err(failed("use directory", dir))?;
         try_out(self, dir)?;
-        self.restrict_if_unused(dir)
+        if !dir.is_symlink() && self.is_unused(dir)? {
+            let mode = self.rights.mode();
+            self.access("set permissions", dir, |dir| mode.restrict(dir))?;
+        }
+        Ok(())
     }
 
     // Metadata is read with the rights of the process: a canonical path names all directories above

@@ -54,15 +54,15 @@ impl Mode {
     /// Returns the mode of the store at `root`. A new store is private, unless it is created in a
     /// directory that was set up for sharing.
     pub fn of_store(root: &Path) -> Self {
-        // A store of RocketMQ has no private directory yet.
-        for name in [PRIVATE_DIR, "consumequeue"] {
-            let dir = root.join(name);
-            let Ok(inner) = fs::metadata(&dir) else { continue };
-            let Ok(outer) = fs::metadata(root) else { continue };
-            let bits = USER | inner.mode() & outer.mode() & (SET_GROUP_ID | GROUP | OTHERS);
-            let is_acl = bits & GROUP != 0 && has_acl(&dir, ACCESS_ACL);
-            let group = if is_acl { Group::Acl } else { Group::Id(inner.gid()) };
-            return Self::Saved { bits, group };
+        if let Some(saved) = Self::saved(root, &root.join(PRIVATE_DIR)) {
+            return saved;
+        }
+        // A store of RocketMQ has no private directory yet. Its checkpoint tells it from empty
+        // directories that somebody has made for a new store.
+        if root.join("checkpoint").exists()
+            && let Some(saved) = Self::saved(root, &root.join("consumequeue"))
+        {
+            return saved;
         }
         for dir in root.ancestors() {
             let Ok(found) = fs::metadata(dir) else { continue };
@@ -77,6 +77,16 @@ impl Mode {
             break;
         }
         Self::Initial { bits: USER, group: Group::Id(0) }
+    }
+
+    /// Returns the permissions that `root` and its directory `dir` have in common, if both exist.
+    fn saved(root: &Path, dir: &Path) -> Option<Self> {
+        let inner = fs::metadata(dir).ok()?;
+        let outer = fs::metadata(root).ok()?;
+        let bits = USER | inner.mode() & outer.mode() & (SET_GROUP_ID | GROUP | OTHERS);
+        let is_acl = bits & GROUP != 0 && has_acl(dir, ACCESS_ACL);
+        let group = if is_acl { Group::Acl } else { Group::Id(inner.gid()) };
+        Some(Self::Saved { bits, group })
     }
 
     fn dir_bits(self) -> u32 {
@@ -147,21 +157,12 @@ impl Mode {
         Ok(())
     }
 
-    /// Returns true if users who may not access the store can list or change a directory.
-    pub fn is_exceeded_by(self, dir: &Path) -> bool {
-        fs::metadata(dir).is_ok_and(|found| self.excess(found.mode()) != 0)
-    }
-
-    fn excess(self, bits: u32) -> u32 {
-        bits & READ_WRITE & !self.dir_bits()
-    }
-
     /// Keeps the users who may not access the store from changing an existing directory, and from
     /// opening it, which would let them take its lock. They can still pass through it.
     pub fn restrict(self, dir: &Path) -> io::Result<()> {
         let dir = open_dir(dir)?;
         let before = dir.metadata()?.mode();
-        let excess = self.excess(before);
+        let excess = before & READ_WRITE & !self.dir_bits();
         if excess != 0 && before & STICKY == 0 {
             // The directory of another user stays as that user wants it.
             let _ = dir.set_permissions(Permissions::from_mode(before & !excess));

@@ -16,9 +16,11 @@ fn digits(number: u64) -> String {
 
 /// Converts an error to JSON.
 pub fn error_to_json(error: &Error) -> Value {
+    // The path that follows the message stays as it is.
+    let text = error.to_string().replacen(error.message(), &respell_options(error.message()), 1);
     json!({
         "kind": error.kind().name(),
-        "message": error.to_string().replacen(error.message(), &respell_options(error.message()), 1),
+        "message": text,
         "path": error.path().map(|path| path.to_string_lossy()),
         "offset": error.offset().map(digits),
         "limit": error.limit().map(digits),

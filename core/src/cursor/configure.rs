@@ -1,11 +1,18 @@
 //! Changes the saved options of a cursor. A program gives the same values at each start, and must
 //! not undo what an operator has set in between (decision 93).
 
-use spanlog_engine::options::Origin;
-
 use crate::cursor::history::SavedOption;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::state::CursorState;
+
+/// The call that gives options.
+#[derive(Clone, Copy, Debug)]
+pub enum Origin {
+    /// [`Store::cursor`](crate::Store::cursor)
+    Opening,
+    /// [`Store::configure_cursor`](crate::Store::configure_cursor)
+    Configuration,
+}
 
 impl SavedOption {
     fn given_in(self, options: &CursorOptions) -> Option<u64> {

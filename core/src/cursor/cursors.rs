@@ -10,11 +10,10 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::Origin;
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::{Holder, Reason};
 
-use crate::cursor::configure::apply_options;
+use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::hold::holder;

@@ -8,11 +8,10 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::Origin;
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
-use crate::cursor::configure::apply_options;
+use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::note_finished;

@@ -50,6 +50,7 @@ mod time;
 mod unflushed;
 mod view;
 
+pub(crate) use configure::Origin;
 pub(crate) use cursors::{AppendDeadLetter, Cursors};
 pub use delivery::{Delivered, Delivery, DeliveryIter, MissedRange};
 pub use entry::Entry;

@@ -43,7 +43,6 @@ pub(super) fn encode_options(engine: &Engine, changes: &Options) -> Result<Vec<u
 
 /// Saves the options of an entry, and puts them into force. Ignores those of a later release.
 pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
-    let saved = engine.directories.changed_options(&*engine.policy(), &Options::new())?;
     let mut changes = Options::new();
     let mut history = History::default();
     for (name, text) in
@@ -51,15 +50,13 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     {
         if !history.decode_line(name, text)
             && GROUP_OPTIONS.contains(&name)
-            && saved.get(name).as_deref() != Some(text)
             && let Err(error) = changes.put(name, text)
         {
             log::warn!("ignoring an option of the leader: {error}");
         }
     }
-    for change in engine.configure(&changes, Origin::Configuration)? {
+    for change in engine.configure(&changes, Origin::Source)? {
         log::warn!("the options of the group apply: {change}");
     }
-    let history = history.of_configured(&GROUP_OPTIONS);
     engine.directories.inherit_history(&history, |name| GROUP_OPTIONS.contains(&name))
 }

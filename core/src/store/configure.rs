@@ -16,7 +16,9 @@ impl LocalStore {
         if self.weakens_replication(changes) {
             let text = "option durability must be group: the store waits for other nodes";
             match origin {
-                Origin::Configuration => return Err(Error::new(ErrorKind::Invalid, text)),
+                Origin::Configuration | Origin::Source => {
+                    return Err(Error::new(ErrorKind::Invalid, text));
+                }
                 // A program that opens the files gets group durability too.
                 Origin::Opening => {
                     log::warn!("ignoring the durability of a client: {text}");

@@ -4,11 +4,11 @@ use std::cell::LazyCell;
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
-use spanlog_engine::options::Origin;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::{
-    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress, Seek, check_name,
+    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Origin, Progress, Seek,
+    check_name,
 };
 use crate::store::LocalStore;
 

@@ -6,7 +6,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{FileKind, StoreFile};
 use spanlog_engine::log::{Scan, StopReason};
 use spanlog_engine::losses::{Loss, LostMessages};
-use spanlog_engine::options::{OnDamage, OptionScope, Setting, Table};
+use spanlog_engine::options::{OnDamage, OptionScope, Origin, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::MessageView;
 
@@ -360,5 +360,5 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
 fn set_unless_given(store: &Store, mut settings: Vec<Setting>) -> Result<()> {
     let given = store.local()?.options.given_settings(OptionScope::is_saved);
     settings.retain(|(name, _)| given.iter().all(|(other, _)| other != name));
-    store.configure(&Options::from_settings(&settings)?).map(drop)
+    store.local()?.configure(&Options::from_settings(&settings)?, Origin::Source).map(drop)
 }

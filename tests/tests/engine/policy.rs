@@ -455,6 +455,14 @@ fn opening_with_a_mistyped_root_or_invalid_options_creates_nothing() {
 }
 
 #[test]
+fn root_on_a_new_disk_adopts_the_directories_without_the_option_create() {
+    let disk = filled(options());
+    disk.lose(Path::new("/store"));
+    disk.make_dir(Path::new("/store/lost+found")).unwrap();
+    check(&open(&disk, options().create(false).adopt(true)).unwrap(), 0..200);
+}
+
+#[test]
 fn program_that_is_started_on_a_backup_does_not_return_to_its_old_retention() {
     let program = || options().retention(Duration::from_secs(3600));
     let source = open(&filled(program()), program()).unwrap();

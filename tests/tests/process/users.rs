@@ -150,7 +150,7 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     let store = Store::open(&root, options().directory(&disk)).unwrap();
     assert_eq!(lock_again(), ErrorKind::Locked);
     drop(store);
-    assert_eq!(below(&disk).iter().filter(|path| path.is_dir()).count(), 0, "no lock file yet");
+    run_as(STRANGER, 0, || assert!(File::open(disk.join(".spanlog/lock")).is_err()));
 
     machine.mount.remount("ro").unwrap();
     OsDisk::new().lock(&disk).expect("a read-only disk must not stop its store");
@@ -159,7 +159,6 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     let listing = File::open(&disk).unwrap();
     listing.lock().unwrap();
     let store = open(&root);
-    run_as(STRANGER, 0, || assert!(File::open(disk.join(".spanlog/lock")).is_err()));
     listing.unlock().unwrap();
     assert_eq!(lock_again(), ErrorKind::Locked);
     store.close().unwrap();
@@ -168,42 +167,45 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
 }
 
 #[test]
-fn a_user_who_opened_a_directory_before_it_was_private_cannot_lock_the_store_out() {
+fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_out() {
     let Some(machine) = Machine::new() else { return };
-    let root = machine.create_dir("store", ROOT, 0, 0o755);
-    let disks = ["store/log", "disk", "added"].map(|name| machine.create_dir(name, ROOT, 0, 0o755));
-    let listings = disks.each_ref().map(|disk| File::open(disk).unwrap());
-    listings[0].lock().unwrap();
-    listings[2].lock().unwrap();
-    let store = Store::open(&root, options().directory(&disks[0]).directory(&disks[1])).unwrap();
-    store.add_directory(&disks[2].clone().into()).unwrap();
-    store.remove_directory(&disks[2]).unwrap();
-    store.add_directory(&disks[2].clone().into()).unwrap();
+    let root = machine.create_dir("store", SERVICE, STAFF, 0o755);
+    let inside = machine.create_dir("store/log", SERVICE, STAFF, 0o755);
+    let outside = machine.create_dir("disk", SERVICE, STAFF, 0o755);
+    let granted = machine.create_dir("granted", ROOT, 0, 0o755);
+    let disks = [&inside, &outside, &granted];
+    let listings = disks.map(|disk| File::open(disk).unwrap());
+    listings.iter().for_each(|listing| listing.lock().unwrap());
+    let store = Store::open(&root, options().directory(&inside).directory(&outside)).unwrap();
+    // As `sudo spanlog disks add` does.
+    OsDisk::for_store(&root).unwrap().grant_dir(&granted).unwrap();
+    store.add_directory(&granted.clone().into()).unwrap();
     fill(&store, "orders");
     store.close().unwrap();
 
-    listings[1].lock().unwrap();
     let _store = open(&root);
     drop(listings);
-    for disk in &disks {
+    for disk in disks {
         assert_eq!(OsDisk::new().lock(disk).unwrap_err().kind(), ErrorKind::Locked);
+        run_as(STRANGER, 0, || assert!(File::open(disk).is_err()));
     }
 }
 
 #[test]
-fn another_store_that_has_locked_a_directory_is_not_taken_for_a_stranger() {
+fn two_new_stores_cannot_both_lock_an_empty_directory() {
     let Some(machine) = Machine::new() else { return };
-    let dir = machine.create_dir("disk", ROOT, 0, 0o755);
-    let disk_of = |name| {
-        let root = machine.create_dir(name, ROOT, 0, 0o700);
-        fs::write(root.join("lock"), "").unwrap();
-        OsDisk::for_store(root).unwrap()
-    };
-    let second = disk_of("second");
-    for first in [disk_of("first"), OsDisk::new()] {
-        drop(second.lock(&dir).unwrap());
-        let _lock = first.lock(&dir).unwrap();
-        assert_eq!(second.lock(&dir).unwrap_err().kind(), ErrorKind::Locked);
+    let lock = |root, dir: &Path| OsDisk::for_store(machine.path(root)).unwrap().lock(dir);
+    let owned = machine.create_dir("owned", SERVICE, STAFF, 0o755);
+    let not_owned = machine.create_dir("not-owned", ROOT, STAFF, 0o775);
+    let public = machine.create_dir("public", ROOT, 0, 0o1777);
+    run_as(SERVICE, 0, || {
+        for dir in [&owned, &not_owned, &public] {
+            let _first = lock("home/first", dir).unwrap();
+            assert_eq!(lock("home/second", dir).unwrap_err().kind(), ErrorKind::Locked);
+        }
+    });
+    for dir in [&owned, &public] {
+        assert!(below(dir).is_empty(), "RocketMQ 4.9 accepts no lock file");
     }
 }
 

@@ -181,9 +181,9 @@ impl Directories {
         }
     }
 
-    /// Saves the history of a leader in its follower, or of a store in its backup, so that a program
-    /// which starts there does not return to values that an operator has replaced. For the options
-    /// that are `selected`, only the operators of the source count.
+    /// Saves the history of a leader in its follower, or of a store in its backup, so that a
+    /// program that starts there does not return to values that an operator has replaced. For the
+    /// options that are `selected`, only the operators of the source count.
     pub fn inherit_history(&self, source: &History, selected: impl Fn(&str) -> bool) -> Result<()> {
         self.change_policy(|policy| {
             policy.history.inherit(source, &selected);

@@ -10,13 +10,28 @@ use crate::options::{Origin, Setting, split_parts};
 /// Number of values that are remembered for an option. Several programs may each give their own.
 pub const MAX_GIVEN_VALUES: usize = 8;
 
-/// Where an operator has set a value.
+/// Who has set the saved value of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    /// In this store.
-    Here,
-    /// In the leader of this follower, or in the source of this backup.
-    Source,
+enum SetBy {
+    /// An operator of this store.
+    Operator,
+    /// An operator of the leader of this follower, or of the source of this backup.
+    SourceOperator,
+    /// An opening of this store, with a value that is newer than that of such an operator.
+    LaterOpening,
+}
+
+impl SetBy {
+    const ALL: [Self; 3] = [Self::Operator, Self::SourceOperator, Self::LaterOpening];
+
+    /// Returns the first word of its line in the file.
+    fn word(self) -> &'static str {
+        match self {
+            Self::Operator => "configured",
+            Self::SourceOperator => "inherited",
+            Self::LaterOpening => "replaced",
+        }
+    }
 }
 
 /// The origins of the saved options of a store or record queue.
@@ -24,8 +39,8 @@ enum Place {
 pub struct History {
     /// The distinct values that openings have given. The latest is last.
     given: BTreeMap<String, Vec<String>>,
-    /// The options whose saved value an operator has set.
-    configured: BTreeMap<String, Place>,
+    /// Who has set the saved values. The others are defaults, or come from openings.
+    set_by: BTreeMap<String, SetBy>,
 }
 
 impl History {
@@ -36,14 +51,18 @@ impl History {
         for part in split_parts(given) {
             match origin {
                 Origin::Configuration => {
-                    self.configured.insert(part.0, Place::Here);
+                    self.set_by.insert(part.0, SetBy::Operator);
                 }
                 Origin::Opening => {
-                    if !old.contains(&part) {
-                        self.configured.remove(&part.0);
+                    // Only a change takes the option from its operator.
+                    if !old.contains(&part)
+                        && self.set_by.remove(&part.0) == Some(SetBy::SourceOperator)
+                    {
+                        self.set_by.insert(part.0.clone(), SetBy::LaterOpening);
                     }
                     self.remember(part);
                 }
+                Origin::Source => {}
             }
         }
     }
@@ -64,14 +83,20 @@ impl History {
     /// Adds the values that openings of `source` have given. For the options that are `selected`,
     /// its operators take the place of those of this store.
     pub(super) fn inherit(&mut self, source: &Self, selected: impl Fn(&str) -> bool) {
+        for (key, values) in &mut self.given {
+            // The source does not know this value yet, so its operator has not replaced it.
+            if self.set_by.get(key) == Some(&SetBy::LaterOpening) && source.is_configured(key) {
+                values.pop();
+            }
+        }
         for (key, values) in &source.given {
             for value in values {
                 self.remember((key.clone(), value.clone()));
             }
         }
-        self.configured.retain(|key, _| !selected(key));
-        for key in source.configured.keys().filter(|key| selected(key)) {
-            self.configured.insert(key.clone(), Place::Source);
+        self.set_by.retain(|key, _| !selected(key));
+        for key in source.set_by.keys().filter(|key| selected(key) && source.is_configured(key)) {
+            self.set_by.insert(key.clone(), SetBy::SourceOperator);
         }
     }
 
@@ -83,13 +108,13 @@ impl History {
     /// Returns true if an operator has set the saved value of an option.
     #[must_use]
     pub fn is_configured(&self, key: &str) -> bool {
-        self.configured.contains_key(key)
+        matches!(self.set_by.get(key), Some(SetBy::Operator | SetBy::SourceOperator))
     }
 
     /// Returns true if an operator has set it in this store, and not in its source.
     #[must_use]
     pub fn is_configured_here(&self, key: &str) -> bool {
-        self.configured.get(key) == Some(&Place::Here)
+        self.set_by.get(key) == Some(&SetBy::Operator)
     }
 
     /// Returns the history of those `keys` whose value an operator has set, as another store
@@ -98,7 +123,7 @@ impl History {
     pub fn of_configured(&self, keys: &[&str]) -> Self {
         let mut part = Self::default();
         for &key in keys.iter().filter(|key| self.is_configured(key)) {
-            part.configured.insert(key.to_owned(), Place::Source);
+            part.set_by.insert(key.to_owned(), SetBy::SourceOperator);
             part.given.insert(key.to_owned(), self.given.get(key).cloned().unwrap_or_default());
         }
         part
@@ -111,29 +136,20 @@ impl History {
         for (key, values) in &self.given {
             text.extend(values.iter().map(|value| format!("given {key} {value}\n")));
         }
-        for (key, place) in &self.configured {
-            text += &match place {
-                Place::Here => format!("configured {key}\n"),
-                Place::Source => format!("inherited {key}\n"),
-            };
-        }
+        text.extend(self.set_by.iter().map(|(key, by)| format!("{} {key}\n", by.word())));
         text
     }
 
     /// Adds a line, given as its first word and the rest. Returns false if it is none of a history.
     pub fn decode_line(&mut self, word: &str, rest: &str) -> bool {
-        match (word, rest.split_once(' ')) {
-            ("given", Some((key, value))) => {
-                self.given.entry(key.to_owned()).or_default().push(value.to_owned());
-            }
-            ("configured", None) => {
-                self.configured.insert(rest.to_owned(), Place::Here);
-            }
-            ("inherited", None) => {
-                self.configured.insert(rest.to_owned(), Place::Source);
-            }
-            _ => return false,
+        if let Some(by) = SetBy::ALL.into_iter().find(|by| by.word() == word) {
+            self.set_by.insert(rest.to_owned(), by);
+            return true;
         }
+        let Some((key, value)) = rest.split_once(' ').filter(|_| word == "given") else {
+            return false;
+        };
+        self.given.entry(key.to_owned()).or_default().push(value.to_owned());
         true
     }
 }

@@ -49,5 +49,5 @@ pub use watermarks::SavedWatermarks;
 pub(crate) use aside::files_aside;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use registry::{Abandoned, STORE_VERSION, is_lost, parse_label, without_segments};
-pub(crate) use root::refuse_dledger_root;
+pub(crate) use root::{holds_segments, refuse_dledger_root};
 pub(crate) use space::Meter;

@@ -12,10 +12,12 @@ pub type Setting = (String, String);
 /// The call that gives saved options (decision 93).
 #[derive(Clone, Copy, Debug)]
 pub enum Origin {
-    /// A program opens a store, a queue or a cursor. It gives the same values at each start.
+    /// A program opens a store or queue. It gives the same values at each start.
     Opening,
     /// An operator sets values, which the next start of a program must not undo.
     Configuration,
+    /// A follower or a backup gets the values of its source. Their history is inherited separately.
+    Source,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

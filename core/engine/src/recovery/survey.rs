@@ -10,8 +10,8 @@ use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::consume_queue::{QueueStorage, Queues};
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    files_aside, is_lost, read_registry, refuse_dledger_root, refuse_segment_directory,
-    with_reserve,
+    files_aside, holds_segments, is_lost, read_registry, refuse_dledger_root,
+    refuse_segment_directory, split_lists, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -117,8 +117,19 @@ fn has_log_elsewhere(disk: &dyn Disk, root: &Path, options: &Options) -> Result<
     if options.directories.is_empty() || !exists(root)? {
         return Ok(false);
     }
-    // A writer would turn a mistyped root into a store, so it needs a file of RocketMQ there.
-    Ok(options.read_only || exists(&root.join(CHECKPOINT))? || exists(&root.join(QUEUES))?)
+    if options.read_only || exists(&root.join(CHECKPOINT))? {
+        return Ok(true);
+    }
+    // A writer would turn a mistyped root into a store. That of a broker has files.
+    if disk.list(root)?.is_empty() {
+        return Ok(false);
+    }
+    for directory in split_lists(disk, &options.directories, None)? {
+        if exists(&directory.path)? && (options.adopt || holds_segments(disk, &directory.path)?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermarks>> {

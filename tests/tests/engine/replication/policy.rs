@@ -114,6 +114,25 @@ fn a_value_of_the_leaders_program_does_not_count_as_that_of_an_operator() {
 }
 
 #[test]
+fn a_value_that_a_follower_gets_after_an_operators_change_applies_once_it_leads() {
+    let [leader, machine] = pair();
+    let leader = leader.with(&[("retention", "1h")]).open();
+    configure(&leader, "retention=2h").unwrap();
+    for retention in ["1m", "30d", "30d"] {
+        let standby = machine.with(&[("retention", retention)]).open();
+        append(&leader, 0..1);
+        wait_for_copy(&standby, &leader);
+        wait_for(&standby, |_| option(&standby, "retention") == "2h");
+    }
+    drop(leader);
+    machine.open().promote(true).unwrap();
+    let restart = |retention| {
+        option(&machine.with(&[("leader", "none"), ("retention", retention)]).open(), "retention")
+    };
+    assert_eq!(["1h", "1m", "30d"].map(restart), ["2h", "2h", "30d"]);
+}
+
+#[test]
 fn a_client_that_gives_another_durability_can_share_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let settings = [("min_followers", "1"), ("shared", "true"), ("durability", "async=50ms,1MiB")];

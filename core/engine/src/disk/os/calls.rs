@@ -19,8 +19,11 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 use super::fork::without_forks;
 use super::system::{COARSE_STEADY_CLOCK, fill_random};
 
+/// The extended attribute that contains a directory's label.
+const LABEL: &CStr = c"user.spanlog";
+
 /// Maximum length in bytes of an extended attribute on Linux (`XATTR_SIZE_MAX`).
-const ATTRIBUTE_BYTES: usize = 65_536;
+const LABEL_BYTES: usize = 65_536;
 
 /// The error for an extended attribute that does not exist.
 #[cfg(target_os = "linux")]
@@ -126,10 +129,10 @@ pub fn is_read_only(path: &Path) -> bool {
     fs::statvfs(path).is_ok_and(|found| found.f_flag.contains(fs::StatVfsMountFlags::RDONLY))
 }
 
-/// Returns an extended attribute of a directory, or `None` if it has none of that name.
-pub fn attribute(dir: &File, name: &CStr) -> io::Result<Option<Vec<u8>>> {
-    let mut value = vec![0_u8; ATTRIBUTE_BYTES];
-    let len = match fs::fgetxattr(dir, name, &mut value[..]) {
+/// Returns the label of a directory, or `None` if it has none.
+pub fn label(dir: &File) -> io::Result<Option<Vec<u8>>> {
+    let mut value = vec![0_u8; LABEL_BYTES];
+    let len = match fs::fgetxattr(dir, LABEL, &mut value[..]) {
         Err(NO_ATTRIBUTE) => return Ok(None),
         outcome => outcome?,
     };
@@ -137,14 +140,14 @@ pub fn attribute(dir: &File, name: &CStr) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(value))
 }
 
-/// Sets an extended attribute of a directory.
-pub fn set_attribute(dir: &File, name: &CStr, value: &[u8]) -> io::Result<()> {
-    Ok(fs::fsetxattr(dir, name, value, XattrFlags::empty())?)
+/// Sets the label of a directory.
+pub fn set_label(dir: &File, label: &[u8]) -> io::Result<()> {
+    Ok(fs::fsetxattr(dir, LABEL, label, XattrFlags::empty())?)
 }
 
-/// Removes an extended attribute of a directory. Succeeds if there is none of that name.
-pub fn remove_attribute(dir: &File, name: &CStr) -> io::Result<()> {
-    match fs::fremovexattr(dir, name) {
+/// Removes the label of a directory. Succeeds if there is none.
+pub fn remove_label(dir: &File) -> io::Result<()> {
+    match fs::fremovexattr(dir, LABEL) {
         Err(NO_ATTRIBUTE) => Ok(()),
         outcome => Ok(outcome?),
     }

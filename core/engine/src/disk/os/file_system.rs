@@ -1,6 +1,6 @@
 //! [`OsDisk`], the file system of the operating system.
 
-use std::fs::{self, File as SystemFile};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::file::OsFile;
 use super::fork::ForkDelay;
 use super::lock::{
-    Holder, held_by, initialize_lock_file, is_held, lock_file_of, locked_by, open_lock_file,
+    held_by, initialize_lock_file, is_held, lock_file_of, locked_by, open_lock_file,
 };
-use super::mode::Mode;
+use super::mode::{Mode, is_writable_by_all};
 use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
 use super::rights::Rights;
@@ -108,10 +108,15 @@ impl OsDisk {
         self.rights.access(path, call).map_err(|error| self.rights.error(operation, path, error))
     }
 
-    /// Returns true if a directory has no label, and nothing in it can belong to another program.
-    fn is_unused(&self, dir: &Path) -> Result<bool> {
+    /// Makes a directory private if it has no label, and nothing in it can belong to another
+    /// program.
+    fn restrict_if_unused(&self, dir: &Path) -> Result<()> {
         let has_foreign = self.list(dir)?.iter().any(|entry| is_foreign(&entry.name));
-        Ok(!has_foreign && self.label(dir)?.is_none())
+        if dir.is_symlink() || has_foreign || self.label(dir)?.is_some() {
+            return Ok(());
+        }
+        let mode = self.rights.mode();
+        self.access("set permissions", dir, |dir| mode.restrict(dir))
     }
 
     fn lock_file(&self, path: &Path) -> Result<Lock> {
@@ -129,23 +134,19 @@ impl OsDisk {
 
     fn lock_directory(&self, path: &Path) -> Result<Lock> {
         let dir = self.access("open directory", path, open_dir)?;
-        let is_locked = match calls::lock_directory(&dir) {
-            Ok(()) => true,
-            Err(error) if is_held(&error) => false,
+        let lock = match calls::lock_directory(&dir) {
+            Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
+            Err(error) if is_held(&error) => Err(locked_by(None, path)),
             Err(error) => return Err(Error::io("lock directory", path, error)),
         };
         let file = lock_file_of(path);
-        // The processes of a shared store compete for the lock of its private directory.
-        let is_for_segments = !path.ends_with(PRIVATE_DIR);
-        if is_for_segments
-            && !file.exists()
-            && let Err(error) = self.create_lock_file_if_needed(path, &dir, is_locked)
-        {
-            // The disk is read-only, full or failing, so the lock of the directory decides.
-            log::debug!("other users may be able to lock {}: {error}", path.display());
+        if lock.is_ok() {
+            if let Err(error) = self.exclude_other_users(path) {
+                log::warn!("other users may be able to lock {}: {error}", path.display());
+            }
+        } else if !file.exists() && self.is_exposed(path)? {
+            return self.lock_despite_other_user(path);
         }
-        let lock = is_locked.then(|| held_by(dir, calls::unlock_directory));
-        let lock = lock.ok_or_else(|| locked_by(None, path));
         if !file.exists() {
             return lock;
         }
@@ -160,46 +161,50 @@ impl OsDisk {
         }
     }
 
-    /// `dir` is the open directory `path`, and `is_locked` is true if the caller has its lock.
-    fn create_lock_file_if_needed(
-        &self,
-        path: &Path,
-        dir: &SystemFile,
-        is_locked: bool,
-    ) -> Result<()> {
-        let holder = Holder::of_store(self.rights.root());
-        let is_stranger = || self.rights.access(path, |_| Ok(!holder.has_rival(dir)?));
-        let is_needed = if is_locked {
-            self.rights.access(path, |_| holder.claim(dir)).map(|()| false)
-        } else {
-            is_stranger()
-        };
-        match is_needed {
-            Ok(false) => return Ok(()),
-            Ok(true) => {}
-            // Without extended attributes, the directory has a file for its label anyway.
-            Err(error) if calls::is_unsupported(&error) => return self.create_lock_file(path),
-            Err(error) => return Err(Error::io("name the holder of the lock", path, error)),
+    /// Makes an exposed directory private, or else gives it a lock file.
+    /// Requires: the caller has the lock of the directory.
+    fn exclude_other_users(&self, dir: &Path) -> Result<()> {
+        if self.is_exposed(dir)? {
+            self.restrict_if_unused(dir)?;
         }
-        self.create_lock_file(path)?;
-        // A store that had only just taken the lock may have looked for the file too early.
-        if !is_stranger().unwrap_or(false) {
-            self.remove(&lock_file_of(path))?;
-            return self.remove(&path.join(PRIVATE_DIR));
+        if self.is_exposed(dir)? {
+            self.make_dir(&dir.join(PRIVATE_DIR))?;
+            let mode = self.rights.mode();
+            let file = lock_file_of(dir);
+            self.access("create lock file", &file, |path| open_lock_file(path, mode))?;
         }
-        log::warn!(
-            "another program has locked a directory, so it now has a lock file, which RocketMQ 4.9 \
-             does not accept: {}",
-            lock_file_of(path).display()
-        );
         Ok(())
     }
 
-    fn create_lock_file(&self, dir: &Path) -> Result<()> {
+    /// Creates and locks the lock file of an exposed directory whose own lock is held.
+    fn lock_despite_other_user(&self, dir: &Path) -> Result<Lock> {
         let file = lock_file_of(dir);
-        let mode = self.rights.mode();
         self.make_dir(parent_of(&file))?;
-        self.access("create lock file", &file, |path| open_lock_file(path, mode)).map(drop)
+        let lock = self.lock_file(&file)?;
+        if self.rights.mode().is_exceeded_by(dir) {
+            return Ok(lock);
+        }
+        // The holder is a store after all, and may have looked for the file too early.
+        self.remove(&file)?;
+        self.remove(parent_of(&file))?;
+        Err(locked_by(None, dir))
+    }
+
+    /// Returns true if a directory without a label can be listed by users who may not access the
+    /// store. The log of a broker does not count, and neither does an empty directory to which all
+    /// users can write: no lock file would protect that.
+    fn is_exposed(&self, dir: &Path) -> Result<bool> {
+        let is_listable = self.rights.mode().is_exceeded_by(dir);
+        if !is_listable || dir.ends_with(PRIVATE_DIR) || self.label(dir)?.is_some() {
+            return Ok(false);
+        }
+        let is_segment = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
+        let mut entries = self.list(dir)?;
+        entries.retain(|entry| is_foreign(&entry.name));
+        if entries.is_empty() {
+            return Ok(!is_writable_by_all(dir));
+        }
+        Ok(entries.iter().any(|entry| !is_segment(&entry.name)))
     }
 }
 
@@ -223,11 +228,7 @@ impl Disk for OsDisk {
         let absolute = std::path::absolute(dir).map_err(failed("resolve path", dir))?;
         owner::follow(&absolute).map_err(failed("use directory", dir))?;
         try_out(self, dir)?;
-        if !dir.is_symlink() && self.is_unused(dir)? {
-            let mode = self.rights.mode();
-            self.access("set permissions", dir, |dir| mode.restrict(dir))?;
-        }
-        Ok(())
+        self.restrict_if_unused(dir)
     }
 
     // Metadata is read with the rights of the process: a canonical path names all directories above

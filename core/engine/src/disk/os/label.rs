@@ -2,20 +2,16 @@
 //! file. The attribute is preferred because RocketMQ 4.9 refuses a log directory that contains a
 //! directory.
 
-use std::ffi::CStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::calls;
-use super::lock::{HOLDER, lock_file_of};
+use super::lock::lock_file_of;
 use super::mode::Mode;
 use super::opening::{PRIVATE_DIR, open_dir, read};
 use super::paths::{make_dir, replace, sync_dir};
 use crate::disk::access::none_if_missing;
-
-/// The extended attribute that contains the label.
-const LABEL: &CStr = c"user.spanlog";
 
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")
@@ -23,7 +19,7 @@ fn file_of(dir: &Path) -> PathBuf {
 
 /// Returns the label, or `None` if there is none.
 pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
-    match calls::attribute(&*open_dir(dir)?, LABEL) {
+    match calls::label(&*open_dir(dir)?) {
         Ok(Some(label)) => return Ok(Some(label)),
         Err(error) if !calls::is_unsupported(&error) => return Err(error),
         Ok(None) | Err(_) => {}
@@ -33,7 +29,7 @@ pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Sets the label durably.
 pub fn set(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
-    match calls::set_attribute(&*open_dir(dir)?, LABEL, label) {
+    match calls::set_label(&*open_dir(dir)?, label) {
         Err(error) if calls::is_unsupported(&error) => set_in_file(dir, label, mode),
         outcome => outcome.and_then(|()| sync_dir(dir)),
     }
@@ -46,13 +42,11 @@ pub fn set_in_file(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
     replace(&path, label, mode)
 }
 
-/// Removes the label from both places, and with it what locking the directory has left.
+/// Removes the label from both places, and with it the lock file of the directory.
 pub fn remove(dir: &Path) -> io::Result<()> {
-    for name in [LABEL, HOLDER] {
-        match calls::remove_attribute(&*open_dir(dir)?, name) {
-            Err(error) if !calls::is_unsupported(&error) => return Err(error),
-            _ => {}
-        }
+    match calls::remove_label(&*open_dir(dir)?) {
+        Err(error) if !calls::is_unsupported(&error) => return Err(error),
+        _ => {}
     }
     for file in [file_of(dir), lock_file_of(dir)] {
         none_if_missing(fs::remove_file(file))?;

@@ -1,15 +1,14 @@
 //! Locks on files and directories.
 //!
-//! Any user who has ever been able to open a directory can lock it, but only those who can write to
-//! it can set an extended attribute. A store that locks a segment directory therefore names itself
-//! in one. If the lock is held and the attribute names no other store, the directory gets a lock
-//! file, which decides from then on. It has none otherwise, because RocketMQ 4.9 refuses a log
-//! directory that contains anything but segments.
+//! Any user who can list a directory can lock it. A new segment directory is therefore made private
+//! as soon as it is locked. If that is impossible, or if it is already locked, it gets a lock file,
+//! which then decides. No store relies on the lock of a new directory that others can list, so one
+//! that finds it held need not know by whom. Other directories have no lock file, because RocketMQ
+//! 4.9 refuses a log directory that contains anything but segments.
 
-use std::ffi::CStr;
 use std::fs::{File as SystemFile, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::calls;
@@ -21,41 +20,6 @@ use crate::error::{Error, ErrorKind};
 
 /// The content of RocketMQ's lock file.
 const LOCK_TEXT: &[u8] = b"lock";
-
-/// The extended attribute that names the store which last locked a segment directory.
-pub const HOLDER: &CStr = c"user.spanlog.holder";
-
-/// The value of [`HOLDER`] for a store whose root is not known.
-const UNKNOWN_HOLDER: &str = "unknown";
-
-/// The name of a store in [`HOLDER`]: the device and the inode of the lock file in its root. No two
-/// open stores have the same one, not even copies that containers see at the same path.
-#[derive(Debug)]
-pub struct Holder(Option<String>);
-
-impl Holder {
-    /// Requires: the caller has the lock of `root`.
-    pub fn of_store(root: Option<&Path>) -> Self {
-        let file = root.and_then(|root| root.join("lock").metadata().ok());
-        Self(file.map(|file| format!("{} {}", file.dev(), file.ino())))
-    }
-
-    /// Names this store in a directory that it has locked. Usually that needs no write, which would
-    /// wait for a frozen disk.
-    pub fn claim(&self, dir: &SystemFile) -> io::Result<()> {
-        let name = self.0.as_deref().unwrap_or(UNKNOWN_HOLDER).as_bytes();
-        if calls::attribute(dir, HOLDER)?.as_deref() == Some(name) {
-            return Ok(());
-        }
-        calls::set_attribute(dir, HOLDER, name)
-    }
-
-    /// Returns true if whoever has the lock of a directory may be another store.
-    pub fn has_rival(&self, dir: &SystemFile) -> io::Result<bool> {
-        let Some(name) = &self.0 else { return Ok(true) };
-        Ok(calls::attribute(dir, HOLDER)?.is_some_and(|found| found != name.as_bytes()))
-    }
-}
 
 /// Returns the path of the lock file that a directory may have.
 pub fn lock_file_of(dir: &Path) -> PathBuf {

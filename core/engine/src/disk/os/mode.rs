@@ -28,6 +28,8 @@ const DEFAULT_ACL: &str = "system.posix_acl_default";
 const USER: u32 = 0o700;
 const GROUP: u32 = 0o070;
 const OTHERS: u32 = 0o007;
+pub const OTHERS_READ: u32 = 0o004;
+const OTHERS_WRITE: u32 = 0o002;
 const READ_WRITE: u32 = 0o666;
 
 /// The permissions of new files and directories.
@@ -157,12 +159,21 @@ impl Mode {
         Ok(())
     }
 
+    /// Returns true if users who may not access the store can list or change a directory.
+    pub fn is_exceeded_by(self, dir: &Path) -> bool {
+        fs::metadata(dir).is_ok_and(|found| self.excess(found.mode()) != 0)
+    }
+
+    fn excess(self, bits: u32) -> u32 {
+        bits & READ_WRITE & !self.dir_bits()
+    }
+
     /// Keeps the users who may not access the store from changing an existing directory, and from
     /// opening it, which would let them take its lock. They can still pass through it.
     pub fn restrict(self, dir: &Path) -> io::Result<()> {
         let dir = open_dir(dir)?;
         let before = dir.metadata()?.mode();
-        let excess = before & READ_WRITE & !self.dir_bits();
+        let excess = self.excess(before);
         if excess != 0 && before & STICKY == 0 {
             // The directory of another user stays as that user wants it.
             let _ = dir.set_permissions(Permissions::from_mode(before & !excess));
@@ -202,6 +213,11 @@ impl Mode {
         }
         (bits != found.mode() & 0o7777).then(|| Permissions::from_mode(bits))
     }
+}
+
+/// Returns true if any user can create files in a directory.
+pub fn is_writable_by_all(dir: &Path) -> bool {
+    fs::metadata(dir).is_ok_and(|found| found.mode() & OTHERS_WRITE != 0)
 }
 
 /// Reduces the permissions of the group to those of all users.

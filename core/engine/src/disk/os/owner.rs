@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::calls::effective_user;
 use super::fork::CloseOnFork;
-use super::mode::{Mode, STICKY};
+use super::mode::{Mode, OTHERS_READ, STICKY};
 use super::opening::PRIVATE_DIR;
 use super::system::OPEN_INERT;
 
@@ -75,6 +75,11 @@ impl Destination {
         }
         fchown(&*dir, Some(owner.user), Some(owner.group))?;
         mode.apply(&dir)?;
+        if self.missing.is_empty() && found.mode() & OTHERS_READ != 0 {
+            // Another user may have locked it. The store makes it private once it has dealt with
+            // that: see `lock.rs`.
+            dir.set_permissions(Permissions::from_mode(dir.metadata()?.mode() | OTHERS_READ))?;
+        }
         dir.sync_all()
     }
 }

@@ -57,11 +57,6 @@ impl Rights {
         Ok(Self { root: Some(absolute), delegation })
     }
 
-    /// Returns the absolute path of the store's root, if these are the rights of a store.
-    pub fn root(&self) -> Option<&Path> {
-        self.root.as_deref()
-    }
-
     /// Returns the permissions for new files. An operator can change them at any time.
     pub fn mode(&self) -> Mode {
         self.root.as_deref().map_or(Mode::Umask, Mode::of_store)

@@ -222,5 +222,8 @@ impl CursorOptions {
 
 /// Rounds up, so that a short time does not become 0. `u64::MAX` stands for no limit.
 fn saved_ms(duration: Duration) -> u64 {
-    duration.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
+    // No division of 128 bits: the compiler also runs it for an absent option, which valgrind
+    // reports in the programs of users.
+    let fraction_ms = duration.subsec_nanos().div_ceil(1_000_000);
+    duration.as_secs().saturating_mul(1000).saturating_add(fraction_ms.into())
 }

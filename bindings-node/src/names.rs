@@ -2,7 +2,7 @@
 //! case.
 
 use spanlog::config::OptionChange;
-use spanlog::{Options, QueueOptions};
+use spanlog::{Options, QueueOptions, internal};
 
 /// The other names that messages of the core mention, with their spelling in JavaScript.
 const OTHER_NAMES: [(&str, &str); 10] = [
@@ -33,24 +33,9 @@ pub fn camel(name: &str) -> String {
     words.next().unwrap_or_default().to_owned() + &words.map(capitalized).collect::<String>()
 }
 
-/// Spells the options in a message of the core as JavaScript accepts them. What comes from the user
-/// stays as it is: quoted values, names of topics and cursors, and all from the first path on.
+/// Spells the options in a message of the core as JavaScript accepts them.
 pub fn respell_options(message: &str) -> String {
-    let (text, path) = message.split_at(message.find(" /").unwrap_or(message.len()));
-    let mut words = Vec::new();
-    let mut is_quoted = false;
-    let mut previous = "";
-    for word in text.split(' ') {
-        let name = word.trim_matches(['(', ')', '`', ',', ':', ';']);
-        let is_from_user = is_quoted || ["topic", "cursor", "reader"].contains(&previous);
-        words.push(match javascript_name(name) {
-            Some(spelled) if !is_from_user => word.replace(name, &spelled),
-            _ => word.to_owned(),
-        });
-        is_quoted ^= word.matches('"').count() % 2 == 1;
-        previous = word;
-    }
-    words.join(" ") + path
+    internal::respell_options(message, javascript_name)
 }
 
 /// Returns the changes of options with their names in JavaScript.

@@ -12,6 +12,7 @@ use serde_json::json;
 use spanlog::{Error, ErrorKind};
 
 use crate::escape::{json_text, visible};
+use crate::spelling::with_flags;
 
 /// The result of an operation of the command.
 pub type Outcome<T> = Result<T, Failure>;
@@ -232,7 +233,8 @@ impl Failure {
 
     fn to_text(&self, is_queue: bool) -> String {
         let red = Style::new().bold().fg_color(Some(AnsiColor::Red.into()));
-        let mut text = format!("{red}error:{red:#} {}", visible(&self.to_string()));
+        let spelled = Self { message: with_flags(&self.message), ..self.clone() };
+        let mut text = format!("{red}error:{red:#} {}", visible(&spelled.to_string()));
         if let Some(hint) = self.cause.hint(is_queue).filter(|_| self.has_hint) {
             text += &format!("\n  hint: {hint}");
         }

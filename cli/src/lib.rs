@@ -47,6 +47,7 @@ mod repair;
 mod replication;
 mod rocketmq;
 mod serve;
+mod spelling;
 mod state;
 mod status;
 mod table;

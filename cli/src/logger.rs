@@ -8,6 +8,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 use serde_json::json;
 
 use crate::escape::{json_text, visible};
+use crate::spelling::with_flags;
 
 #[derive(Debug)]
 struct StderrLog {
@@ -61,7 +62,8 @@ impl Log for StderrLog {
             json_text(&json!({"log": {"level": level, "message": record.args().to_string()}}))
         } else {
             let style = style(record.level());
-            format!("{style}{level}:{style:#} {}", visible(&record.args().to_string()))
+            let message = with_flags(&record.args().to_string());
+            format!("{style}{level}:{style:#} {}", visible(&message))
         };
         // Standard error may be closed.
         let _ = writeln!(anstream::stderr(), "{text}");

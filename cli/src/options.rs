@@ -9,8 +9,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use spanlog::config::{OptionInfo, OptionKind, OptionScope};
 use spanlog::{Options, QueueOptions, Result};
 
-/// Options that have no flag, because each command sets them itself.
-const WITHOUT_FLAG: [&str; 3] = ["create", "background", "deliver"];
+use crate::spelling::{WITHOUT_FLAG, with_flags};
 
 /// The options of one opening that every command has.
 const OF_ALL: [&str; 3] = ["on_damage", "allow_offline", "adopt"];
@@ -173,7 +172,10 @@ fn flags<T: Configure, F: Flags>() -> impl Iterator<Item = &'static OptionInfo> 
 
 /// Returns the flag of an option.
 fn flag<T: Configure, F: Flags>(option: &'static OptionInfo) -> Arg {
-    let parse = |text: &str| T::default().set(option.name, text).map(|()| text.to_owned());
+    let parse = |text: &str| match T::default().set(option.name, text) {
+        Ok(()) => Ok(text.to_owned()),
+        Err(error) => Err(with_flags(&error.to_string())),
+    };
     let range = option.range.map_or(String::new(), |[low, high]| format!("; {low} to {high}"));
     // An option that `config` does not get stays as it is.
     let default = if F::HAS_DEFAULTS || !option.scope.is_saved() { "default" } else { "initially" };

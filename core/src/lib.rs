@@ -108,6 +108,7 @@ mod options;
 mod queue;
 mod replication;
 mod sharing;
+mod spelling;
 mod store;
 mod timer;
 mod verify;

@@ -35,6 +35,8 @@ mod failure;
 mod lines;
 #[path = "../../cli/src/properties.rs"]
 mod properties;
+#[path = "../../cli/src/spelling.rs"]
+mod spelling;
 
 /// Parses a record, at position 0 and at the position that it contains.
 pub fn record(data: &[u8]) {

@@ -3,6 +3,7 @@
 use std::path::{self, Path, PathBuf};
 
 use spanlog::config::Role;
+use spanlog::disk::{Disk, EntryKind, OsDisk};
 use spanlog::report::DirectoryReport;
 use spanlog::{Options, Store};
 
@@ -81,6 +82,27 @@ pub fn mismatches(store: &Store, directories: &[DirectoryReport], conf: &Conf) -
         }
     }
     reasons
+}
+
+/// Returns the reasons why a broker would not load the directories of the log. It takes each file
+/// there for a segment, and RocketMQ 4.9 does so with subdirectories too.
+pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
+    let disk = OsDisk::for_store(store.root())?;
+    let segment_size = store.options().segment_size;
+    let mut reasons = Vec::new();
+    for dir in conf.searched.iter().filter(|dir| dir.is_dir()) {
+        for entry in disk.list(dir)? {
+            let path = dir.join(&entry.name);
+            let shown = path.display();
+            let is_number = entry.name.bytes().all(|byte| byte.is_ascii_digit());
+            if path.is_dir() {
+                log::warn!("only RocketMQ 5 can load the store, unless you move away {shown}");
+            } else if !is_number || (entry.kind == EntryKind::File && entry.len != segment_size) {
+                reasons.push(format!("{shown} is not a segment"));
+            }
+        }
+    }
+    Ok(reasons)
 }
 
 /// Returns the reasons why a broker or its clients would refuse topics of the store.

@@ -82,6 +82,7 @@ fn check(store: &Store, conf: Option<Conf>) -> Outcome<Vec<Setting>> {
     let printed = || Conf::parse(settings::to_text(&settings).as_bytes(), Path::new("broker.conf"));
     let conf = conf.map_or_else(printed, Ok)?;
     let mut reasons = settings::mismatches(store, &directories, &conf);
+    reasons.extend(settings::refused_files(store, &conf)?);
     reasons.extend(settings::refused_topics(store)?);
     if reasons.is_empty() {
         return Ok(settings);

@@ -149,6 +149,19 @@ fn names_that_a_broker_refuses_are_reported() {
 }
 
 #[test]
+fn other_entries_in_the_directories_of_the_log_are_reported() {
+    let cli = Cli::filled(3);
+    fs::create_dir(cli.path("a/.spanlog")).unwrap();
+    fs::write(cli.path("a/.spanlog/lock"), "").unwrap();
+    let output = cli.run("rocketmq hand-over");
+    assert!(output.text_with_warnings().contains("storePathCommitLog"));
+    assert!(output.stderr.contains("only RocketMQ 5") && output.stderr.contains("a/.spanlog"));
+    fs::write(cli.path("b/notes.txt"), "").unwrap();
+    let output = cli.run("rocketmq hand-over");
+    assert!(output.code == 3 && output.stderr.contains("notes.txt is not a segment"), "{output:?}");
+}
+
+#[test]
 fn open_and_damaged_stores_are_refused() {
     let cli = Cli::filled(3000);
     let store = Store::open(cli.path("store"), Options::new()).unwrap();

@@ -32,6 +32,34 @@ fn init_saves_options_and_config_changes_only_the_given_ones() {
 }
 
 #[test]
+fn force_above_refuse_gets_a_warning_in_the_process_that_gave_it() {
+    let cli = Cli::new();
+    let warns = |line: &str| {
+        let output = cli.run(line);
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stderr.contains("is above refuse")
+    };
+    assert!(warns("init --directory @/a --thresholds force:95%"));
+    assert!(warns("queue init --root @/queue --thresholds refuse:80%"));
+    let _owner = Store::open(cli.path("store"), Options::new()).unwrap();
+    assert!(!warns("append --topic t tea"));
+    assert!(!warns("config --thresholds refuse:95%"));
+    assert!(warns("config --directory @/a=force:1KiB"), "free space counts as its ratio");
+    assert!(!warns("config --directory @/a=inherit"));
+    assert!(warns("config --thresholds refuse:94%"));
+}
+
+#[test]
+fn errors_name_options_as_flags_except_in_json() {
+    let cli = Cli::new();
+    cli.run("init --max-body 1KiB").text();
+    let append = format!("append --topic t {}", "x".repeat(2000));
+    assert!(cli.run(&append).stderr.contains("raise the option --max-body"));
+    assert!(cli.run(&format!("{append} --json")).stderr.contains("raise the option max_body"));
+    assert!(!cli.run("config --max-body many").stderr.contains("max_body"));
+}
+
+#[test]
 fn other_commands_cannot_change_saved_options() {
     let cli = Cli::filled(2000);
     let refused = cli.run("append --topic t --retention 1s tea");

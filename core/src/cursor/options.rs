@@ -208,7 +208,7 @@ impl CursorOptions {
             ("max_attempts", self.max_attempts == Some(0)),
         ];
         if let Some((name, _)) = zeros.into_iter().find(|&(_, is_zero)| is_zero) {
-            let text = format!("{name} is 0: it must be positive");
+            let text = format!("option {name} is 0: it must be positive");
             return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
         }
         Ok(())

@@ -126,18 +126,19 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
 
 /// Checks the options and returns the canonical path of the root. Creates it if necessary.
 pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
+    let not_found = || Error::new(ErrorKind::Invalid, "the queue does not exist").at(root);
     let (registry, _) = read_saved(disk, root, &mut options.clone())?;
     refuse_segment_directory(disk, root)?;
     // Check before locking, which would create a lock file where there is no queue.
     if !options.create && disk.stat(&root.join(PRIVATE_DIR))?.is_none() {
-        return Err(Error::new(ErrorKind::Invalid, "the queue does not exist").at(root));
+        return Err(not_found());
     }
     if registry.is_none() && options.create {
         // Invalid options must not create anything.
         options.validate()?;
-        create_root(disk, root, &options.directories)?;
+        create_root(disk, root, &options.directories, true)?;
     }
-    let stat = disk.stat(root)?.expect("created above if missing");
+    let stat = disk.stat(root)?.ok_or_else(not_found)?;
     if !options.read_only {
         claim_links(disk, &stat.canonical, false)?;
     }

@@ -455,6 +455,30 @@ fn opening_with_a_mistyped_root_or_invalid_options_creates_nothing() {
 }
 
 #[test]
+fn refused_new_directories_are_not_left_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    std::fs::write(path("file"), "").unwrap();
+    let root = path("new/log");
+    for refused in ["x/a", "x/a/inside", "x", "x/../x/a", "new/log", "new/log/index", "file/a"] {
+        let list = [path("x/a"), path("b"), path(refused)].map(DirectoryOptions::new);
+        for is_shared in [false, true] {
+            let mut options = Options::new().shared(is_shared);
+            options.directories = list.to_vec();
+            Store::open(&root, options).unwrap_err();
+            let mut options = QueueOptions::new().shared(is_shared);
+            options.directories = list.to_vec();
+            Queue::open(&root, options).unwrap_err();
+            assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "{refused}");
+        }
+    }
+    let store = Store::open(&root, Options::new().directory(path("b"))).unwrap();
+    let error = store.add_directory(&path("b/inside/deep").into()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Invalid);
+    assert!(!path("b/inside").exists());
+}
+
+#[test]
 fn root_on_a_new_disk_adopts_the_directories_without_the_option_create() {
     let disk = filled(options());
     disk.lose(Path::new("/store"));

@@ -192,6 +192,21 @@ fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_ou
 }
 
 #[test]
+fn a_denied_directory_leaves_no_store_behind() {
+    let Some(machine) = Machine::new() else { return };
+    let denied = machine.create_dir("disk", ROOT, 0, 0o755);
+    let home = machine.create_dir("service", SERVICE, STAFF, 0o755);
+    run_as(SERVICE, 0, || {
+        for dir in [denied.clone(), denied.join("log")] {
+            let options = options().directory(home.join("first")).directory(dir);
+            let error = Store::open(home.join("store"), options).unwrap_err();
+            assert_eq!(error.raw_os_error(), Some(libc::EACCES), "{error}");
+        }
+    });
+    assert!(below(&home).is_empty() && below(&denied).is_empty());
+}
+
+#[test]
 fn two_new_stores_cannot_both_lock_an_empty_directory() {
     let Some(machine) = Machine::new() else { return };
     let lock = |root, dir: &Path| OsDisk::for_store(machine.path(root)).unwrap().lock(dir);

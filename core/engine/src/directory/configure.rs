@@ -19,26 +19,32 @@ use crate::options::{
     DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
     option_of_key, split_parts,
 };
-use crate::retention::Directory;
+use crate::retention::{Directory, Usage};
 
 /// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
 /// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
 const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
 
-/// The result of applying the options of a client of a shared store or queue.
+/// The result of applying options. A client of a shared store or queue gets it from the owner, so
+/// that the warnings appear in the process that gave the options.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Joined {
+pub struct Configured {
     changes: Vec<OptionChange>,
     warnings: Vec<String>,
 }
 
-impl Joined {
-    /// Logs what opening the files would have logged.
-    pub fn log(&self) {
-        log_opening(&self.changes);
+impl Configured {
+    /// Logs the warnings, and returns the changes.
+    pub fn warn(self) -> Vec<OptionChange> {
         for warning in &self.warnings {
             log::warn!("{warning}");
         }
+        self.changes
+    }
+
+    /// Logs what opening the files would have logged.
+    pub fn log_opening(self) {
+        log_opening(&self.warn());
     }
 }
 
@@ -130,7 +136,7 @@ impl Directories {
         &self,
         given: &T,
         configure: impl FnOnce(&T, Origin) -> Result<Vec<OptionChange>>,
-    ) -> Result<Joined> {
+    ) -> Result<Configured> {
         let policy = self.policy_file.lock().current.clone();
         let settings = policy.without_repeated(given).given_settings(OptionScope::is_saved);
         let mut new = T::from_settings(&settings)?;
@@ -150,7 +156,13 @@ impl Directories {
             }
             Ok(())
         })?;
-        Ok(Joined { changes, warnings: self.describe_ignored(given) })
+        Ok(Configured { changes, warnings: self.describe_ignored(given) })
+    }
+
+    /// Returns the `changes` that an operator has made with the options `given`, and the warnings
+    /// about them.
+    pub fn configured<T: Table>(&self, given: &T, changes: Vec<OptionChange>) -> Configured {
+        Configured { changes, warnings: self.describe_early_force(given).into_iter().collect() }
     }
 
     /// Returns who has given which values for the saved options.
@@ -253,7 +265,37 @@ impl Directories {
             }
         }
         let advice = "`configure`, `spanlog config` and `spanlog disks` change what is saved";
-        texts.iter().map(|text| format!("ignoring {text} ({advice})")).collect()
+        let ignored = texts.iter().map(|text| format!("ignoring {text} ({advice})"));
+        ignored.chain(self.describe_early_force(given)).collect()
+    }
+
+    /// Returns a warning if `given` has thresholds, and `force` is now above `refuse`. That includes
+    /// its effects, so messages may be deleted earlier than `force` says.
+    fn describe_early_force<T: Table>(&self, given: &T) -> Option<String> {
+        let settings = given.given_settings(OptionScope::is_saved);
+        let of_store = settings.iter().any(|(name, _)| name == "thresholds");
+        let of_directory = given.directory_list().iter().any(|one| one.thresholds.is_some());
+        if !of_store && !of_directory {
+            return None;
+        }
+        let policy = self.policy();
+        let mut limits = Vec::new();
+        if let Some(capacity) = Usage::new(0, policy.capacity) {
+            limits.push((policy.thresholds.with_ratios(capacity), self.root.clone()));
+        }
+        for directory in self.registry().directories {
+            if directory.has_writing_role() && directory.usage.is_some() {
+                limits.push((directory.disk_thresholds(), directory.path));
+            }
+        }
+        let (thresholds, path) = limits.iter().find(|(found, _)| found.force > found.refuse)?;
+        Some(format!(
+            "the threshold force ({:.1}%) is above refuse ({:.1}%), and takes effect there \
+             already: {}",
+            thresholds.force * 100.0,
+            thresholds.refuse * 100.0,
+            path.display()
+        ))
     }
 
     /// Returns the saved options with the values that are given in `changes`. `in_force` supplies

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::sync::{Mutex, RwLock};
+use crate::directory::create::undo_on_error;
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
@@ -169,7 +170,9 @@ impl Directories {
             registry => registry,
         };
         let create = options.create && !options.read_only;
-        let mut found = resolve(disk.as_ref(), root, &requested, registry.as_ref(), create)?;
+        let paths: Vec<_> = requested.iter().map(|directory| directory.path.as_path()).collect();
+        let find = || resolve(disk.as_ref(), root, &requested, registry.as_ref(), create);
+        let mut found = if create { undo_on_error(disk.as_ref(), &paths, find) } else { find() }?;
         assert!(requested.len() <= found.len(), "the requested directories come first");
         for directory in &mut found {
             directory.thresholds = options.thresholds;

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::directory::ownership::is_labeled_for;
 use crate::directory::policy::{Policy, policy_path};
 use crate::directory::registry::parse_label;
-use crate::directory::resolve::{find_path, inspect, is_to_be_created, resolve};
-use crate::directory::root::{holds_segments, registry_path};
+use crate::directory::resolve::{find_path, inspect};
+use crate::directory::root::holds_segments;
 use crate::directory::{Registry, split_lists};
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
@@ -36,27 +36,6 @@ pub fn select_given(
         selected.extend(selection.select(directory)?);
     }
     Ok(selected)
-}
-
-/// Creates the root of a new store or queue, unless one of the `given` directories shows that it
-/// cannot be opened. A mistyped root then leaves nothing behind, neither itself nor a lock file.
-///
-/// # Errors
-/// Those of [`resolve`], or any error of the disk.
-pub fn create_root(disk: &dyn Disk, root: &Path, given: &[DirectoryOptions]) -> Result<()> {
-    let mut existing = Vec::new();
-    for directory in split_lists(disk, given, None)? {
-        if !is_to_be_created(disk, &directory)? {
-            existing.push(directory);
-        }
-    }
-    if let Err(error) = resolve(disk, root, &existing, None, false) {
-        // Otherwise another process is creating the store, and has labeled the directories.
-        if disk.stat(&registry_path(root))?.is_none() {
-            return Err(error);
-        }
-    }
-    disk.make_dir(root)
 }
 
 /// Returns true if the caller has named `dir`, a canonical path, and so vouches for it.

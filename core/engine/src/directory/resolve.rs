@@ -49,7 +49,7 @@ pub fn resolve(
 
 /// Returns true if a new directory does not exist yet. One that only supplies segments is never
 /// created: its path is mistyped.
-pub(super) fn is_to_be_created(disk: &dyn Disk, new: &DirectoryOptions) -> Result<bool> {
+fn is_to_be_created(disk: &dyn Disk, new: &DirectoryOptions) -> Result<bool> {
     Ok(new.role != Some(Role::Retiring) && disk.stat(&new.path)?.is_none())
 }
 

@@ -96,10 +96,11 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Path
             return Err(not_found());
         }
         if !options.read_only {
-            create_root(disk, root, if options.adopt { &[] } else { &options.directories })?;
+            let given = if options.adopt { &[][..] } else { &options.directories };
+            create_root(disk, root, given, options.create)?;
         }
     }
-    let stat = disk.stat(root)?.expect("it exists or was created above");
+    let stat = disk.stat(root)?.ok_or_else(not_found)?;
     if !options.read_only {
         claim_links(disk, &stat.canonical, options.adopt)?;
     }

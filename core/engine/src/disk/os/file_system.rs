@@ -9,7 +9,8 @@ use std::sync::Arc;
 use super::file::OsFile;
 use super::fork::ForkDelay;
 use super::lock::{
-    held_by, initialize_lock_file, is_held, lock_file_of, locked_by, open_lock_file,
+    directory_locked, held_by, initialize_lock_file, is_held, lock_file_of, locked_by,
+    open_lock_file,
 };
 use super::mode::{Mode, is_writable_by_all};
 use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
@@ -136,7 +137,7 @@ impl OsDisk {
         let dir = self.access("open directory", path, open_dir)?;
         let lock = match calls::lock_directory(&dir) {
             Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
-            Err(error) if is_held(&error) => Err(locked_by(None, path)),
+            Err(error) if is_held(&error) => Err(directory_locked(path)),
             Err(error) => return Err(Error::io("lock directory", path, error)),
         };
         let file = lock_file_of(path);
@@ -187,7 +188,7 @@ impl OsDisk {
         // The holder is a store after all, and may have looked for the file too early.
         self.remove(&file)?;
         self.remove(parent_of(&file))?;
-        Err(locked_by(None, dir))
+        Err(directory_locked(dir))
     }
 
     /// Returns true if a directory without a label can be listed by users who may not access the

@@ -41,6 +41,12 @@ pub fn locked_by(pid: Option<u32>, path: &Path) -> Error {
     Error::new(ErrorKind::Locked, message).at(path)
 }
 
+/// Returns the error for a directory whose lock is held. The holder need not be a store.
+pub fn directory_locked(dir: &Path) -> Error {
+    let text = "the directory is locked, by another store or program (`fuser` names the process)";
+    Error::new(ErrorKind::Locked, text).at(dir)
+}
+
 pub fn open_lock_file(path: &Path, mode: Mode) -> io::Result<CloseOnFork<SystemFile>> {
     match mode.create_file(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {

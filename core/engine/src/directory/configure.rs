@@ -269,8 +269,8 @@ impl Directories {
         ignored.chain(self.describe_early_force(given)).collect()
     }
 
-    /// Returns a warning if `given` has thresholds, and `force` is now above `refuse`. That includes
-    /// its effects, so messages may be deleted earlier than `force` says.
+    /// Returns a warning if `given` has thresholds, and `force` is now above `refuse`. That
+    /// includes its effects, so messages may be deleted earlier than `force` says.
     fn describe_early_force<T: Table>(&self, given: &T) -> Option<String> {
         let settings = given.given_settings(OptionScope::is_saved);
         let of_store = settings.iter().any(|(name, _)| name == "thresholds");
@@ -278,6 +278,8 @@ impl Directories {
         if !of_store && !of_directory {
             return None;
         }
+        // Thresholds in free bytes depend on the sizes of the disks.
+        self.probe();
         let policy = self.policy();
         let mut limits = Vec::new();
         if let Some(capacity) = Usage::new(0, policy.capacity) {

@@ -45,10 +45,10 @@ impl From<PyThresholds> for Thresholds {
 
 /// A directory: any object with the attributes of `spanlog.Directory`.
 #[derive(FromPyObject)]
-struct PyDirectory {
+struct PyDirectory<'py> {
     path: PathBuf,
     role: Option<String>,
-    thresholds: Option<PyThresholds>,
+    thresholds: Option<Bound<'py, PyAny>>,
 }
 
 /// Converts the argument `name`, a path or a `spanlog.Directory`.
@@ -56,13 +56,16 @@ pub fn directory(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Dire
     if let Ok(path) = object.extract::<PathBuf>() {
         return Ok(DirectoryOptions::new(path));
     }
-    let directory: PyDirectory = object
+    let directory: PyDirectory<'_> = object
         .extract()
         .map_err(|error| argument_error(name, "a path or a spanlog.Directory", object, error))?;
     let role = directory.role.map(|role| parse_choice::<Role>(&role)).transpose()?;
     let mut options = DirectoryOptions::new(directory.path);
     options.role = role;
-    options.thresholds = directory.thresholds.map(Into::into);
+    if let Some(value) = directory.thresholds {
+        let invalid = |error| argument_error("thresholds", "a spanlog.Thresholds", &value, error);
+        options.thresholds = Some(value.extract::<PyThresholds>().map_err(invalid)?.into());
+    }
     Ok(options)
 }
 

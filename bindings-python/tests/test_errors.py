@@ -211,6 +211,8 @@ def test_type_error_names_the_list_item(store: spanlog.Store, root: Path) -> Non
     with pytest.raises(TypeError) as caught:
         spanlog.Store(root, directories=["disk", 5])  # type: ignore[list-item]
     assert str(caught.value) == "directories[1] is 5: it must be a path or a spanlog.Directory"
+    with pytest.raises(TypeError, match="thresholds is 5: it must be a spanlog"):
+        store.add_directory(spanlog.Directory("disk", thresholds=5))  # type: ignore[arg-type]
     assert store.watermarks().appended == 0
 
 

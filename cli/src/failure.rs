@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::fmt;
 use std::io::{self, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use anstyle::{AnsiColor, Style};
@@ -134,8 +134,10 @@ impl Cause {
 pub struct Failure {
     /// Determines the exit code.
     pub cause: Cause,
+    /// What the command was doing, as a prefix of the message. It can have names of the user.
+    context: Box<str>,
     message: String,
-    path: Option<PathBuf>,
+    path: Option<Box<Path>>,
     offset: Option<u64>,
     limit: Option<u64>,
     range: Option<Range<u64>>,
@@ -145,7 +147,16 @@ pub struct Failure {
 impl Failure {
     fn new(cause: Cause, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { cause, message, path: None, offset: None, limit: None, range: None, has_hint: true }
+        Self {
+            cause,
+            context: Box::default(),
+            message,
+            path: None,
+            offset: None,
+            limit: None,
+            range: None,
+            has_hint: true,
+        }
     }
 
     /// Creates an error for an invalid command line.
@@ -156,7 +167,7 @@ impl Failure {
     /// Creates an error for a failed operation on a file outside the store.
     pub fn file(operation: &str, path: &Path, error: &io::Error) -> Self {
         let failure = Self::new(Cause::Other, format!("cannot {operation}: {error}"));
-        Self { path: Some(path.to_owned()), ..failure }
+        Self { path: Some(path.into()), ..failure }
     }
 
     /// Creates an error for a failed operation outside the store.
@@ -203,7 +214,7 @@ impl Failure {
 
     /// Prefixes the message with the context `what`.
     pub fn during(mut self, what: impl fmt::Display) -> Self {
-        self.message = format!("{what}: {}", self.message);
+        self.context = format!("{what}: {}", self.context).into();
         self
     }
 
@@ -223,7 +234,7 @@ impl Failure {
             self.range.as_ref().map(|range| json!({"start": range.start, "end": range.end}));
         json!({"error": {
             "kind": self.cause.name(),
-            "message": self.message,
+            "message": format!("{}{}", self.context, self.message),
             "path": self.path.as_ref().map(|path| path.to_string_lossy()),
             "offset": self.offset,
             "limit": self.limit,
@@ -247,7 +258,7 @@ impl fmt::Display for Failure {
         if let Cause::Store(kind) = self.cause {
             write!(f, "{kind}: ")?;
         }
-        f.write_str(&self.message)?;
+        write!(f, "{}{}", self.context, self.message)?;
         if let Some(path) = &self.path {
             write!(f, ": {}", path.display())?;
         }
@@ -272,8 +283,9 @@ impl From<Error> for Failure {
         };
         Self {
             cause: Cause::Store(error.kind()),
+            context: Box::default(),
             message,
-            path: error.path().map(Path::to_owned),
+            path: error.path().map(Box::from),
             offset: error.offset(),
             limit: error.limit(),
             range: error.range(),

@@ -160,7 +160,9 @@ fn rollback(args: &DecisionArgs, apply: Apply, output: &mut Output) -> Outcome<(
     if apply.is_given {
         store.rollback(id)?;
     } else if store.transactions(Duration::ZERO, usize::MAX)?.iter().all(|row| row.id != *id) {
-        return Err(Error::new(ErrorKind::Invalid, format!("transaction {id} is not open")).into());
+        return Err(
+            Error::new(ErrorKind::Invalid, format!("transaction {id:?} is not open")).into()
+        );
     }
     store.close()?;
     let text = format!("{} transaction {id}", apply.tense("would roll back", "rolled back"));

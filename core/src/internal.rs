@@ -7,6 +7,7 @@ pub use spanlog_engine::disk::{
     unit_of_time, wait_readable, without_signals,
 };
 pub use spanlog_engine::options::Options as EngineOptions;
+pub use spanlog_engine::segment::name::parse_segment_name;
 pub use spanlog_engine::{record, retention};
 
 pub use crate::handle::{PerProcess, read_next};

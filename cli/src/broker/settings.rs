@@ -3,7 +3,8 @@
 use std::path::{self, Path, PathBuf};
 
 use spanlog::config::Role;
-use spanlog::disk::{Disk, EntryKind, OsDisk};
+use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::parse_segment_name;
 use spanlog::report::DirectoryReport;
 use spanlog::{Options, Store};
 
@@ -84,8 +85,8 @@ pub fn mismatches(store: &Store, directories: &[DirectoryReport], conf: &Conf) -
     reasons
 }
 
-/// Returns the reasons why a broker would not load the directories of the log. It takes each file
-/// there for a segment, and RocketMQ 4.9 does so with subdirectories too.
+/// Returns the reasons why a broker would not load the directories of the log: it takes each file
+/// there for a segment. Warns of subdirectories, which only RocketMQ 4.9 refuses.
 pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
     let disk = OsDisk::for_store(store.root())?;
     let segment_size = store.options().segment_size;
@@ -94,10 +95,10 @@ pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
         for entry in disk.list(dir)? {
             let path = dir.join(&entry.name);
             let shown = path.display();
-            let is_number = entry.name.bytes().all(|byte| byte.is_ascii_digit());
+            let len = disk.stat(&path)?.map(|stat| stat.len);
             if path.is_dir() {
-                log::warn!("only RocketMQ 5 can load the store, unless you move away {shown}");
-            } else if !is_number || (entry.kind == EntryKind::File && entry.len != segment_size) {
+                log::warn!("only RocketMQ 5 can load the store, unless you move {shown} elsewhere");
+            } else if parse_segment_name(&entry.name).is_none() || len != Some(segment_size) {
                 reasons.push(format!("{shown} is not a segment"));
             }
         }

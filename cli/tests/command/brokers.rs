@@ -156,9 +156,9 @@ fn other_entries_in_the_directories_of_the_log_are_reported() {
     let output = cli.run("rocketmq hand-over");
     assert!(output.text_with_warnings().contains("storePathCommitLog"));
     assert!(output.stderr.contains("only RocketMQ 5") && output.stderr.contains("a/.spanlog"));
-    fs::write(cli.path("b/notes.txt"), "").unwrap();
+    fs::write(cli.path("b/123"), vec![0; 65_536]).unwrap();
     let output = cli.run("rocketmq hand-over");
-    assert!(output.code == 3 && output.stderr.contains("notes.txt is not a segment"), "{output:?}");
+    assert!(output.code == 3 && output.stderr.contains("b/123 is not a segment"), "{output:?}");
 }
 
 #[test]

@@ -40,13 +40,16 @@ fn force_above_refuse_gets_a_warning_in_the_process_that_gave_it() {
         output.stderr.contains("is above refuse")
     };
     assert!(warns("init --directory @/a --thresholds force:95%"));
-    assert!(warns("queue init --root @/queue --thresholds refuse:80%"));
+    assert!(!warns("config --thresholds force:85%"));
+    assert!(warns("disks add @/b=force:95%"));
+    cli.run("config --directory @/b=inherit");
     let _owner = Store::open(cli.path("store"), Options::new()).unwrap();
     assert!(!warns("append --topic t tea"));
     assert!(!warns("config --thresholds refuse:95%"));
     assert!(warns("config --directory @/a=force:1KiB"), "free space counts as its ratio");
     assert!(!warns("config --directory @/a=inherit"));
-    assert!(warns("config --thresholds refuse:94%"));
+    assert!(warns("config --capacity 64GiB --thresholds refuse:32GiB"));
+    assert!(!warns("config --forced-clean=false"), "nothing is deleted early");
 }
 
 #[test]
@@ -56,6 +59,8 @@ fn errors_name_options_as_flags_except_in_json() {
     let append = format!("append --topic t {}", "x".repeat(2000));
     assert!(cli.run(&append).stderr.contains("raise the option --max-body"));
     assert!(cli.run(&format!("{append} --json")).stderr.contains("raise the option max_body"));
+    fs::write(cli.path("lines"), "x".repeat(2000)).unwrap();
+    assert!(cli.run("append --topic t --lines @/lines").stderr.contains("option --max-body"));
     assert!(!cli.run("config --max-body many").stderr.contains("max_body"));
 }
 

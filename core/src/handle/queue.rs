@@ -11,7 +11,7 @@ use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::with_remedy;
-use spanlog_engine::options::Table;
+use spanlog_engine::options::{Origin, Table};
 
 use crate::finding::VerificationReport;
 use crate::handle::backend::Backend::{self, Local, Remote};
@@ -185,14 +185,12 @@ impl Queue {
     pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
         let backend = self.backend()?;
         let changes = &changes.changes_from(&self.options())?;
-        let configured = match backend {
-            Local(local) => local.queue.configure_by_operator(changes)?,
+        match backend {
+            Local(local) => local.queue.configure(changes, Origin::Configuration),
             Remote(remote) => {
-                let changes = SentOptions::new(changes, |_| true)?;
-                remote.call(QueueRequest::Configure(Box::new(changes)))?
+                remote.call(QueueRequest::Configure(Box::new(SentOptions::new(changes, |_| true)?)))
             }
-        };
-        Ok(configured.warn())
+        }
     }
 
     /// Returns the implementation for this process. That of a shared queue is local once this

@@ -8,7 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::Table;
+use spanlog_engine::options::{Origin, Table};
 use spanlog_engine::recovery::{Recovery, Rewind};
 
 use crate::handle::backend::Backend::{self, Local, Remote};
@@ -246,14 +246,18 @@ impl Store {
     pub fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
         let backend = self.backend()?;
         let changes = &changes.changes_from(&self.options())?;
-        let configured = match backend {
-            Local(store) => store.configure_by_operator(changes)?,
+        match backend {
+            Local(store) => store.configure(changes, Origin::Configuration),
             Remote(remote) => {
-                let changes = SentOptions::new(changes, |_| true)?;
-                remote.call(Request::Configure(Box::new(changes)))?
+                let changes = Box::new(SentOptions::new(changes, |_| true)?);
+                let (made, warning): (_, Option<String>) =
+                    remote.call(Request::Configure(changes))?;
+                if let Some(warning) = warning {
+                    log::warn!("{warning}");
+                }
+                Ok(made)
             }
-        };
-        Ok(configured.warn())
+        }
     }
 
     /// Returns true if an append may wait for its flush, or for the owner of a shared store. Unlike

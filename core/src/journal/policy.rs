@@ -58,5 +58,6 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     for change in engine.configure(&changes, Origin::Source)? {
         log::warn!("the options of the group apply: {change}");
     }
-    engine.directories.inherit_history(&history, |name| GROUP_OPTIONS.contains(&name))
+    let saved = changes.settings(OptionScope::is_saved);
+    engine.directories.inherit_history(&history, &saved, |name| GROUP_OPTIONS.contains(&name))
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::{Configured, OptionChange};
+use spanlog_engine::directory::OptionChange;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, Origin, Role};
 
@@ -14,11 +14,6 @@ use crate::queue::record_queue::RecordQueue;
 
 impl RecordQueue {
     /// See [`Queue::configure`](crate::Queue::configure).
-    pub fn configure_by_operator(&self, changes: &QueueOptions) -> Result<Configured> {
-        let made = self.configure(changes, Origin::Configuration)?;
-        Ok(self.directories.configured(changes, made))
-    }
-
     pub fn configure(&self, changes: &QueueOptions, origin: Origin) -> Result<Vec<OptionChange>> {
         self.check_writable()?;
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;

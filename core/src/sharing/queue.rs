@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::Configured;
+use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::OptionScope;
+use spanlog_engine::options::{OptionScope, Origin};
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::queue::{LeasingReader, LocalQueue, OnFull, QueueOptions, ReaderStat, RecordQueue};
@@ -43,7 +43,7 @@ pub enum QueueRequest<'a> {
     Verify,
     PeekOldest,
     Configure(Box<SentOptions<QueueOptions>>),
-    /// The options with which a client opens the queue. Returns [`Configured`].
+    /// The options with which a client opens the queue. Returns [`Joined`].
     Join(Box<SentOptions<QueueOptions>>),
 }
 
@@ -103,7 +103,7 @@ impl RemoteQueue {
         let client = Client::open(root.to_owned(), "queue", timeout, Box::new(opener))?;
         let queue = Self { client, space: OnceLock::new(), readers: TimedMutex::default() };
         if !is_inherited && !changes.is_empty() && !queue.client.is_first_owner() {
-            queue.call::<Configured>(QueueRequest::Join(Box::new(changes)))?.log_opening();
+            queue.call::<Joined>(QueueRequest::Join(Box::new(changes)))?.log();
         }
         Ok(queue)
     }
@@ -157,7 +157,7 @@ impl Service for LocalQueue {
             QueueRequest::Stat => encode(&self.stat()),
             QueueRequest::PeekOldest => encode(&self.peek_oldest()?),
             QueueRequest::Configure(changes) => {
-                encode(&self.queue.configure_by_operator(&changes.0)?)
+                encode(&self.queue.configure(&changes.0, Origin::Configuration)?)
             }
             QueueRequest::Join(given) => {
                 let configure = |new: &_, origin| self.queue.configure(new, origin);

@@ -12,7 +12,7 @@ use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
-use spanlog_engine::directory::Configured;
+use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Deadline, Disk, random_number};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::socket_path;
@@ -77,10 +77,11 @@ pub enum Request<'a> {
     WaitSpace(WaitTime),
     UpdateState(StateUpdate<'a>, Call),
     ScanState(&'a str, Option<&'a str>, usize),
+    /// Returns the changes, and the warning about the thresholds if there is one.
     Configure(Box<SentOptions<Options>>),
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
-    /// The options with which a client opens the store. Returns [`Configured`].
+    /// The options with which a client opens the store. Returns [`Joined`].
     Join(Box<SentOptions<Options>>),
 }
 
@@ -239,12 +240,12 @@ impl RemoteStore {
     fn send_given_options(&self) -> Result<()> {
         let changes = SentOptions::new(&self.options, OptionScope::is_saved)?;
         if !changes.is_empty() && !self.client.is_first_owner() {
-            match self.client.call::<Configured>(&Request::Join(Box::new(changes))) {
+            match self.client.call::<Joined>(&Request::Join(Box::new(changes))) {
                 // A follower that opens the files also continues with the options of its group.
                 Err(error) if error.kind() == ErrorKind::NotLeader => {
                     log::warn!("ignoring the saved options that were given: {error}");
                 }
-                joined => joined?.log_opening(),
+                joined => joined?.log(),
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::Origin;
 
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
@@ -77,7 +78,10 @@ impl Service for LocalStore {
                 let configure = |new: &_, origin| self.configure(new, origin);
                 encode(&self.engine.directories.join(&given.0, configure)?)
             }
-            Request::Configure(changes) => encode(&self.configure_by_operator(&changes.0)?),
+            Request::Configure(changes) => {
+                let made = self.configure(&changes.0, Origin::Configuration)?;
+                encode(&(made, self.engine.directories.threshold_warning()))
+            }
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

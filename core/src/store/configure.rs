@@ -1,6 +1,6 @@
 //! The options of an open store.
 
-use spanlog_engine::directory::{Configured, OptionChange, check_saved};
+use spanlog_engine::directory::{OptionChange, check_saved};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, Durability, OptionScope, Origin, Table};
 
@@ -8,12 +8,6 @@ use crate::options::Options;
 use crate::store::LocalStore;
 
 impl LocalStore {
-    /// See [`Store::configure`](crate::Store::configure).
-    pub(crate) fn configure_by_operator(&self, changes: &Options) -> Result<Configured> {
-        let made = self.configure(changes, Origin::Configuration)?;
-        Ok(self.engine.directories.configured(changes, made))
-    }
-
     pub(crate) fn configure(&self, changes: &Options, origin: Origin) -> Result<Vec<OptionChange>> {
         self.engine.check_writable()?;
         check_saved(changes)?;

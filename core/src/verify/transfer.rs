@@ -249,7 +249,8 @@ impl<'a> StoreCopy<'a> {
     /// that is started on the copy must not return to the values that an operator has replaced.
     fn copy_options(&self) -> Result<()> {
         let target = &self.target.local()?.engine.directories;
-        let mut settings = self.source.options().settings(OptionScope::is_saved);
+        let saved = self.source.options().settings(OptionScope::is_saved);
+        let mut settings = saved.clone();
         let of_source = self.source.local()?.engine.directories.history();
         let of_target = target.history();
         let follows_source = |name: &str| self.is_new || !of_target.is_configured_here(name);
@@ -258,7 +259,7 @@ impl<'a> StoreCopy<'a> {
             COPIED_OPTIONS.contains(&name.as_str()) && is_due && follows_source(name)
         });
         set_unless_given(self.target, settings)?;
-        target.inherit_history(&of_source, follows_source)
+        target.inherit_history(&of_source, &saved, follows_source)
     }
 }
 

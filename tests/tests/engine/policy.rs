@@ -416,6 +416,29 @@ fn updated_backup_follows_the_operator_of_its_source_unless_it_has_its_own() {
 }
 
 #[test]
+fn new_values_of_a_program_on_a_backup_apply_until_the_operator_of_the_source_sets_another() {
+    let source = open(&filled(options()), options()).unwrap();
+    let disk = Arc::new(MemDisk::new());
+    let update = || {
+        let backup = open(&disk, options()).unwrap();
+        let mut copy = spanlog::repair::StoreCopy::new(&source, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    };
+    let start = |minutes: u64| {
+        let store = open(&disk, options().id_window(Duration::from_secs(60 * minutes))).unwrap();
+        store.options().get("id_window").unwrap()
+    };
+    source.configure(&parsed(&["id_window=1h"])).unwrap();
+    update();
+    assert_eq!([start(2), start(3)], ["2m", "3m"]);
+    update();
+    assert_eq!(start(3), "3m");
+    source.configure(&parsed(&["id_window=2h"])).unwrap();
+    update();
+    assert_eq!([start(2), start(3), start(4)], ["2h", "2h", "4m"]);
+}
+
+#[test]
 fn client_does_not_count_as_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let start = |retention| {
@@ -472,7 +495,7 @@ fn refused_new_directories_are_not_left_behind() {
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "{refused}");
         }
     }
-    let store = Store::open(&root, Options::new().directory(path("b"))).unwrap();
+    let store = Store::open(&root, Options::new().directory(path("new/log/../../b"))).unwrap();
     let error = store.add_directory(&path("b/inside/deep").into()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert!(!path("b/inside").exists());

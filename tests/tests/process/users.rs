@@ -207,6 +207,17 @@ fn a_denied_directory_leaves_no_store_behind() {
 }
 
 #[test]
+fn root_does_not_give_away_the_empty_directory_of_another_store() {
+    let Some(machine) = Machine::new() else { return };
+    let disk = machine.path("disk");
+    drop(Store::open(machine.path("first"), options().directory(&disk)).unwrap());
+    assert!(below(&disk).is_empty());
+    let other = machine.create_dir("other", SERVICE, STAFF, 0o700);
+    OsDisk::for_store(&other).unwrap().grant_dir(&disk).unwrap();
+    assert_eq!(disk.metadata().unwrap().uid(), ROOT);
+}
+
+#[test]
 fn two_new_stores_cannot_both_lock_an_empty_directory() {
     let Some(machine) = Machine::new() else { return };
     let lock = |root, dir: &Path| OsDisk::for_store(machine.path(root)).unwrap().lock(dir);

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use crate::base::sync::MutexGuard;
 use crate::directory::configure::directory_change;
-use crate::directory::create::undo_on_error;
 use crate::directory::drive::{Depth, Drive};
 use crate::directory::ownership::check_ownership;
 use crate::directory::policy::OptionChange;
@@ -32,24 +31,6 @@ impl Directories {
 
     fn add_one(&self, options: &DirectoryOptions) -> Result<()> {
         let mut locks = self.begin_change()?;
-        let claim = || self.claim_new(options);
-        let (new, lock) = undo_on_error(self.disk.as_ref(), &[&options.path], claim)?;
-        let registry = self.registry();
-        let id = registry.directories.iter().map(|other| other.id + 1).fold(new.id, u64::max);
-        let new = Directory { id, ..new };
-        self.save_thresholds(&new, options)?;
-        let new = Directory { thresholds: self.thresholds_of(new.id), ..new };
-        self.state.lock().drives.insert(id, Drive::new(&self.machine, &new));
-        self.change(|registry| registry.directories.push(new.clone()))?;
-        let replaced = locks.insert(new.id, lock);
-        debug_assert!(replaced.is_none(), "a new directory has an unused id");
-        self.probe();
-        Ok(())
-    }
-
-    /// Creates a new directory if necessary, checks that the store can use it, and locks it.
-    /// Requires: the caller holds `locks`.
-    fn claim_new(&self, options: &DirectoryOptions) -> Result<(Directory, Lock)> {
         let disk = self.disk.as_ref();
         let registry = self.registry();
         // Finding the directories would wait for a disk that does not answer.
@@ -74,7 +55,16 @@ impl Directories {
         if new.role != Role::ReadOnly {
             disk.prepare_dir(&new.path)?;
         }
-        Ok((new, lock))
+        let id = registry.directories.iter().map(|other| other.id + 1).fold(new.id, u64::max);
+        let new = Directory { id, ..new };
+        self.save_thresholds(&new, options)?;
+        let new = Directory { thresholds: self.thresholds_of(new.id), ..new };
+        self.state.lock().drives.insert(id, Drive::new(&self.machine, &new));
+        self.change(|registry| registry.directories.push(new.clone()))?;
+        let replaced = locks.insert(new.id, lock);
+        debug_assert!(replaced.is_none(), "a new directory has an unused id");
+        self.probe();
+        Ok(())
     }
 
     /// Gives the directories in `list` their roles and thresholds, one after the other, and logs

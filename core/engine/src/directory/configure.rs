@@ -1,6 +1,6 @@
 //! Loads, changes and saves the policy. Every change is written before it takes effect.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::directory::directories::PolicyFile;
 use crate::directory::given::new_role;
 use crate::directory::policy::{OptionChange, Policy, policy_path};
+use crate::directory::resolve::resolve_existing_part;
 use crate::directory::{Directories, History, split_lists};
 use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
@@ -19,32 +20,26 @@ use crate::options::{
     DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
     option_of_key, split_parts,
 };
-use crate::retention::{Directory, Usage};
+use crate::retention::Directory;
 
 /// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
 /// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
 const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
 
-/// The result of applying options. A client of a shared store or queue gets it from the owner, so
-/// that the warnings appear in the process that gave the options.
+/// The result of applying the options of a client of a shared store or queue.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Configured {
+pub struct Joined {
     changes: Vec<OptionChange>,
     warnings: Vec<String>,
 }
 
-impl Configured {
-    /// Logs the warnings, and returns the changes.
-    pub fn warn(self) -> Vec<OptionChange> {
+impl Joined {
+    /// Logs what opening the files would have logged.
+    pub fn log(&self) {
+        log_opening(&self.changes);
         for warning in &self.warnings {
             log::warn!("{warning}");
         }
-        self.changes
-    }
-
-    /// Logs what opening the files would have logged.
-    pub fn log_opening(self) {
-        log_opening(&self.warn());
     }
 }
 
@@ -136,7 +131,7 @@ impl Directories {
         &self,
         given: &T,
         configure: impl FnOnce(&T, Origin) -> Result<Vec<OptionChange>>,
-    ) -> Result<Configured> {
+    ) -> Result<Joined> {
         let policy = self.policy_file.lock().current.clone();
         let settings = policy.without_repeated(given).given_settings(OptionScope::is_saved);
         let mut new = T::from_settings(&settings)?;
@@ -156,13 +151,9 @@ impl Directories {
             }
             Ok(())
         })?;
-        Ok(Configured { changes, warnings: self.describe_ignored(given) })
-    }
-
-    /// Returns the `changes` that an operator has made with the options `given`, and the warnings
-    /// about them.
-    pub fn configured<T: Table>(&self, given: &T, changes: Vec<OptionChange>) -> Configured {
-        Configured { changes, warnings: self.describe_early_force(given).into_iter().collect() }
+        let mut warnings = self.describe_ignored(given);
+        warnings.extend(self.threshold_warning());
+        Ok(Joined { changes, warnings })
     }
 
     /// Returns who has given which values for the saved options.
@@ -180,25 +171,22 @@ impl Directories {
         if !self.offline().is_empty() || !self.find_path(path).is_err_and(is_unknown) {
             return false;
         }
-        let Some(path) = self.resolve_existing_part(path) else { return false };
+        let Ok(path) = resolve_existing_part(self.disk.as_ref(), path) else { return false };
         self.policy_file.lock().current.given_role(&path).is_some()
-    }
-
-    /// Returns the canonical form of a path whose last components may have been deleted.
-    fn resolve_existing_part(&self, path: &Path) -> Option<PathBuf> {
-        let path = std::path::absolute(path).ok()?;
-        match self.disk.stat(&path).ok()? {
-            Some(stat) => Some(stat.canonical),
-            None => Some(self.resolve_existing_part(path.parent()?)?.join(path.file_name()?)),
-        }
     }
 
     /// Saves the history of a leader in its follower, or of a store in its backup, so that a
     /// program that starts there does not return to values that an operator has replaced. For the
-    /// options that are `selected`, only the operators of the source count.
-    pub fn inherit_history(&self, source: &History, selected: impl Fn(&str) -> bool) -> Result<()> {
+    /// options that are `selected`, only the operators of the source count. `saved` are the
+    /// options of the source.
+    pub fn inherit_history(
+        &self,
+        source: &History,
+        saved: &[Setting],
+        selected: impl Fn(&str) -> bool,
+    ) -> Result<()> {
         self.change_policy(|policy| {
-            policy.history.inherit(source, &selected);
+            policy.history.inherit(source, saved, &selected);
             Ok(())
         })
     }
@@ -265,39 +253,7 @@ impl Directories {
             }
         }
         let advice = "`configure`, `spanlog config` and `spanlog disks` change what is saved";
-        let ignored = texts.iter().map(|text| format!("ignoring {text} ({advice})"));
-        ignored.chain(self.describe_early_force(given)).collect()
-    }
-
-    /// Returns a warning if `given` has thresholds, and `force` is now above `refuse`. That
-    /// includes its effects, so messages may be deleted earlier than `force` says.
-    fn describe_early_force<T: Table>(&self, given: &T) -> Option<String> {
-        let settings = given.given_settings(OptionScope::is_saved);
-        let of_store = settings.iter().any(|(name, _)| name == "thresholds");
-        let of_directory = given.directory_list().iter().any(|one| one.thresholds.is_some());
-        if !of_store && !of_directory {
-            return None;
-        }
-        // Thresholds in free bytes depend on the sizes of the disks.
-        self.probe();
-        let policy = self.policy();
-        let mut limits = Vec::new();
-        if let Some(capacity) = Usage::new(0, policy.capacity) {
-            limits.push((policy.thresholds.with_ratios(capacity), self.root.clone()));
-        }
-        for directory in self.registry().directories {
-            if directory.has_writing_role() && directory.usage.is_some() {
-                limits.push((directory.disk_thresholds(), directory.path));
-            }
-        }
-        let (thresholds, path) = limits.iter().find(|(found, _)| found.force > found.refuse)?;
-        Some(format!(
-            "the threshold force ({:.1}%) is above refuse ({:.1}%), and takes effect there \
-             already: {}",
-            thresholds.force * 100.0,
-            thresholds.refuse * 100.0,
-            path.display()
-        ))
+        texts.iter().map(|text| format!("ignoring {text} ({advice})")).collect()
     }
 
     /// Returns the saved options with the values that are given in `changes`. `in_force` supplies

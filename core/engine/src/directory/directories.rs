@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::sync::{Mutex, RwLock};
-use crate::directory::create::undo_on_error;
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
@@ -22,6 +21,7 @@ use crate::directory::{
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, Lock, Pool, ok_unless_exhausted, random_number};
 use crate::error::{Error, ErrorKind, Result};
+use crate::layout::private_dir;
 use crate::options::{DirectoryOptions, Options, Role, Setting};
 use crate::retention::Directory;
 use crate::segment::name::parse_segment_name;
@@ -125,6 +125,8 @@ pub(super) struct State {
     pub(super) drives: BTreeMap<u64, Arc<Drive>>,
     /// The root directory, which takes no segments, but its disk usage counts.
     pub(super) root: Directory,
+    /// The result of `describe_early_force` at the last probe.
+    pub(super) early_force: Option<String>,
     /// The directories cannot be changed any more.
     pub(super) is_closed: bool,
 }
@@ -170,9 +172,7 @@ impl Directories {
             registry => registry,
         };
         let create = options.create && !options.read_only;
-        let paths: Vec<_> = requested.iter().map(|directory| directory.path.as_path()).collect();
-        let find = || resolve(disk.as_ref(), root, &requested, registry.as_ref(), create);
-        let mut found = if create { undo_on_error(disk.as_ref(), &paths, find) } else { find() }?;
+        let mut found = resolve(disk.as_ref(), root, &requested, registry.as_ref(), create)?;
         assert!(requested.len() <= found.len(), "the requested directories come first");
         for directory in &mut found {
             directory.thresholds = options.thresholds;
@@ -206,7 +206,8 @@ impl Directories {
         });
         let drives = found.iter().map(|row| (row.id, Drive::new(&machine, row))).collect();
         let registry = Registry { directories: found, ..registry };
-        let state = State { is_registered, registry, drives, root, is_closed: false };
+        let state =
+            State { is_registered, registry, drives, root, early_force: None, is_closed: false };
         Ok(Self::new(machine, budget, options, locks, policy_file, state))
     }
 
@@ -421,6 +422,11 @@ impl Directories {
         for dir in self.writable_paths().into_iter().chain([self.root.clone()]) {
             // They only occupy space, so a sick disk must not keep the store from opening.
             ok_unless_exhausted(remove_unnamed_files(self.disk.as_ref(), &dir))?;
+            // RocketMQ 4.9 refuses even an empty directory among the segments.
+            let private = private_dir(&dir);
+            if dir != self.root && self.disk.list(&private).is_ok_and(|found| found.is_empty()) {
+                ok_unless_exhausted(self.disk.remove(&private))?;
+            }
         }
         Ok(())
     }

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::directory::ownership::is_labeled_for;
 use crate::directory::policy::{Policy, policy_path};
 use crate::directory::registry::parse_label;
-use crate::directory::resolve::{find_path, inspect};
-use crate::directory::root::holds_segments;
+use crate::directory::resolve::{Plan, find_path, inspect};
+use crate::directory::root::{holds_segments, registry_path};
 use crate::directory::{Registry, split_lists};
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
@@ -36,6 +36,32 @@ pub fn select_given(
         selected.extend(selection.select(directory)?);
     }
     Ok(selected)
+}
+
+/// Creates the root of a new store or queue, unless one of the `given` directories shows that it
+/// cannot be opened. A mistyped path then leaves nothing behind, not even a lock file. `create` is
+/// true if missing directories may be made later.
+///
+/// # Errors
+/// Those of [`resolve`](super::resolve()), or any error of the disk.
+pub fn create_root(
+    disk: &dyn Disk,
+    root: &Path,
+    given: &[DirectoryOptions],
+    create: bool,
+) -> Result<()> {
+    let given = split_lists(disk, given, None)?;
+    match Plan::new(disk, root, &given, None, create) {
+        Ok(plan) => {
+            for directory in plan.directories.iter().filter(|one| one.role != Role::ReadOnly) {
+                disk.check_writable(&directory.path)?;
+            }
+        }
+        // Another process is creating the store, and has labeled the directories.
+        Err(_) if disk.stat(&registry_path(root))?.is_some() => {}
+        Err(error) => return Err(error),
+    }
+    disk.make_dir(root)
 }
 
 /// Returns true if the caller has named `dir`, a canonical path, and so vouches for it.

@@ -3,7 +3,7 @@
 //!
 //! Each threshold has a history of its own, so the keys here are those of [`split_parts`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::options::{Origin, Setting, split_parts};
 
@@ -17,19 +17,16 @@ enum SetBy {
     Operator,
     /// An operator of the leader of this follower, or of the source of this backup.
     SourceOperator,
-    /// An opening of this store, with a value that is newer than that of such an operator.
-    LaterOpening,
 }
 
 impl SetBy {
-    const ALL: [Self; 3] = [Self::Operator, Self::SourceOperator, Self::LaterOpening];
+    const ALL: [Self; 2] = [Self::Operator, Self::SourceOperator];
 
     /// Returns the first word of its line in the file.
     fn word(self) -> &'static str {
         match self {
             Self::Operator => "configured",
             Self::SourceOperator => "inherited",
-            Self::LaterOpening => "replaced",
         }
     }
 }
@@ -41,6 +38,10 @@ pub struct History {
     given: BTreeMap<String, Vec<String>>,
     /// Who has set the saved values. The others are defaults, or come from openings.
     set_by: BTreeMap<String, SetBy>,
+    /// The values that an operator of the source had set when this store last heard from it.
+    of_source: BTreeMap<String, String>,
+    /// The given values that are newer than those, so that no operator has replaced them yet.
+    later: BTreeSet<Setting>,
 }
 
 impl History {
@@ -51,14 +52,16 @@ impl History {
         for part in split_parts(given) {
             match origin {
                 Origin::Configuration => {
+                    self.forget_source(&part.0);
                     self.set_by.insert(part.0, SetBy::Operator);
                 }
                 Origin::Opening => {
                     // Only a change takes the option from its operator.
-                    if !old.contains(&part)
-                        && self.set_by.remove(&part.0) == Some(SetBy::SourceOperator)
-                    {
-                        self.set_by.insert(part.0.clone(), SetBy::LaterOpening);
+                    if !old.contains(&part) {
+                        self.set_by.remove(&part.0);
+                    }
+                    if self.of_source.contains_key(&part.0) && !self.was_given(&part) {
+                        self.later.insert(part.clone());
                     }
                     self.remember(part);
                 }
@@ -72,37 +75,57 @@ impl History {
         if key == "shared" {
             return;
         }
-        let values = self.given.entry(key).or_default();
+        let values = self.given.entry(key.clone()).or_default();
         values.retain(|earlier| *earlier != value);
         values.push(value);
         if values.len() > MAX_GIVEN_VALUES {
-            values.remove(0);
+            self.later.remove(&(key, values.remove(0)));
         }
+    }
+
+    /// Notes that something newer has replaced the value of the source, and those given since.
+    fn forget_source(&mut self, key: &str) {
+        self.of_source.remove(key);
+        self.later.retain(|(known, _)| known != key);
     }
 
     /// Adds the values that openings of `source` have given. For the options that are `selected`,
-    /// its operators take the place of those of this store.
-    pub(super) fn inherit(&mut self, source: &Self, selected: impl Fn(&str) -> bool) {
-        for (key, values) in &mut self.given {
-            // The source does not know this value yet, so its operator has not replaced it.
-            if self.set_by.get(key) == Some(&SetBy::LaterOpening) && source.is_configured(key) {
-                values.pop();
+    /// its operators take the place of those of this store. `saved` are its saved options.
+    pub(super) fn inherit(
+        &mut self,
+        source: &Self,
+        saved: &[Setting],
+        selected: impl Fn(&str) -> bool,
+    ) {
+        for (key, value) in split_parts(saved).into_iter().filter(|(key, _)| selected(key)) {
+            if !source.is_configured(&key) {
+                self.forget_source(&key);
+                self.set_by.remove(&key);
+                continue;
             }
-        }
-        for (key, values) in &source.given {
-            for value in values {
-                self.remember((key.clone(), value.clone()));
+            if self.of_source.get(&key) != Some(&value) {
+                self.forget_source(&key);
             }
-        }
-        self.set_by.retain(|key, _| !selected(key));
-        for key in source.set_by.keys().filter(|key| selected(key) && source.is_configured(key)) {
             self.set_by.insert(key.clone(), SetBy::SourceOperator);
+            self.of_source.insert(key, value);
+        }
+        for part in source.given_values().filter(|part| source.was_given(part)) {
+            self.later.remove(&part);
+            self.remember(part);
         }
     }
 
-    /// Returns true if an opening has given this value before.
-    pub(super) fn was_given(&self, (key, value): &Setting) -> bool {
+    fn given_values(&self) -> impl Iterator<Item = Setting> {
+        let lists = self.given.iter();
+        lists.flat_map(|(key, values)| values.iter().map(|value| (key.clone(), value.clone())))
+    }
+
+    /// Returns true if an opening has given this value before. One that is newer than the value of
+    /// the source's operator does not count: it applies once this store no longer follows.
+    pub(super) fn was_given(&self, part: &Setting) -> bool {
+        let (key, value) = part;
         self.given.get(key).is_some_and(|values| values.contains(value))
+            && !self.later.contains(part)
     }
 
     /// Returns true if an operator has set the saved value of an option.
@@ -124,7 +147,11 @@ impl History {
         let mut part = Self::default();
         for &key in keys.iter().filter(|key| self.is_configured(key)) {
             part.set_by.insert(key.to_owned(), SetBy::SourceOperator);
-            part.given.insert(key.to_owned(), self.given.get(key).cloned().unwrap_or_default());
+        }
+        for given in self.given_values() {
+            if part.is_configured(&given.0) && self.was_given(&given) {
+                part.remember(given);
+            }
         }
         part
     }
@@ -133,9 +160,9 @@ impl History {
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        for (key, values) in &self.given {
-            text.extend(values.iter().map(|value| format!("given {key} {value}\n")));
-        }
+        text.extend(self.given_values().map(|(key, value)| format!("given {key} {value}\n")));
+        text.extend(self.of_source.iter().map(|(key, value)| format!("source {key} {value}\n")));
+        text.extend(self.later.iter().map(|(key, value)| format!("later {key} {value}\n")));
         text.extend(self.set_by.iter().map(|(key, by)| format!("{} {key}\n", by.word())));
         text
     }
@@ -146,10 +173,15 @@ impl History {
             self.set_by.insert(rest.to_owned(), by);
             return true;
         }
-        let Some((key, value)) = rest.split_once(' ').filter(|_| word == "given") else {
-            return false;
-        };
-        self.given.entry(key.to_owned()).or_default().push(value.to_owned());
+        let Some((key, value)) = rest.split_once(' ') else { return false };
+        let key = key.to_owned();
+        let value = value.to_owned();
+        match word {
+            "given" => self.given.entry(key).or_default().push(value),
+            "source" => drop(self.of_source.insert(key, value)),
+            "later" => drop(self.later.insert((key, value))),
+            _ => return false,
+        }
         true
     }
 }

@@ -8,7 +8,9 @@ use crate::directory::drive::{Depth, Drive};
 use crate::disk::Space;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::millis;
-use crate::retention::{Directory, Pressure, Usage, evaluate, probe_delay_ms};
+use crate::retention::{
+    Directory, Pressure, Usage, describe_early_force, evaluate, probe_delay_ms,
+};
 
 /// The longest time between two probes while a directory is offline, in milliseconds.
 const SICK_PROBE_MS: u64 = 1000;
@@ -64,7 +66,16 @@ impl Directories {
         if let Some(used) = &mut state.root.capacity {
             used.pressure = evaluation.capacity_pressure;
         }
+        let early_force = describe_early_force(&measured, &policy);
+        let was_reported = state.early_force == early_force;
+        state.early_force.clone_from(&early_force);
         drop(state);
+        if let Some(warning) = early_force
+            && !was_reported
+            && !self.is_read_only
+        {
+            log::warn!("{warning}");
+        }
         let devices: BTreeSet<_> =
             evaluation.writable.iter().map(|&at| measured[at].device).collect();
         self.writing_disks.store(devices.len(), Ordering::Relaxed);
@@ -82,6 +93,13 @@ impl Directories {
         } else {
             delay_ms.min(SICK_PROBE_MS)
         }
+    }
+
+    /// Returns the warning of the last probe about the order of the thresholds, if it had one. The
+    /// clients of a shared store need it too.
+    #[must_use]
+    pub fn threshold_warning(&self) -> Option<String> {
+        self.state.lock().early_force.clone()
     }
 
     /// Returns the usage of a directory's disk, if it is known. `holder` is the directory of the

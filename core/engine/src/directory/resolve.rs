@@ -1,7 +1,7 @@
 //! Finds the directories of a store, given those that the caller requests and those in the
 //! registry.
 
-use std::path::Path;
+use std::path::{Path, PathBuf, absolute};
 
 use crate::directory::PRIVATE_DIR;
 use crate::directory::registry::{Registry, parse_label, root_of_label};
@@ -13,7 +13,8 @@ use crate::retention::Directory;
 
 /// Finds every directory of the store: first the requested ones in the given order, then the others
 /// in the registry. A registered directory that is offline is not an error here. A new directory
-/// gets an id that is not registered.
+/// gets an id that is not registered. With `create`, it is made if it is missing, once all
+/// directories have passed the checks: removing it again could take it from another process.
 ///
 /// # Errors
 /// `Invalid` if a directory is given twice or inside another one. `Foreign` if a directory
@@ -25,32 +26,84 @@ pub fn resolve(
     registry: Option<&Registry>,
     create: bool,
 ) -> Result<Vec<Directory>> {
-    let registered = registry.map_or(&[][..], |registry| &registry.directories);
-    let mut found = Vec::new();
-    for requested in requested {
-        // A registered directory is never created: the result would be an empty mount point.
-        if create
-            && find_path(disk, registered, &requested.path).is_none()
-            && is_to_be_created(disk, requested)?
-        {
-            disk.make_dir(&requested.path)?;
-        }
-        let highest = registered.iter().chain(&found).map(|directory| directory.id).max();
-        let new_id = highest.map_or(0, |id| id + 1);
-        found.push(resolve_requested(disk, root, requested, registry, new_id)?);
+    let plan = Plan::new(disk, root, requested, registry, create)?;
+    if plan.missing.is_empty() {
+        return Ok(plan.directories);
     }
-    if let Some(registry) = registry {
-        add_registered(disk, root, registry, &mut found)?;
+    for path in &plan.missing {
+        disk.make_dir(path)?;
     }
-    check_distinct(disk, &found)?;
-    check_nesting(disk, root, registered, &found)?;
-    Ok(found)
+    Ok(Plan::new(disk, root, requested, registry, false)?.directories)
 }
 
-/// Returns true if a new directory does not exist yet. One that only supplies segments is never
-/// created: its path is mistyped.
-fn is_to_be_created(disk: &dyn Disk, new: &DirectoryOptions) -> Result<bool> {
-    Ok(new.role != Some(Role::Retiring) && disk.stat(&new.path)?.is_none())
+/// What [`resolve`] would return and create. Making a plan changes nothing.
+pub(super) struct Plan {
+    pub(super) directories: Vec<Directory>,
+    /// The paths of those that have to be created, as they were requested.
+    missing: Vec<PathBuf>,
+}
+
+impl Plan {
+    pub(super) fn new(
+        disk: &dyn Disk,
+        root: &Path,
+        requested: &[DirectoryOptions],
+        registry: Option<&Registry>,
+        create: bool,
+    ) -> Result<Self> {
+        let registered = registry.map_or(&[][..], |registry| &registry.directories);
+        let mut directories = Vec::new();
+        let mut missing = Vec::new();
+        for requested in requested {
+            let highest = registered.iter().chain(&directories).map(|directory| directory.id).max();
+            let new_id = highest.map_or(0, |id| id + 1);
+            if create && is_to_be_created(disk, registered, requested)? {
+                disk.check_writable(&requested.path)?;
+                let path = resolve_existing_part(disk, &requested.path)?;
+                directories.push(Directory::new(new_id, &path, requested.role.unwrap_or_default()));
+                missing.push(requested.path.clone());
+            } else {
+                directories.push(resolve_requested(disk, root, requested, registry, new_id)?);
+            }
+        }
+        if let Some(registry) = registry {
+            add_registered(disk, root, registry, &mut directories)?;
+        }
+        check_distinct(disk, &directories)?;
+        check_nesting(disk, root, registered, &directories)?;
+        Ok(Self { directories, missing })
+    }
+}
+
+/// Returns true if a new directory does not exist yet. A registered one is never created: the
+/// result would be an empty mount point. Nor is one that only supplies segments: its path is
+/// mistyped.
+fn is_to_be_created(
+    disk: &dyn Disk,
+    registered: &[Directory],
+    requested: &DirectoryOptions,
+) -> Result<bool> {
+    Ok(find_path(disk, registered, &requested.path).is_none()
+        && requested.role != Some(Role::Retiring)
+        && disk.stat(&requested.path)?.is_none())
+}
+
+/// Returns the canonical form that `path` has once its missing components are directories.
+pub(super) fn resolve_existing_part(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
+    if let Some(stat) = disk.stat(path)? {
+        return Ok(stat.canonical);
+    }
+    let path = absolute(path).map_err(|error| Error::io("resolve path", path, error))?;
+    let Some(parent) = path.parent() else { return Ok(path) };
+    let mut resolved = resolve_existing_part(disk, parent)?;
+    if let Some(name) = path.file_name() {
+        resolved.push(name);
+    } else {
+        // The last component is `..`.
+        resolved.pop();
+    }
+    // After such a component, the path can lead to a link again.
+    Ok(disk.stat(&resolved)?.map_or(resolved, |stat| stat.canonical))
 }
 
 /// Replaces each list of directories with its entries. A registered directory is never split, even
@@ -215,20 +268,28 @@ fn add_registered(
     Ok(())
 }
 
-/// Checks that no directory occurs twice. Directories are compared by device and inode, not by
-/// path, and by id, which a copy shares with its original.
+/// What tells a directory from all others.
+#[derive(PartialEq)]
+enum Place<'a> {
+    Inode(u64, u64),
+    Path(&'a Path),
+}
+
+/// Checks that no directory occurs twice. Directories are compared by device and inode, by path if
+/// they do not exist yet, and by id, which a copy shares with its original.
 fn check_distinct(disk: &dyn Disk, found: &[Directory]) -> Result<()> {
-    let mut inodes = Vec::new();
+    let mut places = Vec::new();
     for (at, directory) in found.iter().enumerate() {
-        let stat = if directory.is_online() {
-            ok_unless_exhausted(disk.stat(&directory.path))?.flatten()
-        } else {
-            None
-        };
-        let inode = stat.map(|stat| (stat.device, stat.inode));
-        let same_inode = inodes.iter().position(|other| inode.is_some() && *other == inode);
-        inodes.push(inode);
-        let text = if let Some(other) = same_inode {
+        let mut place = None;
+        if directory.is_online() {
+            place = Some(match ok_unless_exhausted(disk.stat(&directory.path))?.flatten() {
+                Some(stat) => Place::Inode(stat.device, stat.inode),
+                None => Place::Path(&directory.path),
+            });
+        }
+        let same_place = places.iter().position(|other| place.is_some() && *other == place);
+        places.push(place);
+        let text = if let Some(other) = same_place {
             format!("the directory is given twice, also as {}", found[other].path.display())
         } else if let Some(other) = found[..at].iter().find(|other| other.id == directory.id) {
             format!("the directory is a copy of {}", other.path.display())
@@ -260,7 +321,7 @@ fn check_nesting(
     registered: &[Directory],
     found: &[Directory],
 ) -> Result<()> {
-    let root = disk.stat(root)?.map_or(root.to_owned(), |stat| stat.canonical);
+    let root = resolve_existing_part(disk, root)?;
     let online = || found.iter().filter(|directory| directory.is_online());
     for Directory { id, path, .. } in online() {
         let is_new = registered.iter().all(|entry| entry.id != *id);

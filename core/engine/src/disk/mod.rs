@@ -196,6 +196,13 @@ pub trait Disk: Send + Sync + Debug {
     /// durable only after [`Disk::sync_dir`] of the directory that contains it.
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()>;
 
+    /// Fails if it is certain that `dir` cannot be created, or cannot get files: permission is
+    /// denied, its disk is read-only, or the path leads through a file or a broken link.
+    /// Leaves nothing behind.
+    fn check_writable(&self, _dir: &Path) -> Result<()> {
+        Ok(())
+    }
+
     /// Prepares an existing directory for a store. Fails if its file system lacks something that a
     /// store needs, or if another user's symbolic link leads to it. If it is unused, users who may
     /// not access the store lose the permission to list and change it.

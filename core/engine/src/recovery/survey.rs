@@ -16,8 +16,8 @@ use crate::directory::{
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, CHECKPOINT, DESTROYING, FLOORS, KEYS, LOSSES,
-    OFFSET_TABLE, QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
+    ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, CHECKPOINT, DESTROYING, FLOORS, KEYS, LOCK,
+    LOSSES, OFFSET_TABLE, QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
 };
 use crate::log::read_acknowledged;
 use crate::options::{OptionScope, Options, Table};
@@ -121,8 +121,10 @@ fn has_log_elsewhere(disk: &dyn Disk, root: &Path, options: &Options) -> Result<
     if options.read_only || exists(&root.join(CHECKPOINT))? {
         return Ok(true);
     }
-    // A writer would turn a mistyped root into a store. That of a broker has files.
-    if disk.list(root)?.is_empty() {
+    // A writer would turn a mistyped root into a store.
+    let entries = disk.list(root)?;
+    let is_of_broker = |name: &str| [ABORT, LOCK, QUEUES, KEYS, "config"].contains(&name);
+    if !entries.iter().any(|entry| options.adopt || is_of_broker(&entry.name)) {
         return Ok(false);
     }
     for directory in split_lists(disk, &options.directories, None)? {

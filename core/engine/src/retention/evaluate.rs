@@ -116,6 +116,33 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     }
 }
 
+/// Returns a warning if unexpired segments would be deleted below the threshold `force`. That
+/// happens where it is above `refuse`, which also has the effects of `force`.
+#[must_use]
+pub fn describe_early_force(directories: &[Directory], options: &Options) -> Option<String> {
+    if !options.may_force() {
+        return None;
+    }
+    for directory in directories {
+        let thresholds = match Usage::new(0, options.capacity) {
+            Some(capacity) if directory.is_root => options.thresholds.with_ratios(capacity),
+            None if directory.is_writer() && directory.usage.is_some() => {
+                directory.disk_thresholds()
+            }
+            _ => continue,
+        };
+        if thresholds.force > thresholds.refuse {
+            return Some(format!(
+                "the threshold force is above refuse, so unexpired messages can be deleted as soon \
+                 as usage exceeds {:.0}%: {}",
+                thresholds.refuse * 100.0,
+                directory.path.display()
+            ));
+        }
+    }
+    None
+}
+
 /// Returns true if not all disks are full, because one that had room is only offline. It may be
 /// back in a second, and deleted messages would not.
 fn awaits_room(rows: &[Directory], options: &Options) -> bool {

@@ -29,7 +29,7 @@ pub use capacity::Capacity;
 pub(crate) use dates::{dates, is_jump};
 pub use decide::{Holder, Round};
 pub use directory::Directory;
-pub use evaluate::{Evaluation, evaluate, probe_delay_ms};
+pub use evaluate::{Evaluation, describe_early_force, evaluate, probe_delay_ms};
 pub use moves::Move;
 pub(crate) use moves::MovePlanner;
 pub(crate) use placement::order;

@@ -16,7 +16,7 @@ use super::mode::{Mode, is_writable_by_all};
 use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
 use super::rights::Rights;
-use super::trial::try_out;
+use super::trial::{check_writable, try_out};
 use super::{calls, label, owner, system};
 use crate::base::sync::Mutex;
 use crate::disk::access::{failed, none_if_missing};
@@ -223,6 +223,13 @@ impl Disk for OsDisk {
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
         let mode = self.rights.mode();
         self.access("create directory", dir, |dir| make_dir_with(dir, mode, |_| Ok(())))
+    }
+
+    fn check_writable(&self, dir: &Path) -> Result<()> {
+        let operation = if dir.is_dir() { "create file" } else { "create directory" };
+        let absolute = std::path::absolute(dir).map_err(failed("resolve path", dir))?;
+        let outcome = self.rights.access(&absolute, check_writable);
+        outcome.map_err(|error| self.rights.error(operation, dir, error))
     }
 
     fn prepare_dir(&self, dir: &Path) -> Result<()> {

@@ -13,7 +13,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::calls::effective_user;
+use super::calls::{effective_user, label};
 use super::fork::CloseOnFork;
 use super::mode::{Mode, OTHERS_READ, STICKY};
 use super::opening::PRIVATE_DIR;
@@ -71,6 +71,10 @@ impl Destination {
         }
         let found = dir.metadata()?;
         if found.uid() != 0 || found.mode() & STICKY != 0 || !is_empty(&dir)? {
+            return Ok(());
+        }
+        // It belongs to a store that has no segment there yet.
+        if matches!(label(&dir), Ok(Some(_))) {
             return Ok(());
         }
         fchown(&*dir, Some(owner.user), Some(owner.group))?;

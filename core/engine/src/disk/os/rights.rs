@@ -65,7 +65,10 @@ impl Rights {
     /// Returns true if `path` is in the root of the store, and that exists.
     pub fn is_in_root(&self, path: &Path) -> bool {
         let Some(root) = &self.root else { return false };
-        fs::canonicalize(root).is_ok_and(|root| path.starts_with(root))
+        let Ok(canonical) = fs::canonicalize(root) else { return false };
+        let path = path::absolute(path).unwrap_or_default();
+        let is_below = path.starts_with(root) || path.starts_with(canonical);
+        is_below && path.components().all(|part| part != path::Component::ParentDir)
     }
 
     /// Returns the user whose rights apply, if they are not those of the process.

@@ -3,15 +3,35 @@
 use std::io;
 use std::path::Path;
 
+use rustix::io::Errno;
+
 use super::calls::random_number;
+use super::fork::CloseOnFork;
 use super::opening::PRIVATE_DIR;
 use super::paths::UNNAMED_PREFIX;
 use super::resources::is_out_of_resources;
+use super::system;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Disk, PAGE_BYTES, is_denied};
 use crate::error::{Error, ErrorKind, Result};
 
 const SAMPLE: &[u8] = b"spanlog";
+
+/// Implements [`Disk::check_writable`] for an absolute path. Tries a file without a name in the
+/// last directory that exists.
+pub fn check_writable(dir: &Path) -> io::Result<()> {
+    let Some(existing) = dir.ancestors().find(|path| path.symlink_metadata().is_ok()) else {
+        return Ok(());
+    };
+    if !existing.metadata()?.is_dir() {
+        return Err(Errno::NOTDIR.into());
+    }
+    let Err(error) = CloseOnFork::new(|| system::open_unnamed(existing, 0)) else { return Ok(()) };
+    match Errno::from_io_error(&error) {
+        Some(Errno::ACCESS | Errno::ROFS) => Err(error),
+        _ => Ok(()),
+    }
+}
 
 /// Does with a small file in `dir` what a store does with its files, except for flushing it.
 /// A full or read-only disk passes, because a store copes with both.

@@ -152,12 +152,17 @@ pub fn run(args: &AppendArgs, output: &mut Output) -> Outcome<()> {
     outcome.map_err(Failure::with_unfinished_work).and(closed)
 }
 
+/// The advice for a body that is too long.
+const TOO_LONG: &str = "raise the option max_body";
+
 impl AppendArgs {
     fn source(&self, max_len: u64) -> Outcome<Source> {
         match (&self.body, &self.body_file, &self.lines) {
             (Some(body), ..) => Ok(Source::Body(body.as_bytes().to_vec())),
             (_, Some(path), _) => Ok(Source::Body(read_body(path, max_len)?)),
-            (.., Some(path)) => Ok(Source::Lines(Lines::open(path, max_len)?)),
+            (.., Some(path)) => {
+                Ok(Source::Lines(Lines::open(path, max_len)?.with_advice(TOO_LONG)))
+            }
             _ => Err(Failure::usage("no message given: use BODY, --body-file or --lines")),
         }
     }
@@ -180,7 +185,8 @@ fn read_body(path: &Path, max_len: u64) -> Outcome<Vec<u8>> {
         return Ok(body);
     }
     let text = format!("the body has {len} bytes, the limit is {max_len}");
-    Err(Error::new(ErrorKind::TooLarge, text).at(path).with_offset(len).with_limit(max_len).into())
+    let error = Error::new(ErrorKind::TooLarge, text).with_advice(TOO_LONG);
+    Err(error.at(path).with_offset(len).with_limit(max_len).into())
 }
 
 impl Appender<'_> {

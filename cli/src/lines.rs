@@ -57,6 +57,8 @@ pub struct Lines {
     /// The buffer contains no line end between `start` and this offset.
     searched: usize,
     max_len: u64,
+    /// What to do about a longer line.
+    advice: Option<&'static str>,
     len: Option<u64>,
     has_ended: bool,
     number: u64,
@@ -93,7 +95,18 @@ impl Lines {
         let start = 0;
         let searched = 0;
         let number = 0;
-        Ok(Self { name, chunks, buffer, start, searched, max_len, len, has_ended: false, number })
+        Ok(Self {
+            name,
+            chunks,
+            buffer,
+            start,
+            searched,
+            max_len,
+            len,
+            advice: None,
+            has_ended: false,
+            number,
+        })
     }
 
     /// Returns the size of the source in bytes, if known.
@@ -138,14 +151,22 @@ impl Lines {
         Ok(Event::Line(line))
     }
 
+    /// Adds `advice` to the error for a line that is too long.
+    pub fn with_advice(self, advice: &'static str) -> Self {
+        Self { advice: Some(advice), ..self }
+    }
+
     fn check_length(&self, len: usize) -> Outcome<()> {
         if len as u64 <= self.max_len {
             return Ok(());
         }
         let text = format!("the body has at least {len} bytes, the limit is {}", self.max_len);
-        let error = spanlog::Error::new(spanlog::ErrorKind::TooLarge, text)
+        let mut error = spanlog::Error::new(spanlog::ErrorKind::TooLarge, text)
             .with_offset(len as u64)
             .with_limit(self.max_len);
+        if let Some(advice) = self.advice {
+            error = error.with_advice(advice);
+        }
         let line = self.number + 1;
         let name = self.name.display();
         Err(Failure::from(error).during(format!("line {line} of {name}")))

@@ -41,6 +41,7 @@ pub fn run(args: &PushArgs, output: &mut Output) -> Outcome<()> {
     let max_len = args.queue.saved().max_record;
     // Open the input before the queue: a missing file must not create a queue.
     let lines = args.lines.as_ref().map(|path| Lines::open(path, max_len)).transpose()?;
+    let lines = lines.map(|lines| lines.with_advice("the option max_record limits it"));
     let queue = args.queue.open()?;
     let mut pusher =
         Pusher { queue: &queue, args, output, bodies: Vec::new(), pushed: 0, end: None };

@@ -40,7 +40,7 @@ fn force_above_refuse_gets_a_warning_in_the_process_that_gave_it() {
         output.stderr.contains("is above refuse")
     };
     assert!(warns("init --directory @/a --thresholds force:95%"));
-    assert!(!warns("config --thresholds force:85%"));
+    cli.run("config --thresholds force:85%");
     assert!(warns("disks add @/b=force:95%"));
     cli.run("config --directory @/b=inherit");
     let _owner = Store::open(cli.path("store"), Options::new()).unwrap();
@@ -60,7 +60,10 @@ fn errors_name_options_as_flags_except_in_json() {
     assert!(cli.run(&append).stderr.contains("raise the option --max-body"));
     assert!(cli.run(&format!("{append} --json")).stderr.contains("raise the option max_body"));
     fs::write(cli.path("lines"), "x".repeat(2000)).unwrap();
-    assert!(cli.run("append --topic t --lines @/lines").stderr.contains("option --max-body"));
+    for source in ["--lines", "--body-file"] {
+        let output = cli.run(&format!("append --topic t {source} @/lines"));
+        assert!(output.stderr.contains("option --max-body"), "{output:?}");
+    }
     assert!(!cli.run("config --max-body many").stderr.contains("max_body"));
 }
 

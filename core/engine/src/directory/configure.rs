@@ -152,7 +152,9 @@ impl Directories {
             Ok(())
         })?;
         let mut warnings = self.describe_ignored(given);
-        warnings.extend(self.threshold_warning());
+        if !changes.is_empty() {
+            warnings.extend(self.threshold_warning());
+        }
         Ok(Joined { changes, warnings })
     }
 

@@ -1,11 +1,14 @@
 //! The names of options in errors and warnings. The core separates their words by underscores, but
 //! Node.js uses camel case and the command has flags.
 
+/// The words that a name or a relative path of the user can follow.
+const BEFORE_NAMES_OF_USER: [&str; 5] = ["topic", "cursor", "reader", "directory", "at"];
+
 /// Replaces each name of an option in `message` for which `spell` returns another spelling. A name
 /// of one word can also be an ordinary word, so it has to follow "option", as in "option a or b".
 ///
-/// Quoted values, names of topics, cursors and readers, and everything from the first absolute path
-/// onward stay as they are.
+/// Quoted values, names of topics, cursors, readers and directories, and everything from the first
+/// absolute path onward stay as they are.
 pub fn respell_options(message: &str, spell: impl Fn(&str) -> Option<String>) -> String {
     let (text, path) = message.split_at(message.find(" /").unwrap_or(message.len()));
     let mut words = Vec::new();
@@ -15,7 +18,7 @@ pub fn respell_options(message: &str, spell: impl Fn(&str) -> Option<String>) ->
     for word in text.split(' ') {
         let setting = word.trim_matches(['(', ')', '`', ',', ':', ';']);
         let name = setting.split_once('=').map_or(setting, |(name, _)| name);
-        let is_from_user = is_quoted || ["topic", "cursor", "reader"].contains(&previous);
+        let is_from_user = is_quoted || BEFORE_NAMES_OF_USER.contains(&previous);
         let is_name = !is_from_user && (is_listed || name.contains('_'));
         let spelled = if is_name { spell(name) } else { None };
         is_listed = match name {

@@ -41,12 +41,14 @@ fn force_above_refuse_gets_a_warning_in_the_process_that_gave_it() {
     };
     assert!(warns("init --directory @/a --thresholds force:95%"));
     cli.run("config --thresholds force:85%");
-    assert!(warns("disks add @/b=force:95%"));
-    cli.run("config --directory @/b=inherit");
+    assert!(!warns("disks add @/b=force:95%"), "the other directory of the disk has a lower one");
+    assert!(warns("disks add @/c=refuse:80%"));
+    cli.run("config --directory @/b=inherit --directory @/c=inherit");
+    assert!(!warns("queue init --root @/queue --thresholds refuse:80%"), "it deletes nothing");
     let _owner = Store::open(cli.path("store"), Options::new()).unwrap();
     assert!(!warns("append --topic t tea"));
     assert!(!warns("config --thresholds refuse:95%"));
-    assert!(warns("config --directory @/a=force:1KiB"), "free space counts as its ratio");
+    assert!(warns("config --directory @/a=refuse:1000TiB"), "free space counts as its ratio");
     assert!(!warns("config --directory @/a=inherit"));
     assert!(warns("config --capacity 64GiB --thresholds refuse:32GiB"));
     assert!(!warns("config --forced-clean=false"), "nothing is deleted early");

@@ -58,6 +58,5 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     for change in engine.configure(&changes, Origin::Source)? {
         log::warn!("the options of the group apply: {change}");
     }
-    let saved = changes.settings(OptionScope::is_saved);
-    engine.directories.inherit_history(&history, &saved, |name| GROUP_OPTIONS.contains(&name))
+    engine.directories.inherit_history(&history, |name| GROUP_OPTIONS.contains(&name))
 }

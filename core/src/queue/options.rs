@@ -256,6 +256,7 @@ impl QueueOptions {
             .segment_size(self.segment_size)
             .queue_file_size(NO_QUEUE_FILES)
             .thresholds(self.thresholds)
+            .forced_clean(false)
             .read_only(self.read_only)
             .create(self.create);
         options.directories.clone_from(&self.directories);

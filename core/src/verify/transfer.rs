@@ -26,6 +26,10 @@ const COPIED_OPTIONS: [&str; 7] = [
     "delay_levels",
 ];
 
+/// The options that a copy does not get, so that it keeps all messages. Values that an operator of
+/// the source has replaced must not apply there either: they could delete what the source keeps.
+const LIMITS: [&str; 2] = ["retention", "capacity"];
+
 /// Bytes of the log that one step copies.
 const STEP_BYTES: u64 = 4 << 20;
 
@@ -249,8 +253,7 @@ impl<'a> StoreCopy<'a> {
     /// that is started on the copy must not return to the values that an operator has replaced.
     fn copy_options(&self) -> Result<()> {
         let target = &self.target.local()?.engine.directories;
-        let saved = self.source.options().settings(OptionScope::is_saved);
-        let mut settings = saved.clone();
+        let mut settings = self.source.options().settings(OptionScope::is_saved);
         let of_source = self.source.local()?.engine.directories.history();
         let of_target = target.history();
         let follows_source = |name: &str| self.is_new || !of_target.is_configured_here(name);
@@ -259,7 +262,8 @@ impl<'a> StoreCopy<'a> {
             COPIED_OPTIONS.contains(&name.as_str()) && is_due && follows_source(name)
         });
         set_unless_given(self.target, settings)?;
-        target.inherit_history(&of_source, &saved, follows_source)
+        let is_inherited = |name: &str| COPIED_OPTIONS.contains(&name) || LIMITS.contains(&name);
+        target.inherit_history(&of_source, |name| is_inherited(name) && follows_source(name))
     }
 }
 

@@ -436,6 +436,14 @@ fn new_values_of_a_program_on_a_backup_apply_until_the_operator_of_the_source_se
     source.configure(&parsed(&["id_window=2h"])).unwrap();
     update();
     assert_eq!([start(2), start(3), start(4)], ["2h", "2h", "4m"]);
+    // The operator only confirms the value, which is a later decision too.
+    source.configure(&parsed(&["id_window=2h"])).unwrap();
+    update();
+    assert_eq!(start(4), "2h");
+    open(&disk, options()).unwrap().configure(&parsed(&["id_window=3h"])).unwrap();
+    assert_eq!(start(5), "5m");
+    update();
+    assert_eq!(start(5), "5m", "it is newer than the values of both operators");
 }
 
 #[test]

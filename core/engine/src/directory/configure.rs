@@ -179,16 +179,10 @@ impl Directories {
 
     /// Saves the history of a leader in its follower, or of a store in its backup, so that a
     /// program that starts there does not return to values that an operator has replaced. For the
-    /// options that are `selected`, only the operators of the source count. `saved` are the
-    /// options of the source.
-    pub fn inherit_history(
-        &self,
-        source: &History,
-        saved: &[Setting],
-        selected: impl Fn(&str) -> bool,
-    ) -> Result<()> {
+    /// options that are `selected`, only the operators of the source count.
+    pub fn inherit_history(&self, source: &History, selected: impl Fn(&str) -> bool) -> Result<()> {
         self.change_policy(|policy| {
-            policy.history.inherit(source, saved, &selected);
+            policy.history.inherit(source, &selected);
             Ok(())
         })
     }
@@ -223,7 +217,7 @@ impl Directories {
         let mut texts = Vec::new();
         let mut ignored = Vec::new();
         for part in split_parts(&given.given_settings(OptionScope::is_saved)) {
-            if policy.history.is_configured(&part.0) && policy.history.was_given(&part) {
+            if policy.history.is_overruled(&part) {
                 ignored.push((option_of_key(&part.0).to_owned(), part.1));
             }
         }

@@ -417,7 +417,8 @@ impl Directories {
         }
     }
 
-    /// Removes the preallocated segments and journals that a killed process left.
+    /// Removes the preallocated segments and journals that a killed process left, and the empty
+    /// directories that it made for them.
     pub fn remove_unnamed_files(&self) -> Result<()> {
         for dir in self.writable_paths().into_iter().chain([self.root.clone()]) {
             // They only occupy space, so a sick disk must not keep the store from opening.

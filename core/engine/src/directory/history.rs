@@ -1,9 +1,12 @@
 //! Who has given which values for the saved options (decision 93). A program gives the same ones at
 //! each start, and must not undo what an operator has set in between.
 //!
-//! Each threshold has a history of its own, so the keys here are those of [`split_parts`].
+//! Each change by an operator begins a new *generation* of the option, and a given value belongs to
+//! the generation in which it first appeared. That orders the two without a clock, also across the
+//! nodes of a group. Each threshold has a history of its own, so the keys here are those of
+//! [`split_parts`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::options::{Origin, Setting, split_parts};
 
@@ -11,8 +14,11 @@ use crate::options::{Origin, Setting, split_parts};
 pub const MAX_GIVEN_VALUES: usize = 8;
 
 /// Who has set the saved value of an option.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SetBy {
+    /// An opening, unless it is the default.
+    #[default]
+    Opening,
     /// An operator of this store.
     Operator,
     /// An operator of the leader of this follower, or of the source of this backup.
@@ -20,13 +26,57 @@ enum SetBy {
 }
 
 impl SetBy {
-    const ALL: [Self; 2] = [Self::Operator, Self::SourceOperator];
+    const ALL: [Self; 3] = [Self::Opening, Self::Operator, Self::SourceOperator];
 
     /// Returns the first word of its line in the file.
     fn word(self) -> &'static str {
         match self {
+            Self::Opening => "replaced",
             Self::Operator => "configured",
             Self::SourceOperator => "inherited",
+        }
+    }
+
+    /// Returns who has set the value from the view of a follower or a backup.
+    fn inherited(self) -> Self {
+        if self == Self::Opening { Self::Opening } else { Self::SourceOperator }
+    }
+}
+
+/// The history of one option.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Entry {
+    set_by: SetBy,
+    /// The number of times that operators have set or confirmed the option.
+    generation: u64,
+    /// The distinct values that openings have given, with their generations. The latest is last.
+    given: Vec<(String, u64)>,
+}
+
+impl Entry {
+    fn generation_of(&self, value: &str) -> Option<u64> {
+        let (_, generation) = self.given.iter().find(|(known, _)| known == value)?;
+        Some(*generation)
+    }
+
+    fn remember(&mut self, value: &str, generation: u64) {
+        self.given.retain(|(known, _)| known != value);
+        self.given.push((value.to_owned(), generation));
+        if self.given.len() > MAX_GIVEN_VALUES {
+            self.given.remove(0);
+        }
+    }
+
+    /// Takes over the operators of `source`, and the values that its openings have given.
+    fn follow(&mut self, source: &Self) {
+        self.set_by = source.set_by.inherited();
+        self.generation = source.generation;
+        // Later generations began with changes that the source does not have.
+        for (_, generation) in &mut self.given {
+            *generation = source.generation.min(*generation);
+        }
+        for (value, generation) in &source.given {
+            self.remember(value, *generation);
         }
     }
 }
@@ -34,14 +84,8 @@ impl SetBy {
 /// The origins of the saved options of a store or record queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The distinct values that openings have given. The latest is last.
-    given: BTreeMap<String, Vec<String>>,
-    /// Who has set the saved values. The others are defaults, or come from openings.
-    set_by: BTreeMap<String, SetBy>,
-    /// The values that an operator of the source had set when this store last heard from it.
-    of_source: BTreeMap<String, String>,
-    /// The given values that are newer than those, so that no operator has replaced them yet.
-    later: BTreeSet<Setting>,
+    /// An option that nobody has given has no entry.
+    entries: BTreeMap<String, Entry>,
 }
 
 impl History {
@@ -50,138 +94,117 @@ impl History {
     pub(super) fn record(&mut self, origin: Origin, given: &[Setting], old: &[Setting]) {
         let old = split_parts(old);
         for part in split_parts(given) {
-            match origin {
-                Origin::Configuration => {
-                    self.forget_source(&part.0);
-                    self.set_by.insert(part.0, SetBy::Operator);
-                }
-                Origin::Opening => {
-                    // Only a change takes the option from its operator.
-                    if !old.contains(&part) {
-                        self.set_by.remove(&part.0);
-                    }
-                    if self.of_source.contains_key(&part.0) && !self.was_given(&part) {
-                        self.later.insert(part.clone());
-                    }
-                    self.remember(part);
-                }
-                Origin::Source => {}
+            let (key, value) = &part;
+            // `shared` says how the process opens the store, so it always applies.
+            if origin == Origin::Source || key == "shared" {
+                continue;
             }
+            let entry = self.entries.entry(key.clone()).or_default();
+            if origin == Origin::Configuration {
+                entry.set_by = SetBy::Operator;
+                entry.generation = entry.generation.saturating_add(1);
+                continue;
+            }
+            // Only a change takes the option from its operator.
+            if !old.contains(&part) {
+                entry.set_by = SetBy::Opening;
+            }
+            entry.remember(value, entry.generation_of(value).unwrap_or(entry.generation));
         }
-    }
-
-    fn remember(&mut self, (key, value): Setting) {
-        // `shared` says how the process opens the store, so it always applies.
-        if key == "shared" {
-            return;
-        }
-        let values = self.given.entry(key.clone()).or_default();
-        values.retain(|earlier| *earlier != value);
-        values.push(value);
-        if values.len() > MAX_GIVEN_VALUES {
-            self.later.remove(&(key, values.remove(0)));
-        }
-    }
-
-    /// Notes that something newer has replaced the value of the source, and those given since.
-    fn forget_source(&mut self, key: &str) {
-        self.of_source.remove(key);
-        self.later.retain(|(known, _)| known != key);
     }
 
     /// Adds the values that openings of `source` have given. For the options that are `selected`,
-    /// its operators take the place of those of this store. `saved` are its saved options.
-    pub(super) fn inherit(
-        &mut self,
-        source: &Self,
-        saved: &[Setting],
-        selected: impl Fn(&str) -> bool,
-    ) {
-        for (key, value) in split_parts(saved).into_iter().filter(|(key, _)| selected(key)) {
-            if !source.is_configured(&key) {
-                self.forget_source(&key);
-                self.set_by.remove(&key);
+    /// its operators take the place of those of this store.
+    pub(super) fn inherit(&mut self, source: &Self, selected: impl Fn(&str) -> bool) {
+        for key in source.entries.keys() {
+            self.entries.entry(key.clone()).or_default();
+        }
+        for (key, entry) in &mut self.entries {
+            let of_source = source.entries.get(key).cloned().unwrap_or_default();
+            if selected(key) {
+                entry.follow(&of_source);
                 continue;
             }
-            if self.of_source.get(&key) != Some(&value) {
-                self.forget_source(&key);
+            // The generations of two stores cannot be compared, so this store's operator wins.
+            for (value, _) in &of_source.given {
+                entry.remember(value, entry.generation_of(value).unwrap_or(0));
             }
-            self.set_by.insert(key.clone(), SetBy::SourceOperator);
-            self.of_source.insert(key, value);
         }
-        for part in source.given_values().filter(|part| source.was_given(part)) {
-            self.later.remove(&part);
-            self.remember(part);
-        }
+        self.entries.retain(|_, entry| *entry != Entry::default());
     }
 
-    fn given_values(&self) -> impl Iterator<Item = Setting> {
-        let lists = self.given.iter();
-        lists.flat_map(|(key, values)| values.iter().map(|value| (key.clone(), value.clone())))
+    /// Returns true if an opening has given this value before.
+    pub(super) fn was_given(&self, (key, value): &Setting) -> bool {
+        self.entries.get(key).is_some_and(|entry| entry.generation_of(value).is_some())
     }
 
-    /// Returns true if an opening has given this value before. One that is newer than the value of
-    /// the source's operator does not count: it applies once this store no longer follows.
-    pub(super) fn was_given(&self, part: &Setting) -> bool {
-        let (key, value) = part;
-        self.given.get(key).is_some_and(|values| values.contains(value))
-            && !self.later.contains(part)
+    /// Returns true if an operator has set the saved value after an opening first gave this one.
+    pub(super) fn is_overruled(&self, (key, value): &Setting) -> bool {
+        let Some(entry) = self.entries.get(key) else { return false };
+        let Some(generation) = entry.generation_of(value) else { return false };
+        entry.set_by != SetBy::Opening && generation < entry.generation
     }
 
     /// Returns true if an operator has set the saved value of an option.
     #[must_use]
     pub fn is_configured(&self, key: &str) -> bool {
-        matches!(self.set_by.get(key), Some(SetBy::Operator | SetBy::SourceOperator))
+        self.entries.get(key).is_some_and(|entry| entry.set_by != SetBy::Opening)
     }
 
     /// Returns true if an operator has set it in this store, and not in its source.
     #[must_use]
     pub fn is_configured_here(&self, key: &str) -> bool {
-        self.set_by.get(key) == Some(&SetBy::Operator)
+        self.entries.get(key).is_some_and(|entry| entry.set_by == SetBy::Operator)
     }
 
-    /// Returns the history of those `keys` whose value an operator has set, as another store
-    /// inherits it.
+    /// Returns the history of those `keys` that an operator has ever set, as another store inherits
+    /// it.
     #[must_use]
     pub fn of_configured(&self, keys: &[&str]) -> Self {
-        let mut part = Self::default();
-        for &key in keys.iter().filter(|key| self.is_configured(key)) {
-            part.set_by.insert(key.to_owned(), SetBy::SourceOperator);
+        let mut entries = self.entries.clone();
+        entries.retain(|key, entry| keys.contains(&key.as_str()) && entry.generation > 0);
+        for entry in entries.values_mut() {
+            entry.set_by = entry.set_by.inherited();
         }
-        for given in self.given_values() {
-            if part.is_configured(&given.0) && self.was_given(&given) {
-                part.remember(given);
-            }
-        }
-        part
+        Self { entries }
     }
 
     /// Returns the lines of the history (`FORMAT.md`, section 7).
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        text.extend(self.given_values().map(|(key, value)| format!("given {key} {value}\n")));
-        text.extend(self.of_source.iter().map(|(key, value)| format!("source {key} {value}\n")));
-        text.extend(self.later.iter().map(|(key, value)| format!("later {key} {value}\n")));
-        text.extend(self.set_by.iter().map(|(key, by)| format!("{} {key}\n", by.word())));
+        for (key, entry) in &self.entries {
+            for (value, generation) in &entry.given {
+                text += &format!("given {key}@{generation} {value}\n");
+            }
+            if entry.generation > 0 {
+                text += &format!("{} {key}@{}\n", entry.set_by.word(), entry.generation);
+            }
+        }
         text
     }
 
     /// Adds a line, given as its first word and the rest. Returns false if it is none of a history.
     pub fn decode_line(&mut self, word: &str, rest: &str) -> bool {
-        if let Some(by) = SetBy::ALL.into_iter().find(|by| by.word() == word) {
-            self.set_by.insert(rest.to_owned(), by);
+        if let Some(set_by) = SetBy::ALL.into_iter().find(|by| by.word() == word) {
+            let Some((key, generation)) = split_generation(rest, 1) else { return false };
+            let entry = self.entries.entry(key.to_owned()).or_default();
+            entry.set_by = set_by;
+            entry.generation = generation;
             return true;
         }
-        let Some((key, value)) = rest.split_once(' ') else { return false };
-        let key = key.to_owned();
-        let value = value.to_owned();
-        match word {
-            "given" => self.given.entry(key).or_default().push(value),
-            "source" => drop(self.of_source.insert(key, value)),
-            "later" => drop(self.later.insert((key, value))),
-            _ => return false,
+        if word != "given" {
+            return false;
         }
+        let Some((name, value)) = rest.split_once(' ') else { return false };
+        let Some((key, generation)) = split_generation(name, 0) else { return false };
+        self.entries.entry(key.to_owned()).or_default().remember(value, generation);
         true
     }
+}
+
+/// Splits `KEY@GENERATION`, whose second part is optional.
+fn split_generation(name: &str, default: u64) -> Option<(&str, u64)> {
+    let Some((key, generation)) = name.split_once('@') else { return Some((name, default)) };
+    Some((key, generation.parse().ok()?))
 }

@@ -112,8 +112,9 @@ impl Policy {
         let mut new = options.clone();
         for part in split_parts(&options.given_settings(OptionScope::is_saved)) {
             let key = &part.0;
-            let stays = self.history.is_configured(key) || saved.contains(&part);
-            if stays && self.history.was_given(&part) && !options.marks().is_required(key) {
+            let is_saved = saved.contains(&part) && self.history.was_given(&part);
+            let is_repeated = is_saved || self.history.is_overruled(&part);
+            if is_repeated && !options.marks().is_required(key) {
                 new.marks_mut().mark(key, false);
             }
         }

@@ -1,6 +1,7 @@
 //! Finds the directories of a store, given those that the caller requests and those in the
 //! registry.
 
+use std::mem;
 use std::path::{Path, PathBuf, absolute};
 
 use crate::directory::PRIVATE_DIR;
@@ -57,14 +58,19 @@ impl Plan {
         for requested in requested {
             let highest = registered.iter().chain(&directories).map(|directory| directory.id).max();
             let new_id = highest.map_or(0, |id| id + 1);
-            if create && is_to_be_created(disk, registered, requested)? {
+            let mut requested = requested.clone();
+            if create && is_to_be_created(disk, registered, &requested)? {
                 disk.check_writable(&requested.path)?;
                 let path = resolve_existing_part(disk, &requested.path)?;
-                directories.push(Directory::new(new_id, &path, requested.role.unwrap_or_default()));
-                missing.push(requested.path.clone());
-            } else {
-                directories.push(resolve_requested(disk, root, requested, registry, new_id)?);
+                missing.push(mem::replace(&mut requested.path, path));
+                // It can exist after all, if the path leaves a missing directory with `..`.
+                if disk.stat(&requested.path)?.is_none() {
+                    let role = requested.role.unwrap_or_default();
+                    directories.push(Directory::new(new_id, &requested.path, role));
+                    continue;
+                }
             }
+            directories.push(resolve_requested(disk, root, &requested, registry, new_id)?);
         }
         if let Some(registry) = registry {
             add_registered(disk, root, registry, &mut directories)?;

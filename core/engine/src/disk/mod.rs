@@ -197,7 +197,7 @@ pub trait Disk: Send + Sync + Debug {
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()>;
 
     /// Fails if it is certain that `dir` cannot be created, or cannot get files: permission is
-    /// denied, its disk is read-only, or the path leads through a file or a broken link.
+    /// denied, its disk is read-only, or the path leads through a file.
     /// Leaves nothing behind.
     fn check_writable(&self, _dir: &Path) -> Result<()> {
         Ok(())

@@ -10,7 +10,7 @@ use super::value::OptionKind;
 pub type Setting = (String, String);
 
 /// The call that gives saved options (decision 93).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A program opens a store or queue. It gives the same values at each start.
     Opening,

@@ -123,7 +123,7 @@ fn has_log_elsewhere(disk: &dyn Disk, root: &Path, options: &Options) -> Result<
     }
     // A writer would turn a mistyped root into a store.
     let entries = disk.list(root)?;
-    let is_of_broker = |name: &str| [ABORT, LOCK, QUEUES, KEYS, "config"].contains(&name);
+    let is_of_broker = |name: &str| [ABORT, LOCK, QUEUES].contains(&name);
     if !entries.iter().any(|entry| options.adopt || is_of_broker(&entry.name)) {
         return Ok(false);
     }

@@ -6,7 +6,7 @@ use super::capacity::Capacity;
 use super::directory::Directory;
 use super::usage::{Pressure, Usage};
 use crate::error::{Error, ErrorKind};
-use crate::options::{Options, Quantifier, Role};
+use crate::options::{Options, Quantifier, Role, Thresholds};
 
 /// The result of [`evaluate`].
 #[derive(Debug)]
@@ -123,24 +123,39 @@ pub fn describe_early_force(directories: &[Directory], options: &Options) -> Opt
     if !options.may_force() {
         return None;
     }
+    let mut places = Vec::new();
     for directory in directories {
         let thresholds = match Usage::new(0, options.capacity) {
             Some(capacity) if directory.is_root => options.thresholds.with_ratios(capacity),
             None if directory.is_writer() && directory.usage.is_some() => {
-                directory.disk_thresholds()
+                lowest_thresholds(directory, directories)
             }
             _ => continue,
         };
         if thresholds.force > thresholds.refuse {
-            return Some(format!(
-                "the threshold force is above refuse, so unexpired messages can be deleted as soon \
-                 as usage exceeds {:.0}%: {}",
-                thresholds.refuse * 100.0,
-                directory.path.display()
-            ));
+            let percent = thresholds.refuse * 100.0;
+            places.push(format!("{percent:.0}% in {}", directory.path.display()));
         }
     }
-    None
+    if places.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the threshold force is above refuse, so unexpired messages can be deleted as soon as \
+         usage exceeds {}",
+        places.join(", ")
+    ))
+}
+
+/// Returns the lowest ratios of `force` and `refuse` among all directories on the disk of one.
+fn lowest_thresholds(directory: &Directory, directories: &[Directory]) -> Thresholds {
+    let mut lowest = directory.disk_thresholds();
+    for other in directories.iter().filter(|other| directory.shares_disk(other)) {
+        let thresholds = other.disk_thresholds();
+        lowest.force = lowest.force.min(thresholds.force);
+        lowest.refuse = lowest.refuse.min(thresholds.refuse);
+    }
+    lowest
 }
 
 /// Returns true if not all disks are full, because one that had room is only offline. It may be

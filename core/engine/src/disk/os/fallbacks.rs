@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU32;
 
 use libc::c_int;
 use memmap2::MmapRaw;
-use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::fs::{AtFlags, CWD, OFlags, accessat, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::time::ClockId;
 
@@ -49,6 +49,11 @@ pub fn overwrites_in_place(_: &File, _len: u64) -> bool {
 
 pub fn open_unnamed(_dir: &Path, _mode: u32) -> io::Result<File> {
     unsupported()
+}
+
+pub fn try_writing(dir: &Path) -> io::Result<()> {
+    let rights = rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK;
+    Ok(accessat(CWD, dir, rights, AtFlags::EACCESS)?)
 }
 
 pub fn link(_: &File, _: &Path) -> io::Result<()> {

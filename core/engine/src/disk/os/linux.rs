@@ -22,6 +22,7 @@ use rustix::param::page_size;
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::ClockId;
 
+use super::fork::CloseOnFork;
 use crate::disk::Access;
 
 /// The cheapest monotonic clock.
@@ -117,6 +118,12 @@ pub fn link(file: &File, path: &Path) -> io::Result<()> {
 pub fn open_unnamed(dir: &Path, mode: u32) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(mode).custom_flags(libc::O_TMPFILE).open(dir)
+}
+
+/// Fails if this thread may not create files in `dir`. Leaves nothing behind. `faccessat2` would do
+/// too, but older filters of system calls end a process that calls it.
+pub fn try_writing(dir: &Path) -> io::Result<()> {
+    CloseOnFork::new(|| open_unnamed(dir, 0)).map(drop)
 }
 
 /// Returns the offset of the first data at or after `from`, or `from` itself if the file system

@@ -6,7 +6,6 @@ use std::path::Path;
 use rustix::io::Errno;
 
 use super::calls::random_number;
-use super::fork::CloseOnFork;
 use super::opening::PRIVATE_DIR;
 use super::paths::UNNAMED_PREFIX;
 use super::resources::is_out_of_resources;
@@ -17,18 +16,17 @@ use crate::error::{Error, ErrorKind, Result};
 
 const SAMPLE: &[u8] = b"spanlog";
 
-/// Implements [`Disk::check_writable`] for an absolute path. Tries a file without a name in the
-/// last directory that exists.
+/// Implements [`Disk::check_writable`] for an absolute path.
 pub fn check_writable(dir: &Path) -> io::Result<()> {
-    let Some(existing) = dir.ancestors().find(|path| path.symlink_metadata().is_ok()) else {
-        return Ok(());
-    };
-    if !existing.metadata()?.is_dir() {
+    let existing = dir.ancestors().find(|path| path.symlink_metadata().is_ok());
+    // A broken link may lead to a directory that is about to be created.
+    let Some(existing) = existing.filter(|path| path.exists()) else { return Ok(()) };
+    if !existing.is_dir() {
         return Err(Errno::NOTDIR.into());
     }
-    let Err(error) = CloseOnFork::new(|| system::open_unnamed(existing, 0)) else { return Ok(()) };
+    let Err(error) = system::try_writing(existing) else { return Ok(()) };
     match Errno::from_io_error(&error) {
-        Some(Errno::ACCESS | Errno::ROFS) => Err(error),
+        Some(Errno::ACCESS | Errno::PERM | Errno::ROFS) => Err(error),
         _ => Ok(()),
     }
 }

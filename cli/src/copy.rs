@@ -98,12 +98,14 @@ impl CopyArgs {
     fn options(&self, source: &Options) -> Outcome<Options> {
         let mut options = Options::new().exclusive();
         options.directories = directory::options(&self.copy_directory, options.thresholds)?;
+        // The records name their level, so it must mean the same in the copy.
+        options.delay_levels.clone_from(&source.delay_levels);
+        options.given.require("delay_levels");
         Ok(options
             .segment_size(self.copy_segment_size.unwrap_or(source.segment_size))
             .queue_file_size(source.queue_file_size)
             .index_slots(source.index_slots)
-            .index_entries(source.index_entries)
-            .delay_levels(source.delay_levels.clone()))
+            .index_entries(source.index_entries))
     }
 }
 

@@ -55,6 +55,17 @@ fn force_above_refuse_gets_a_warning_in_the_process_that_gave_it() {
 }
 
 #[test]
+fn backup_always_has_the_delay_levels_of_its_source() {
+    let cli = Cli::filled(3);
+    for levels in ["1s", "2s", "1s"] {
+        cli.run(&format!("config --delay-levels {levels}")).text();
+        cli.run("copy @/backup").text_with_warnings();
+        let saved = Options::saved(cli.path("backup")).unwrap().unwrap();
+        assert_eq!(saved.get("delay_levels").unwrap(), levels);
+    }
+}
+
+#[test]
 fn errors_name_options_as_flags_except_in_json() {
     let cli = Cli::new();
     cli.run("init --max-body 1KiB").text();

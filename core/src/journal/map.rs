@@ -224,6 +224,9 @@ impl Journal {
         if encode_options(engine, changes)? != encode_options(engine, &EngineOptions::new())? {
             self.check_leading()?;
             applied.clear();
+        } else if origin == Origin::Configuration && has_group_options(changes) {
+            // A follower would forget that an operator has confirmed a value.
+            self.check_leading()?;
         }
         // First, because a shorter retention may be what makes room for the change.
         let made = engine.configure(changes, origin)?;

@@ -442,8 +442,10 @@ fn new_values_of_a_program_on_a_backup_apply_until_the_operator_of_the_source_se
     assert_eq!(start(4), "2h");
     open(&disk, options()).unwrap().configure(&parsed(&["id_window=3h"])).unwrap();
     assert_eq!(start(5), "5m");
+    // The operators of both stores have now made four changes, so counting them would not do.
+    source.configure(&parsed(&["id_window=4h"])).unwrap();
     update();
-    assert_eq!(start(5), "5m", "it is newer than the values of both operators");
+    assert_eq!(start(5), "4h");
 }
 
 #[test]

@@ -2,12 +2,14 @@
 //! each start, and must not undo what an operator has set in between.
 //!
 //! Each change by an operator begins a new *generation* of the option, and a given value belongs to
-//! the generation in which it first appeared. That orders the two without a clock, also across the
-//! nodes of a group. Each threshold has a history of its own, so the keys here are those of
-//! [`split_parts`].
+//! the generation in which it first appeared. So it is newer than the operator's value only if it
+//! belongs to the current one. Generations have random ids: neither the clocks nor the counters of
+//! two stores could be compared. Each threshold has a history of its own, so the keys here are
+//! those of [`split_parts`].
 
 use std::collections::BTreeMap;
 
+use crate::disk::random_number;
 use crate::options::{Origin, Setting, split_parts};
 
 /// Number of values that are remembered for an option. Several programs may each give their own.
@@ -47,7 +49,7 @@ impl SetBy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Entry {
     set_by: SetBy,
-    /// The number of times that operators have set or confirmed the option.
+    /// The id of the current generation. 0 until an operator sets or confirms the option.
     generation: u64,
     /// The distinct values that openings have given, with their generations. The latest is last.
     given: Vec<(String, u64)>,
@@ -71,10 +73,6 @@ impl Entry {
     fn follow(&mut self, source: &Self) {
         self.set_by = source.set_by.inherited();
         self.generation = source.generation;
-        // Later generations began with changes that the source does not have.
-        for (_, generation) in &mut self.given {
-            *generation = source.generation.min(*generation);
-        }
         for (value, generation) in &source.given {
             self.remember(value, *generation);
         }
@@ -102,7 +100,7 @@ impl History {
             let entry = self.entries.entry(key.clone()).or_default();
             if origin == Origin::Configuration {
                 entry.set_by = SetBy::Operator;
-                entry.generation = entry.generation.saturating_add(1);
+                entry.generation = random_number().max(1);
                 continue;
             }
             // Only a change takes the option from its operator.
@@ -125,7 +123,7 @@ impl History {
                 entry.follow(&of_source);
                 continue;
             }
-            // The generations of two stores cannot be compared, so this store's operator wins.
+            // They were given without knowledge of what an operator has set here.
             for (value, _) in &of_source.given {
                 entry.remember(value, entry.generation_of(value).unwrap_or(0));
             }
@@ -138,11 +136,12 @@ impl History {
         self.entries.get(key).is_some_and(|entry| entry.generation_of(value).is_some())
     }
 
-    /// Returns true if an operator has set the saved value after an opening first gave this one.
+    /// Returns true if an operator has set the saved value after an opening first gave this one, or
+    /// may have: the store had not heard of the change then.
     pub(super) fn is_overruled(&self, (key, value): &Setting) -> bool {
         let Some(entry) = self.entries.get(key) else { return false };
         let Some(generation) = entry.generation_of(value) else { return false };
-        entry.set_by != SetBy::Opening && generation < entry.generation
+        entry.set_by != SetBy::Opening && generation != entry.generation
     }
 
     /// Returns true if an operator has set the saved value of an option.
@@ -175,10 +174,10 @@ impl History {
         let mut text = String::new();
         for (key, entry) in &self.entries {
             for (value, generation) in &entry.given {
-                text += &format!("given {key}@{generation} {value}\n");
+                text += &format!("given {key}@{generation:016x} {value}\n");
             }
             if entry.generation > 0 {
-                text += &format!("{} {key}@{}\n", entry.set_by.word(), entry.generation);
+                text += &format!("{} {key}@{:016x}\n", entry.set_by.word(), entry.generation);
             }
         }
         text
@@ -206,5 +205,5 @@ impl History {
 /// Splits `KEY@GENERATION`, whose second part is optional.
 fn split_generation(name: &str, default: u64) -> Option<(&str, u64)> {
     let Some((key, generation)) = name.split_once('@') else { return Some((name, default)) };
-    Some((key, generation.parse().ok()?))
+    Some((key, u64::from_str_radix(generation, 16).ok()?))
 }

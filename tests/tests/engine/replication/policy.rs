@@ -74,6 +74,8 @@ fn the_options_of_the_group_fail_over_and_those_of_a_machine_do_not() {
     configure(&first, "capacity=1GiB").unwrap();
     wait_for(&second, |_| option(&second, "retention") == "30d");
     assert_eq!(configure(&second, "retention=1h").unwrap_err().kind(), ErrorKind::NotLeader);
+    let confirmed = configure(&second, &format!("retention={}", option(&second, "retention")));
+    assert_eq!(confirmed.unwrap_err().kind(), ErrorKind::NotLeader);
     configure(&second, "move_rate=1MiB").unwrap();
 
     // A node that restarts with its old options must not impose them on the group.

@@ -58,12 +58,7 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
     let options = args.options(&source.options())?.deliver(false);
     prepare_owner(&source, &args.destination, &options)?;
-    let target = Store::open(&args.destination, options);
-    let target = target.inspect_err(|error| {
-        if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Offline) {
-            log::warn!("to put the messages of a lost disk back, use `spanlog disks restore`");
-        }
-    })?;
+    let target = open_target(&source, &args.destination, options)?;
     let segment_size = target.options().segment_size;
     let is_new = target.watermarks()?.appended == Position::ZERO;
     let records = copy(&source, &target, output)?;
@@ -98,15 +93,33 @@ impl CopyArgs {
     fn options(&self, source: &Options) -> Outcome<Options> {
         let mut options = Options::new().exclusive();
         options.directories = directory::options(&self.copy_directory, options.thresholds)?;
-        // The records name their level, so it must mean the same in the copy.
-        options.delay_levels.clone_from(&source.delay_levels);
-        options.given.require("delay_levels");
+        // An existing store keeps its sizes. It may be no copy at all, if the path is mistyped.
+        if let Ok(Some(_)) = Options::saved(&self.destination) {
+            return Ok(options);
+        }
         Ok(options
             .segment_size(self.copy_segment_size.unwrap_or(source.segment_size))
             .queue_file_size(source.queue_file_size)
             .index_slots(source.index_slots)
             .index_entries(source.index_entries))
     }
+}
+
+/// Opens the copy with the delay levels of the source, to which its records refer.
+fn open_target(source: &Store, destination: &Path, options: Options) -> Outcome<Store> {
+    let target = Store::open(destination, options.clone()).inspect_err(|error| {
+        if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Offline) {
+            log::warn!("to put the messages of a lost disk back, use `spanlog disks restore`");
+        }
+    })?;
+    if target.options().delay_levels == source.options().delay_levels {
+        return Ok(target);
+    }
+    // This saves the levels if the target is a copy of the source. They apply once it is opened
+    // again.
+    StoreCopy::new(source, &target)?;
+    target.close()?;
+    Ok(Store::open(destination, options)?)
 }
 
 /// Under `sudo`, gives the copy to the owner of the source, who has to read it in a restore.

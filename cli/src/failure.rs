@@ -107,7 +107,7 @@ impl Cause {
                  it up, after which reads skip them",
             ),
             (ErrorKind::NotLeader, false) => {
-                Some("`spanlog replication` shows the leader; append there")
+                Some("`spanlog replication` shows the leader; run the command there")
             }
             (ErrorKind::Unreplicated, false) => Some(
                 "the message may or may not be stored: repeat the append with the same --id; \

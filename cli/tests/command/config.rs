@@ -59,10 +59,14 @@ fn backup_always_has_the_delay_levels_of_its_source() {
     let cli = Cli::filled(3);
     for levels in ["1s", "2s", "1s"] {
         cli.run(&format!("config --delay-levels {levels}")).text();
-        cli.run("copy @/backup").text_with_warnings();
+        cli.run("copy @/backup").text();
         let saved = Options::saved(cli.path("backup")).unwrap().unwrap();
         assert_eq!(saved.get("delay_levels").unwrap(), levels);
     }
+    cli.run("append --root @/other --topic t tea").text_with_warnings();
+    let before = Options::saved(cli.path("other")).unwrap();
+    assert_eq!(cli.run("copy @/other").code, 3);
+    assert_eq!(Options::saved(cli.path("other")).unwrap(), before);
 }
 
 #[test]

@@ -118,6 +118,12 @@ impl<'a> StoreCopy<'a> {
         let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
         check_is_copy(source, origin, target, has_common)?;
         check_not_offline(source, target, start)?;
+        // The records refer to them. Only now is it certain that the target may be changed.
+        let levels = source.options().delay_levels;
+        if levels != target.options().delay_levels {
+            let changes = Options::new().delay_levels(levels);
+            set_unless_given(target, changes.given_settings(OptionScope::is_saved))?;
+        }
         for loss in losses.iter().filter(|loss| !loss.is_offline && start < loss.positions.end) {
             log::warn!("the copy may lack what its source does: {loss}");
         }

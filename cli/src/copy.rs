@@ -94,7 +94,8 @@ impl CopyArgs {
         let mut options = Options::new().exclusive();
         options.directories = directory::options(&self.copy_directory, options.thresholds)?;
         // An existing store keeps its sizes. It may be no copy at all, if the path is mistyped.
-        if let Ok(Some(_)) = Options::saved(&self.destination) {
+        let is_of_broker = self.destination.join("checkpoint").exists();
+        if is_of_broker || matches!(Options::saved(&self.destination), Ok(Some(_))) {
             return Ok(options);
         }
         Ok(options

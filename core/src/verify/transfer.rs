@@ -1,5 +1,7 @@
 //! Copies a store to another one, record by record.
 
+use std::time::Duration;
+
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -74,8 +76,8 @@ pub struct StoreCopy<'a> {
     /// The offsets below which the source has no parked messages.
     parked_starts: NextOffsets,
     records: u64,
-    /// True if the target was empty.
-    is_new: bool,
+    /// True if no copy into the target has been finished before.
+    is_first: bool,
     is_done: bool,
 }
 
@@ -94,9 +96,7 @@ impl<'a> StoreCopy<'a> {
         }
         target.local()?.parking.lock().stop_delivering();
         let is_new = target.watermarks()?.appended == Position::ZERO;
-        if is_new {
-            set_unless_given(target, vec![("retention".into(), "unlimited".into())])?;
-        }
+        let is_first = is_new || matches!(target.local()?.journal.read(source_of), Ok(None));
         // Before the end of the log is determined. Later changes are among its records.
         let journal = source.local()?.journal.export(|| source.refresh());
         let parked_starts = source.local()?.parking.starts();
@@ -118,12 +118,7 @@ impl<'a> StoreCopy<'a> {
         let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
         check_is_copy(source, origin, target, has_common)?;
         check_not_offline(source, target, start)?;
-        // The records refer to them. Only now is it certain that the target may be changed.
-        let levels = source.options().delay_levels;
-        if levels != target.options().delay_levels {
-            let changes = Options::new().delay_levels(levels);
-            set_unless_given(target, changes.given_settings(OptionScope::is_saved))?;
-        }
+        prepare_options(source, target, is_new)?;
         for loss in losses.iter().filter(|loss| !loss.is_offline && start < loss.positions.end) {
             log::warn!("the copy may lack what its source does: {loss}");
         }
@@ -140,7 +135,7 @@ impl<'a> StoreCopy<'a> {
             journal,
             parked_starts,
             records: 0,
-            is_new,
+            is_first,
             is_done: false,
         })
     }
@@ -262,9 +257,9 @@ impl<'a> StoreCopy<'a> {
         let mut settings = self.source.options().settings(OptionScope::is_saved);
         let of_source = self.source.local()?.engine.directories.history();
         let of_target = target.history();
-        let follows_source = |name: &str| self.is_new || !of_target.is_configured_here(name);
+        let follows_source = |name: &str| !of_target.is_configured_here(name);
         settings.retain(|(name, _)| {
-            let is_due = self.is_new || of_source.is_configured(name);
+            let is_due = self.is_first || of_source.is_configured(name);
             COPIED_OPTIONS.contains(&name.as_str()) && is_due && follows_source(name)
         });
         set_unless_given(self.target, settings)?;
@@ -365,6 +360,21 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
         has_common = true;
     }
     Ok((end, has_common))
+}
+
+/// Sets the options that a target needs before it gets records. Requires: it was accepted as one.
+fn prepare_options(source: &Store, target: &Store, is_new: bool) -> Result<()> {
+    let mut changes = Options::new();
+    if is_new {
+        changes = changes.retention(Duration::MAX);
+    }
+    // The records refer to them.
+    let levels = source.options().delay_levels;
+    if levels != target.options().delay_levels {
+        changes = changes.delay_levels(levels);
+    }
+    let settings = changes.given_settings(OptionScope::is_saved);
+    if settings.is_empty() { Ok(()) } else { set_unless_given(target, settings) }
 }
 
 /// Changes the options of a store, except for those that were given when it was opened.

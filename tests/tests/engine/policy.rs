@@ -449,6 +449,24 @@ fn new_values_of_a_program_on_a_backup_apply_until_the_operator_of_the_source_se
 }
 
 #[test]
+fn interrupted_first_copy_gets_the_options_of_its_source() {
+    let large = || options().segment_size(1 << 20).max_body(1 << 19);
+    let source =
+        open(&Arc::new(MemDisk::new()), large().id_window(Duration::from_secs(60))).unwrap();
+    // More than one step copies.
+    for _ in 0..24 {
+        source.append(&spanlog::Message::new("large", 0, &vec![1; 1 << 18])).unwrap();
+    }
+    let backup = open(&Arc::new(MemDisk::new()), large()).unwrap();
+    let mut copy = spanlog::repair::StoreCopy::new(&source, &backup).unwrap();
+    assert!(copy.step().unwrap().is_some() && copy.records() > 0);
+    assert_ne!(backup.options().id_window, source.options().id_window);
+    let mut copy = spanlog::repair::StoreCopy::new(&source, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    assert_eq!(backup.options().id_window, source.options().id_window);
+}
+
+#[test]
 fn client_does_not_count_as_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let start = |retention| {

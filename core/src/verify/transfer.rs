@@ -107,18 +107,18 @@ impl<'a> StoreCopy<'a> {
         let limit = log.visible();
         let snapshot = log.snapshot();
         let losses = source.losses()?;
-        let mut lost = losses.iter().flat_map(|loss| &loss.queues);
-        if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO)
-            || lost.any(|lost| lost.offsets.start == QueueOffset::ZERO)
-        {
-            target.local()?.prepare_for_later_offsets()?;
-        }
         check_needs_no_restore(source, target)?;
         let (start, has_common) = copied_end(source, target, &losses)?;
         let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
         check_is_copy(source, origin, target, has_common)?;
         check_not_offline(source, target, start)?;
         prepare_options(source, target, is_new)?;
+        let mut lost = losses.iter().flat_map(|loss| &loss.queues);
+        if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO)
+            || lost.any(|lost| lost.offsets.start == QueueOffset::ZERO)
+        {
+            target.local()?.prepare_for_later_offsets()?;
+        }
         for loss in losses.iter().filter(|loss| !loss.is_offline && start < loss.positions.end) {
             log::warn!("the copy may lack what its source does: {loss}");
         }
@@ -211,6 +211,8 @@ impl<'a> StoreCopy<'a> {
         self.target.wait_indexed()?;
         self.target.flush()?;
         self.target.local()?.engine.reserve_offsets(&self.queue_ends)?;
+        // Before the journal, which marks the first copy as finished.
+        self.copy_options()?;
         let skips = self.source.options().on_damage == OnDamage::Skip;
         for file in StoreFile::ALL {
             match self.copy_content(file.kind) {
@@ -236,7 +238,8 @@ impl<'a> StoreCopy<'a> {
             }
             // The source may have deleted the records that ended them before they were copied.
             FileKind::Parked => target.parking.end_before(&self.parked_starts),
-            FileKind::Policy => self.copy_options(),
+            // It was copied first.
+            FileKind::Policy => Ok(()),
             // The target derives these from its records, its queue offsets and its journal.
             FileKind::Segment | FileKind::ConsumeQueue | FileKind::OffsetTable => Ok(()),
             FileKind::KeyIndex | FileKind::Catalogue | FileKind::Deletions => Ok(()),
@@ -365,7 +368,8 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
 /// Sets the options that a target needs before it gets records. Requires: it was accepted as one.
 fn prepare_options(source: &Store, target: &Store, is_new: bool) -> Result<()> {
     let mut changes = Options::new();
-    if is_new {
+    let history = target.local()?.engine.directories.history();
+    if is_new && !history.is_configured_here("retention") {
         changes = changes.retention(Duration::MAX);
     }
     // The records refer to them.

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
@@ -62,11 +63,13 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let segment_size = target.options().segment_size;
     let is_new = target.watermarks()?.appended == Position::ZERO;
     let records = copy(&source, &target, output)?;
+    // With a retention of its own, it may already have deleted some of them.
+    let has_only_these = is_new && target.options().retention == Duration::MAX;
     let bytes = target.watermarks()?.appended - target.watermarks()?.start;
     target.close()?;
     let mut verification = Verification::new(&args.destination, &Options::new())?;
     run_steps(&mut verification, output)?;
-    let is_whole = verification.report().records == records || !is_new;
+    let is_whole = verification.report().records == records || !has_only_these;
     let is_sound = verification.is_sound() && is_whole;
     if output.is_json() {
         output.object(&json!({

@@ -63,13 +63,13 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let segment_size = target.options().segment_size;
     let is_new = target.watermarks()?.appended == Position::ZERO;
     let records = copy(&source, &target, output)?;
-    // With a retention of its own, it may already have deleted some of them.
-    let has_only_these = is_new && target.options().retention == Duration::MAX;
+    let retention = target.options().retention;
     let bytes = target.watermarks()?.appended - target.watermarks()?.start;
     target.close()?;
     let mut verification = Verification::new(&args.destination, &Options::new())?;
     run_steps(&mut verification, output)?;
-    let is_whole = verification.report().records == records || !has_only_these;
+    let report = verification.report();
+    let is_whole = !is_new || has_all(records, report.records, report.range.start, retention);
     let is_sound = verification.is_sound() && is_whole;
     if output.is_json() {
         output.object(&json!({
@@ -88,6 +88,13 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
         ))?;
     }
     if is_sound { Ok(()) } else { Err(Failure::damaged()) }
+}
+
+/// Returns true if a new copy, whose log begins at `start`, has all the records that it got. It may
+/// lack those that its own retention has already deleted.
+fn has_all(copied: u64, found: u64, start: Position, retention: Duration) -> bool {
+    let has_expired = retention != Duration::MAX && start > Position::ZERO;
+    if has_expired { found < copied } else { found == copied }
 }
 
 impl CopyArgs {
@@ -161,4 +168,21 @@ fn copy(source: &Store, target: &Store, output: &Output) -> Outcome<u64> {
     }
     bar.finish_and_clear();
     Ok(copy.records())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_own_retention_excuses_a_new_copy_for_missing_records() {
+        let second = Duration::from_secs(1);
+        let later = Position::new(4096);
+        assert!(has_all(10, 10, Position::ZERO, Duration::MAX));
+        assert!(has_all(10, 10, Position::ZERO, second));
+        assert!(has_all(10, 7, later, second));
+        assert!(!has_all(10, 7, Position::ZERO, second), "nothing has expired");
+        assert!(!has_all(10, 7, later, Duration::MAX), "nothing can expire");
+        assert!(!has_all(10, 11, later, second));
+    }
 }

@@ -496,6 +496,7 @@ table::operations! {
     /// assert_eq!(store.disks()?.len(), 2);
     /// # Ok::<(), spanlog::Error>(())
     /// ```
+    #[sharing(affects_thresholds)]
     #[bindings(by_hand(c, python, node))]
     fn add_directory(options: &DirectoryOptions) -> ();
 
@@ -511,6 +512,7 @@ table::operations! {
     ///   contains the end of the log and would become read-only.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
+    #[sharing(affects_thresholds)]
     #[bindings(blocking)]
     fn set_role(path: impl AsRef<Path> as &Path, role: Role) -> ();
 
@@ -539,7 +541,7 @@ table::operations! {
     ///   directory still contains segments: drain it first.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
-    #[sharing(long)]
+    #[sharing(long, affects_thresholds)]
     #[bindings(blocking)]
     fn remove_directory(path: impl AsRef<Path> as &Path) -> ();
 

@@ -250,11 +250,8 @@ impl Store {
             Local(store) => store.configure(changes, Origin::Configuration),
             Remote(remote) => {
                 let changes = Box::new(SentOptions::new(changes, |_| true)?);
-                let (made, warning): (_, Option<String>) =
-                    remote.call(Request::Configure(changes))?;
-                if let Some(warning) = warning {
-                    log::warn!("{warning}");
-                }
+                let made = remote.call(Request::Configure(changes))?;
+                remote.log_threshold_warning();
                 Ok(made)
             }
         }

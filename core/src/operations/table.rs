@@ -101,11 +101,12 @@ pub struct Operation {
     name: &'static str,
     is_long: bool,
     asks_owner: bool,
+    affects_thresholds: bool,
 }
 
 impl Operation {
     pub fn new(name: &'static str) -> Self {
-        Self { name, is_long: false, asks_owner: false }
+        Self { name, is_long: false, asks_owner: false, affects_thresholds: false }
     }
 
     /// The owner may work on it for longer than `owner_timeout`.
@@ -118,6 +119,11 @@ impl Operation {
         Self { asks_owner: true, ..self }
     }
 
+    /// It can change the thresholds that apply to a disk, so a client repeats the owner's warning.
+    pub fn affects_thresholds(self) -> Self {
+        Self { affects_thresholds: true, ..self }
+    }
+
     /// Calls the implementation, or sends the encoded arguments to the owner. Both have to result
     /// in the same type.
     #[inline]
@@ -128,7 +134,13 @@ impl Operation {
         implementation: impl FnOnce(&LocalStore) -> Result<T>,
     ) -> Result<T> {
         match store.backend()? {
-            Backend::Remote(remote) => self.send(&arguments()?, |request| remote.call(request)),
+            Backend::Remote(remote) => {
+                let response = self.send(&arguments()?, |request| remote.call(request))?;
+                if self.affects_thresholds {
+                    remote.log_threshold_warning();
+                }
+                Ok(response)
+            }
             Backend::Local(local) => {
                 let options = &local.options;
                 if self.asks_owner && options.read_only && options.shared {

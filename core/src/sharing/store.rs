@@ -77,8 +77,9 @@ pub enum Request<'a> {
     WaitSpace(WaitTime),
     UpdateState(StateUpdate<'a>, Call),
     ScanState(&'a str, Option<&'a str>, usize),
-    /// Returns the changes, and the warning about the thresholds if there is one.
     Configure(Box<SentOptions<Options>>),
+    /// Returns the warning about the order of the thresholds, if there is one.
+    ThresholdWarning,
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
     /// The options with which a client opens the store. Returns [`Joined`].
@@ -258,6 +259,16 @@ impl RemoteStore {
 
     pub fn call<T: DeserializeOwned>(&self, request: Request<'_>) -> Result<T> {
         self.client.call(&request)
+    }
+
+    /// Logs the owner's warning about the thresholds in this process too, after a call that may
+    /// have changed them. That call has succeeded, so an error must not become its result.
+    pub fn log_threshold_warning(&self) {
+        match self.call::<Option<String>>(Request::ThresholdWarning) {
+            Ok(Some(warning)) => log::warn!("{warning}"),
+            Ok(None) => {}
+            Err(error) => log::debug!("cannot ask the owner about the thresholds: {error}"),
+        }
     }
 
     /// Stores messages once, even if the owner ends before it answers.

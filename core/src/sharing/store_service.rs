@@ -79,9 +79,9 @@ impl Service for LocalStore {
                 encode(&self.engine.directories.join(&given.0, configure)?)
             }
             Request::Configure(changes) => {
-                let made = self.configure(&changes.0, Origin::Configuration)?;
-                encode(&(made, self.engine.directories.threshold_warning()))
+                encode(&self.configure(&changes.0, Origin::Configuration)?)
             }
+            Request::ThresholdWarning => encode(&self.engine.directories.threshold_warning()),
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

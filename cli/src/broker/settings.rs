@@ -1,5 +1,6 @@
 //! The lines of `broker.conf` that a broker needs for a store, and the checks that it can load it.
 
+use std::ffi::OsStr;
 use std::path::{self, Path, PathBuf};
 
 use spanlog::config::Role;
@@ -85,25 +86,72 @@ pub fn mismatches(store: &Store, directories: &[DirectoryReport], conf: &Conf) -
     reasons
 }
 
-/// Returns the reasons why a broker would not load the directories of the log: it takes each file
-/// there for a segment. Warns of subdirectories, which only RocketMQ 4.9 refuses.
+/// Returns the reasons why a broker would not load the directories of the log or of the consume
+/// queues: it takes each file there for one of theirs.
 pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
     let disk = OsDisk::for_store(store.root())?;
     let segment_size = store.options().segment_size;
     let mut reasons = Vec::new();
     for dir in conf.searched.iter().filter(|dir| dir.is_dir()) {
-        for entry in disk.list(dir)? {
-            let path = dir.join(&entry.name);
-            let shown = path.display();
+        for path in loaded_files(&disk, dir)? {
             let len = disk.stat(&path)?.map(|stat| stat.len);
-            if path.is_dir() {
-                log::warn!("only RocketMQ 5 can load the store, unless you move {shown} elsewhere");
-            } else if parse_segment_name(&entry.name).is_none() || len != Some(segment_size) {
-                reasons.push(format!("{shown} is not a segment"));
+            if !is_named_by_offset(&path) || len != Some(segment_size) {
+                reasons.push(format!("{} is not a segment", path.display()));
+            }
+        }
+    }
+    // The store rebuilds the files that have a valid name and a wrong length.
+    for dir in queue_directories(&disk, store.root())? {
+        for path in loaded_files(&disk, &dir)? {
+            if !is_named_by_offset(&path) {
+                reasons.push(format!("{} is not a file of a consume queue", path.display()));
             }
         }
     }
     Ok(reasons)
+}
+
+/// Returns the files of a directory that a broker loads. Warns of subdirectories, which only
+/// RocketMQ 4.9 refuses.
+fn loaded_files(disk: &OsDisk, dir: &Path) -> Outcome<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in disk.list(dir)? {
+        let path = dir.join(entry.name);
+        if path.is_dir() {
+            let shown = path.display();
+            log::warn!("only RocketMQ 5 can load the store, unless you move {shown} elsewhere");
+        } else {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}
+
+fn is_named_by_offset(path: &Path) -> bool {
+    let name = path.file_name().and_then(OsStr::to_str);
+    name.and_then(parse_segment_name).is_some()
+}
+
+/// Returns the directories that a broker takes for consume queues, also those of deleted topics.
+fn queue_directories(disk: &OsDisk, root: &Path) -> Outcome<Vec<PathBuf>> {
+    let topics = root.join("consumequeue");
+    let mut queues = Vec::new();
+    if !topics.is_dir() {
+        return Ok(queues);
+    }
+    for topic in disk.list(&topics)? {
+        let topic = topics.join(topic.name);
+        if !topic.is_dir() {
+            continue;
+        }
+        for queue in disk.list(&topic)? {
+            let path = topic.join(&queue.name);
+            if queue.name.parse::<i32>().is_ok() && path.is_dir() {
+                queues.push(path);
+            }
+        }
+    }
+    Ok(queues)
 }
 
 /// Returns the reasons why a broker or its clients would refuse topics of the store.

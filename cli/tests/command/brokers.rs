@@ -162,6 +162,23 @@ fn other_entries_in_the_directories_of_the_log_are_reported() {
 }
 
 #[test]
+fn other_entries_in_the_directories_of_queues_are_reported() {
+    let cli = Cli::filled(3);
+    let topic = cli.path("store/consumequeue/web");
+    // A broker skips the entries of a topic that are not named by a number.
+    fs::create_dir(topic.join("notes")).unwrap();
+    fs::write(topic.join("notes/today"), "").unwrap();
+    cli.run("rocketmq hand-over").text();
+    fs::create_dir(topic.join("0/old")).unwrap();
+    let output = cli.run("rocketmq hand-over");
+    assert!(output.text_with_warnings().contains("storePathCommitLog"));
+    assert!(output.stderr.contains("only RocketMQ 5") && output.stderr.contains("web/0/old"));
+    fs::write(topic.join("0/notes"), "").unwrap();
+    let message = refusal(&cli, "", 3);
+    assert!(message.contains("web/0/notes is not a file of a consume queue"), "{message}");
+}
+
+#[test]
 fn open_and_damaged_stores_are_refused() {
     let cli = Cli::filled(3000);
     let store = Store::open(cli.path("store"), Options::new()).unwrap();

@@ -21,6 +21,7 @@ use spanlog::{Durability, Error, ErrorKind, Options};
 use crate::failure::{Failure, Outcome};
 use crate::lines::read_whole;
 use crate::properties::{self, Property};
+use crate::spelling::VERBATIM;
 
 /// The store described by a configuration file.
 #[derive(Clone, Debug)]
@@ -214,7 +215,7 @@ impl Conf {
                 (None, None) => ignored::warning(property).or_else(|| typo(key)),
                 (None, Some(_)) => None,
             };
-            warning.inspect(|text| log::warn!("{}: line {line}: {text}", path.display()));
+            warning.inspect(|text| warn(path, &format!("line {line}: {text}")));
         }
         values.finish(path)
     }
@@ -360,11 +361,12 @@ fn is_invisible(c: char) -> bool {
 /// Removes a byte order mark, which some editors add. Java treats it as part of the first key.
 fn strip_byte_order_mark<'a>(bytes: &'a [u8], path: &Path) -> &'a [u8] {
     let Some(rest) = bytes.strip_prefix(b"\xEF\xBB\xBF") else { return bytes };
-    log::warn!(
-        "{}: ignoring a byte order mark; the broker ignores the whole first line",
-        path.display()
-    );
+    warn(path, "ignoring a byte order mark; the broker ignores the whole first line");
     rest
+}
+
+fn warn(path: &Path, text: &str) {
+    log::warn!(target: VERBATIM, "{}: {text}", path.display());
 }
 
 fn invalid(path: &Path, text: String) -> Error {
@@ -377,9 +379,8 @@ fn default_root(path: &Path) -> spanlog::Result<PathBuf> {
     let missing = || invalid(path, "storePathRootDir is missing".into());
     let root = std::env::home_dir().ok_or_else(missing)?.join("store");
     if !fs::read_dir(&root).is_ok_and(|mut entries| entries.next().is_some()) {
-        let file = path.display();
         let root = root.display();
-        log::warn!("{file}: storePathRootDir is not set, using RocketMQ's default {root}");
+        warn(path, &format!("storePathRootDir is not set, using RocketMQ's default {root}"));
     }
     Ok(root)
 }

@@ -8,7 +8,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 use serde_json::json;
 
 use crate::escape::{json_text, visible};
-use crate::spelling::with_flags;
+use crate::spelling::{VERBATIM, with_flags};
 
 #[derive(Debug)]
 struct StderrLog {
@@ -62,7 +62,10 @@ impl Log for StderrLog {
             json_text(&json!({"log": {"level": level, "message": record.args().to_string()}}))
         } else {
             let style = style(record.level());
-            let message = with_flags(&record.args().to_string());
+            let mut message = record.args().to_string();
+            if record.target() != VERBATIM {
+                message = with_flags(&message);
+            }
             format!("{style}{level}:{style:#} {}", visible(&message))
         };
         // Standard error may be closed.

@@ -5,6 +5,9 @@ use spanlog::{Options, QueueOptions, internal};
 /// Options that have no flag, because each command sets them itself.
 pub const WITHOUT_FLAG: [&str; 3] = ["create", "background", "deliver"];
 
+/// The log target of warnings that name no option, but may contain words that look like one.
+pub const VERBATIM: &str = "verbatim";
+
 /// The options of cursors that messages mention.
 const OF_CURSORS: [&str; 6] =
     ["by_priority", "hold_age", "hold_bytes", "max_attempts", "max_pending", "visibility"];

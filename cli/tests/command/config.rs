@@ -6,7 +6,7 @@ use serde_json::json;
 use spanlog::config::Role;
 use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, Store};
 
-use crate::run::{Cli, run_with};
+use crate::run::{Cli, command, run_with};
 
 #[test]
 fn init_saves_options_and_config_changes_only_the_given_ones() {
@@ -50,6 +50,9 @@ fn force_above_refuse_gets_a_warning_in_the_process_that_gave_it() {
     assert!(!warns("config --thresholds refuse:95%"));
     assert!(warns("config --directory @/a=refuse:1000TiB"), "free space counts as its ratio");
     assert!(!warns("config --directory @/a=inherit"));
+    assert!(warns("disks add @/d=refuse:80%"));
+    assert!(warns("disks role @/d cold"));
+    assert!(!warns("config --directory @/d=inherit"));
     assert!(warns("config --capacity 64GiB --thresholds refuse:32GiB"));
     assert!(!warns("config --forced-clean=false"), "nothing is deleted early");
 }
@@ -82,6 +85,17 @@ fn errors_name_options_as_flags_except_in_json() {
         assert!(output.stderr.contains("option --max-body"), "{output:?}");
     }
     assert!(!cli.run("config --max-body many").stderr.contains("max_body"));
+}
+
+#[test]
+fn warnings_do_not_spell_the_name_of_a_configuration_file_as_a_flag() {
+    let cli = Cli::filled(3);
+    let root = format!("storePathRootDir={}\n", cli.text("store"));
+    fs::write(cli.path("max_body"), root.repeat(2)).unwrap();
+    let mut inspect = command(&["inspect", "--conf", "max_body"]);
+    let output = inspect.current_dir(cli.path("")).output().unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.contains("warning: max_body: line 1: storePathRootDir is over"), "{stderr}");
 }
 
 #[test]

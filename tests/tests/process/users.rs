@@ -166,6 +166,32 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     assert_eq!(below(&disk), [disk.join("letter.txt")]);
 }
 
+/// The disk can become writable again, and two copies of a root would then both write to it.
+#[test]
+fn the_lock_file_of_a_directory_also_excludes_those_who_cannot_write_to_it() {
+    let Some(machine) = Machine::new() else { return };
+    let disk = machine.create_dir("disk", ROOT, 0, 0o755);
+    fs::write(disk.join("letter.txt"), "").unwrap();
+    drop(Store::open(machine.path("store"), options().directory(&disk)).unwrap());
+    let elsewhere = tempfile::tempdir().unwrap();
+    let view = machine.mount.bind(elsewhere.path()).unwrap();
+    view.remount("bind,ro").unwrap();
+    let read_only = view.dir().join("disk");
+    let refusal = |dir: &Path| OsDisk::new().lock(dir).unwrap_err().kind();
+
+    let first = OsDisk::new().lock(&read_only).unwrap();
+    assert_eq!(refusal(&disk), ErrorKind::Locked);
+    assert_eq!(refusal(&read_only), ErrorKind::Locked);
+    drop(first);
+
+    // A store that found the directory locked by another user has only the lock file.
+    let listing = File::open(&disk).unwrap();
+    listing.lock().unwrap();
+    let _first = OsDisk::new().lock(&disk).unwrap();
+    listing.unlock().unwrap();
+    assert_eq!(refusal(&read_only), ErrorKind::Locked);
+}
+
 #[test]
 fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_out() {
     let Some(machine) = Machine::new() else { return };

@@ -70,6 +70,11 @@ pub fn lock(file: &File) -> io::Result<()> {
     request_lock(file, libc::F_OFD_SETLK, libc::F_WRLCK as _).map(drop)
 }
 
+/// Like [`lock`], for a file that is open only for reading. It excludes only exclusive locks.
+pub fn lock_shared(file: &File) -> io::Result<()> {
+    request_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK as _).map(drop)
+}
+
 /// Releases the lock immediately, even if a forked process still has a copy of the descriptor.
 pub fn unlock(file: &File) -> io::Result<()> {
     request_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK as _).map(drop)

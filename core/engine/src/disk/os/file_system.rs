@@ -13,7 +13,7 @@ use super::lock::{
     open_lock_file,
 };
 use super::mode::{Mode, is_writable_by_all};
-use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of, read};
+use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_to_read, parent_of, read};
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
 use super::rights::Rights;
 use super::trial::{check_writable, try_out};
@@ -133,6 +133,16 @@ impl OsDisk {
         }
     }
 
+    /// Takes a shared lock on a lock file, which needs no write access.
+    fn share_lock_file(&self, path: &Path) -> Result<Lock> {
+        let file = self.access("open lock file", path, open_to_read)?;
+        match calls::lock_shared(&file) {
+            Ok(()) => Ok(held_by(file, calls::unlock)),
+            Err(error) if is_held(&error) => Err(locked_by(calls::lock_holder(&file), path)),
+            Err(error) => Err(Error::io("lock file", path, error)),
+        }
+    }
+
     fn lock_directory(&self, path: &Path) -> Result<Lock> {
         let dir = self.access("open directory", path, open_dir)?;
         let lock = match calls::lock_directory(&dir) {
@@ -151,13 +161,20 @@ impl OsDisk {
         if !file.exists() {
             return lock;
         }
-        match self.lock_file(&file) {
+        let file_lock = match self.lock_file(&file) {
+            // On a read-only disk. The lock of the directory excludes the others who share it.
+            Err(error) if error.kind() != ErrorKind::Locked && lock.is_ok() => {
+                self.share_lock_file(&file)
+            }
+            outcome => outcome,
+        };
+        match file_lock {
             Ok(file_lock) => {
                 let both = Mutex::new(Some((lock.ok(), file_lock)));
                 Ok(Lock::new(move || drop(both.lock().take())))
             }
             Err(error) if error.kind() == ErrorKind::Locked => Err(error),
-            // The file cannot be opened on a disk that is read-only or failing.
+            // The file cannot be opened on a disk that is failing.
             Err(_) => lock,
         }
     }

@@ -62,14 +62,19 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let target = open_target(&source, &args.destination, options)?;
     let segment_size = target.options().segment_size;
     let is_new = target.watermarks()?.appended == Position::ZERO;
-    let records = copy(&source, &target, output)?;
+    let interrupt = Interrupt::listen()?;
+    let transfer = StoreCopy::new(&source, &target)?;
+    // Not zero if the source has deleted messages.
+    let first_start = target.watermarks()?.start;
+    let records = copy(transfer, &interrupt, output)?;
     let retention = target.options().retention;
     let bytes = target.watermarks()?.appended - target.watermarks()?.start;
     target.close()?;
     let mut verification = Verification::new(&args.destination, &Options::new())?;
     run_steps(&mut verification, output)?;
     let report = verification.report();
-    let is_whole = !is_new || has_all(records, report.records, report.range.start, retention);
+    let deleted_bytes = report.range.start.since(first_start);
+    let is_whole = !is_new || has_all(records, report.records, deleted_bytes, retention);
     let is_sound = verification.is_sound() && is_whole;
     if output.is_json() {
         output.object(&json!({
@@ -90,10 +95,10 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     if is_sound { Ok(()) } else { Err(Failure::damaged()) }
 }
 
-/// Returns true if a new copy, whose log begins at `start`, has all the records that it got. It may
-/// lack those that its own retention has already deleted.
-fn has_all(copied: u64, found: u64, start: Position, retention: Duration) -> bool {
-    let has_expired = retention != Duration::MAX && start > Position::ZERO;
+/// Returns true if a new copy has all the records that it got. It may lack those that its own
+/// retention has already deleted.
+fn has_all(copied: u64, found: u64, deleted_bytes: u64, retention: Duration) -> bool {
+    let has_expired = retention != Duration::MAX && deleted_bytes > 0;
     if has_expired { found < copied } else { found == copied }
 }
 
@@ -154,9 +159,7 @@ fn prepare_owner(source: &Store, destination: &Path, options: &Options) -> spanl
     directory::grant(destination, &options.directories)
 }
 
-fn copy(source: &Store, target: &Store, output: &Output) -> Outcome<u64> {
-    let interrupt = Interrupt::listen()?;
-    let mut copy = StoreCopy::new(source, target)?;
+fn copy(mut copy: StoreCopy<'_>, interrupt: &Interrupt, output: &Output) -> Outcome<u64> {
     let bar = progress::bar(output.shows_progress(), Unit::Bytes, Some(0), "copying");
     while let Some(progress) = copy.step()? {
         bar.set_length(progress.total);
@@ -177,12 +180,11 @@ mod tests {
     #[test]
     fn only_its_own_retention_excuses_a_new_copy_for_missing_records() {
         let second = Duration::from_secs(1);
-        let later = Position::new(4096);
-        assert!(has_all(10, 10, Position::ZERO, Duration::MAX));
-        assert!(has_all(10, 10, Position::ZERO, second));
-        assert!(has_all(10, 7, later, second));
-        assert!(!has_all(10, 7, Position::ZERO, second), "nothing has expired");
-        assert!(!has_all(10, 7, later, Duration::MAX), "nothing can expire");
-        assert!(!has_all(10, 11, later, second));
+        assert!(has_all(10, 10, 0, Duration::MAX));
+        assert!(has_all(10, 10, 0, second));
+        assert!(has_all(10, 7, 4096, second));
+        assert!(!has_all(10, 7, 0, second), "nothing has expired");
+        assert!(!has_all(10, 7, 4096, Duration::MAX), "nothing can expire");
+        assert!(!has_all(10, 11, 4096, second));
     }
 }

@@ -163,6 +163,19 @@ fn backup_and_store_without_saved_options_delete_nothing() {
     assert_eq!(cli.run("config --json").object()["options"]["retention"], "unlimited");
 }
 
+/// Such a copy begins after its first segment, although nothing in it has expired.
+#[test]
+fn new_backup_with_its_own_retention_is_valid_if_the_source_has_deleted_messages() {
+    let cli = Cli::filled(2000);
+    assert_ne!(cli.run("clean --apply --min-age 0s --json").object()["deleted"], 0);
+    cli.run("init --root @/backup --segment-size 64KiB").text();
+    cli.run("config --root @/backup --retention 30d").text();
+    let copied = cli.run("copy @/backup --json").object();
+    let verified = cli.run("verify --root @/backup --json").object();
+    assert_ne!(verified["range"]["start"], 0);
+    assert_eq!(verified["records"], copied["records"]);
+}
+
 #[test]
 fn cursor_is_configured_while_a_program_uses_it() {
     let cli = Cli::new();

@@ -101,8 +101,8 @@ pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
         }
     }
     // The store rebuilds the files that have a valid name and a wrong length.
-    for dir in queue_directories(&disk, store.root())? {
-        for path in loaded_files(&disk, &dir)? {
+    for dir in store.queue_directories()?.iter().filter(|dir| dir.is_dir()) {
+        for path in loaded_files(&disk, dir)? {
             if !is_named_by_offset(&path) {
                 reasons.push(format!("{} is not a file of a consume queue", path.display()));
             }
@@ -130,28 +130,6 @@ fn loaded_files(disk: &OsDisk, dir: &Path) -> Outcome<Vec<PathBuf>> {
 fn is_named_by_offset(path: &Path) -> bool {
     let name = path.file_name().and_then(OsStr::to_str);
     name.and_then(parse_segment_name).is_some()
-}
-
-/// Returns the directories that a broker takes for consume queues, also those of deleted topics.
-fn queue_directories(disk: &OsDisk, root: &Path) -> Outcome<Vec<PathBuf>> {
-    let topics = root.join("consumequeue");
-    let mut queues = Vec::new();
-    if !topics.is_dir() {
-        return Ok(queues);
-    }
-    for topic in disk.list(&topics)? {
-        let topic = topics.join(topic.name);
-        if !topic.is_dir() {
-            continue;
-        }
-        for queue in disk.list(&topic)? {
-            let path = topic.join(&queue.name);
-            if queue.name.parse::<i32>().is_ok() && path.is_dir() {
-                queues.push(path);
-            }
-        }
-    }
-    Ok(queues)
 }
 
 /// Returns the reasons why a broker or its clients would refuse topics of the store.

@@ -1,6 +1,6 @@
 //! [`Store`], the handle of an open store.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::background::Next;
@@ -255,6 +255,14 @@ impl Store {
                 Ok(made)
             }
         }
+    }
+
+    /// Returns the directories of all consume queues, also of those whose topic was deleted.
+    #[doc(hidden)]
+    pub fn queue_directories(&self) -> Result<Vec<PathBuf>> {
+        let queues = &self.local()?.engine.queues;
+        let found = queues.on_disk()?;
+        Ok(found.iter().map(|(topic, id)| queues.queue_dir(topic, *id)).collect())
     }
 
     /// Returns true if an append may wait for its flush, or for the owner of a shared store. Unlike

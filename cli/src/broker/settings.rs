@@ -101,8 +101,8 @@ pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
         }
     }
     // The store rebuilds the files that have a valid name and a wrong length.
-    for dir in store.queue_directories()?.iter().filter(|dir| dir.is_dir()) {
-        for path in loaded_files(&disk, dir)? {
+    for dir in store.queue_directories()? {
+        for path in loaded_files(&disk, &dir)? {
             if !is_named_by_offset(&path) {
                 reasons.push(format!("{} is not a file of a consume queue", path.display()));
             }

@@ -174,8 +174,11 @@ fn other_entries_in_the_directories_of_queues_are_reported() {
     assert!(output.text_with_warnings().contains("storePathCommitLog"));
     assert!(output.stderr.contains("only RocketMQ 5") && output.stderr.contains("web/0/old"));
     fs::write(topic.join("0/notes"), "").unwrap();
+    fs::create_dir_all(cli.path("store/batchconsumequeue/batches/0")).unwrap();
+    fs::write(cli.path("store/batchconsumequeue/batches/0/notes"), "").unwrap();
     let message = refusal(&cli, "", 3);
     assert!(message.contains("web/0/notes is not a file of a consume queue"), "{message}");
+    assert!(message.contains("batches/0/notes is not"), "{message}");
 }
 
 #[test]

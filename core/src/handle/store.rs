@@ -257,12 +257,10 @@ impl Store {
         }
     }
 
-    /// Returns the directories of all consume queues, also of those whose topic was deleted.
+    /// Returns the directories that a RocketMQ broker loads as consume queues.
     #[doc(hidden)]
     pub fn queue_directories(&self) -> Result<Vec<PathBuf>> {
-        let queues = &self.local()?.engine.queues;
-        let found = queues.on_disk()?;
-        Ok(found.iter().map(|(topic, id)| queues.queue_dir(topic, *id)).collect())
+        self.local()?.engine.queues.broker_directories()
     }
 
     /// Returns true if an append may wait for its flush, or for the owner of a shared store. Unlike

@@ -16,7 +16,7 @@ use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::times::Times;
 use crate::disk::{Access, EntryKind, FileSystem, is_inaccessible};
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::is_unreadable;
+use crate::layout::{BATCH_QUEUES, is_unreadable};
 use crate::record::{MessageView, is_directory_name};
 
 /// The files of this many queues can be opened or written in a few milliseconds. A store with more
@@ -474,6 +474,23 @@ impl Queues {
             }
         }
         found.sort();
+        Ok(found)
+    }
+
+    /// Returns the directories that a RocketMQ broker loads as queues. They include those of its
+    /// batch queues, which this store does not use.
+    pub fn broker_directories(&self) -> Result<Vec<PathBuf>> {
+        let mut found = Vec::new();
+        for topics_dir in [self.dir.clone(), self.dir.with_file_name(BATCH_QUEUES)] {
+            for topic in self.directories(&topics_dir)? {
+                let topic_dir = topics_dir.join(topic);
+                for id in self.directories(&topic_dir)? {
+                    if id.parse::<u32>().is_ok() {
+                        found.push(topic_dir.join(id));
+                    }
+                }
+            }
+        }
         Ok(found)
     }
 

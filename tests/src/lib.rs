@@ -8,6 +8,7 @@
 //! * [`shortage`] tests a process that runs out of descriptors, memory or threads for a while.
 //! * [`small_store`] is a store for tests that corrupt it, and [`mounts`] are small real file
 //!   systems.
+//! * [`known_faults`] lets a test expect a fault that is not fixed yet.
 //! * [`rounds`] controls how often randomized tests repeat; [`sleeping`] starts threads that wait.
 //!
 //! This crate is never published. Unlike the engine it may use the file system, threads, the clock
@@ -18,6 +19,7 @@ pub mod appender;
 pub mod fault_disk;
 pub mod fork;
 pub mod golden;
+pub mod known_faults;
 pub mod mounts;
 pub mod multiprocess;
 pub mod oracle;

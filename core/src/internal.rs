@@ -3,8 +3,8 @@
 
 pub use spanlog_engine::base::bytes;
 pub use spanlog_engine::disk::{
-    Deadline, EventFd, TimeUnit, is_out_of_resources, process_number, slots, start_thread,
-    unit_of_time, wait_readable, without_signals,
+    Call, Deadline, EventFd, Job, Limits, Pool, TimeUnit, is_out_of_resources, process_number,
+    slots, start_thread, unit_of_time, wait_readable, without_signals,
 };
 pub use spanlog_engine::options::Options as EngineOptions;
 pub use spanlog_engine::segment::name::parse_segment_name;

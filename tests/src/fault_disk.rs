@@ -12,7 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex, MutexGuard};
 
 use spanlog::disk::{Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, Space, Stat};
+use spanlog::internal::{Limits, Pool};
 use spanlog::{Error, ErrorKind, Result};
+
+use crate::scheduler::Scheduler;
 
 /// Every operation of [`Disk`] and [`File`] that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,17 +167,12 @@ pub enum SilentFault {
     Zero,
 }
 
-/// Time that a call waits for a frozen disk.
-const STALL_MS: i64 = 500;
-
 /// Faults that last. Each affects everything below a path.
 #[derive(Clone, Debug, Default)]
 pub struct Conditions {
     /// Disks on which every operation fails, except those that the operating system answers from
     /// memory: [`Disk::stat`], and reading or mapping an open file.
     pub failing: Vec<PathBuf>,
-    /// A disk on which every operation takes time, and the manual clock that shows it.
-    pub frozen: Option<(PathBuf, Arc<Clock>)>,
     /// A mount point that shows an empty directory of another disk. Open files still work.
     pub unmounted: Option<PathBuf>,
     /// Disks that another program has filled, and their usage in percent.
@@ -195,12 +193,6 @@ impl Conditions {
     #[must_use]
     pub fn is_unmounted(&self, path: &Path) -> bool {
         self.unmounted.as_ref().is_some_and(|dir| path.starts_with(dir))
-    }
-
-    /// Returns true if `path` is on the frozen disk.
-    #[must_use]
-    pub fn is_frozen(&self, path: &Path) -> bool {
-        self.frozen.as_ref().is_some_and(|(dir, _)| path.starts_with(dir))
     }
 }
 
@@ -224,7 +216,7 @@ struct Plan {
     speed: Option<(Arc<Clock>, u64)>,
     unreadable: Option<PathBuf>,
     conditions: Conditions,
-    stalls: u64,
+    scheduler: Option<Arc<Scheduler>>,
     below_mount_point: Option<PathBuf>,
 }
 
@@ -242,15 +234,9 @@ impl Plan {
     }
 
     /// Applies the conditions to a call, and returns its failure.
-    fn apply_conditions(&mut self, operation: Operation, path: &Path) -> Option<Failure> {
+    fn apply_conditions(&self, operation: Operation, path: &Path) -> Option<Failure> {
         if matches!(operation, Operation::Stat | Operation::ReadAt | Operation::Map) {
             return None;
-        }
-        if let Some((_, clock)) = &self.conditions.frozen
-            && self.conditions.is_frozen(path)
-        {
-            clock.advance(STALL_MS);
-            self.stalls += 1;
         }
         self.conditions.is_failing(path).then_some(Failure::Io)
     }
@@ -337,10 +323,9 @@ impl FaultDisk {
         self.plan().conditions = conditions;
     }
 
-    /// Returns the number of calls that have waited for a frozen disk.
-    #[must_use]
-    pub fn stalls(&self) -> u64 {
-        self.plan().stalls
+    /// Lets `scheduler` run the calls of the stores that are opened from now on, and delay all.
+    pub fn set_scheduler(&self, scheduler: &Arc<Scheduler>) {
+        self.plan().scheduler = Some(Arc::clone(scheduler));
     }
 
     /// Makes each [`File::sync_range`] advance a manual clock by the time that its bytes take.
@@ -418,6 +403,10 @@ impl FaultDisk {
 
     /// Counts a call and returns the error that the plan has for it.
     fn enter(&self, operation: Operation, path: &Path) -> Result<()> {
+        let scheduler = self.plan().scheduler.clone();
+        if let Some(scheduler) = scheduler {
+            scheduler.hold_up(operation, path);
+        }
         let (due, paused) = {
             let mut plan = self.plan();
             plan.count(operation);
@@ -581,6 +570,17 @@ impl Disk for FaultDisk {
         self.enter_path(Operation::Remove, path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);
         self.inner().remove(path)
+    }
+
+    fn new_pool(&self) -> Arc<dyn Pool> {
+        match self.plan().scheduler.clone() {
+            Some(scheduler) => scheduler,
+            None => self.inner().new_pool(),
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        self.inner().limits()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Shared code of the tests:
 //!
 //! * [`golden`] unpacks stores that RocketMQ wrote; [`oracle`] runs RocketMQ's own store.
-//! * [`fault_disk`] is a disk with planned faults. [`simulation`] runs all operations of a store
-//!   under all faults, and checks its guarantees. [`queue_world`] simulates a record queue.
+//! * [`fault_disk`] is a disk with planned faults, and [`scheduler`] decides when its calls run.
+//!   [`simulation`] runs all operations of a store under all faults, and checks its guarantees.
+//!   [`queue_world`] simulates a record queue.
 //! * [`multiprocess`] is shared by real processes that use one store at the same time; [`appender`]
 //!   and [`pusher`] by processes that tests kill.
 //! * [`shortage`] tests a process that runs out of descriptors, memory or threads for a while.
@@ -26,6 +27,7 @@ pub mod oracle;
 pub mod pusher;
 pub mod queue_world;
 pub mod rounds;
+pub mod scheduler;
 pub mod shortage;
 pub mod simulation;
 pub mod sleeping;

@@ -32,6 +32,8 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   test-system           long simulations, lints, RocketMQ, clusters, brokers, sanitizers, bundlers
   release [SUITE...]    builds and checks the packages of all platforms, in target/packages
   stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
+  simulate [--first SEED] [--seeds N | --minutes M]
+                        runs the simulations with new seeds on all cores; one seed prints its trace
   gen [--check]         updates the generated files: header, types, options and reports
   docs                  builds the documents into a site in target/site, and checks their links
   demo [replication]    shows spanlog at work
@@ -108,6 +110,9 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
         ("stress", _) => {
             return suites::stress(&invocation.session("release", packages::WITH_TOOLS), &names);
         }
+        ("simulate", _) => {
+            return simulate(&invocation.session("dev", packages::WITH_TOOLS), &names);
+        }
         ("gen", [] | ["--check"]) => generate(&testing(), &names)?,
         ("docs", []) => testing().step("docs", |step| {
             tools::set_up(&["docs"])?;
@@ -135,6 +140,12 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
         (command, _) => bail!("cannot run `{command} {}`; see `cargo xtask help`", names.join(" ")),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn simulate(session: &Session, arguments: &[&str]) -> Result<ExitCode> {
+    let program = packages::build_part(session, "build", &["--bin=simulate"])?.join("simulate");
+    let status = Command::new(program).args(arguments).status().context("cannot simulate")?;
+    Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Does not build the bindings, which may not compile until their generated parts are updated.

@@ -148,13 +148,17 @@ impl Mover {
     /// not, draining it would make retention delete segments early.
     ///
     /// # Errors
-    /// `Full`, with the number of bytes that do not fit.
+    /// `Full`, with the number of bytes that do not fit, or `Offline` if a directory that might
+    /// take them is offline.
     pub fn check_drainable(&self, directory: &Directory) -> Result<()> {
         let mut directories = self.engine.directories.all();
         for other in directories.iter_mut().filter(|other| other.id == directory.id) {
             other.role = Role::Draining;
         }
         if !directories.iter().any(Directory::is_writer) {
+            if let Some(offline) = offline_target(&directories, directory) {
+                return Err(offline);
+            }
             let text = "no other directory can take segments: add one first";
             return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
         }
@@ -163,7 +167,7 @@ impl Mover {
         let placed = moves.iter().filter(|planned| planned.from == directory.path).count();
         match count_in(&snapshot, directory.id) - placed {
             0 => Ok(()),
-            count => Err(self.no_room(count).at(&directory.path)),
+            count => Err(self.no_room(directory, count)),
         }
     }
 
@@ -206,7 +210,7 @@ impl Mover {
     /// The reason why its segments cannot move, or `Invalid` if it is no longer draining.
     pub fn is_drained(&self, id: u64, path: &Path) -> Result<bool> {
         // Read first: a move that has replaced the last segment still has to delete its file.
-        let is_empty = count_in(&self.engine.log.snapshot(), id) == 0;
+        let is_empty = self.stays_empty(id);
         let role = self.engine.directories.registry().find(id).map(|directory| directory.role);
         let schedule = self.schedule.lock();
         if is_empty {
@@ -219,6 +223,17 @@ impl Mover {
             );
         }
         schedule.blocked.as_ref().map_or(Ok(false), |error| Err(error.duplicate()))
+    }
+
+    /// Returns true if the directory `id` has no segment, and gets none that was placed there
+    /// before its role changed.
+    fn stays_empty(&self, id: u64) -> bool {
+        let log = &self.engine.log;
+        if count_in(&log.snapshot(), id) > 0 {
+            return false;
+        }
+        log.wait_for_new_segments();
+        count_in(&log.snapshot(), id) == 0
     }
 
     /// Lets moves progress for a moment. Without background threads, this runs the step.
@@ -394,12 +409,6 @@ impl Mover {
                 work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
                 return true;
             }
-            // Recovery would prefer any other file of the segment to this one.
-            if self.engine.log.saved.lock().has_failed(id, planned.base) {
-                let text = "the directory cannot take a segment whose flush failed there";
-                work.fail_target(id, Error::new(ErrorKind::Io, text).at(&planned.to));
-                return true;
-            }
             match SegmentCopy::new(&self.engine.directories, source, target) {
                 Ok(copy) => work.copy = Some(copy),
                 Err(error) => work.fail_target(id, error),
@@ -488,9 +497,8 @@ impl Mover {
         let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
         let stuck = draining.find(|directory| count_in(&snapshot, directory.id) > 0);
         let failure = work.failure.as_ref().map(Error::duplicate);
-        let blocked = failure.or_else(|| {
-            stuck.map(|stuck| self.no_room(count_in(&snapshot, stuck.id)).at(&stuck.path))
-        });
+        let blocked = failure
+            .or_else(|| stuck.map(|stuck| self.no_room(stuck, count_in(&snapshot, stuck.id))));
         let mut schedule = self.schedule.lock();
         if schedule.is_outdated {
             return;
@@ -501,15 +509,32 @@ impl Mover {
         schedule.blocked = blocked;
     }
 
-    /// Returns the error for `count` segments that no directory can take.
-    fn no_room(&self, count: usize) -> Error {
+    /// Returns the error for `count` segments of `source` that no directory can take.
+    fn no_room(&self, source: &Directory, count: usize) -> Error {
+        if let Some(offline) = offline_target(&self.engine.directories.all(), source) {
+            return offline;
+        }
         let bytes = count as u64 * self.engine.directories.segment_len();
         let text = format!(
             "the other directories have no room below the threshold force for {bytes} bytes of \
              this one: add a directory, or delete segments with clean or trim"
         );
-        Error::new(ErrorKind::Full, text)
+        Error::new(ErrorKind::Full, text).at(&source.path)
     }
+}
+
+/// Returns an error if a directory could take the segments of `source`, were it not offline.
+fn offline_target(directories: &[Directory], source: &Directory) -> Option<Error> {
+    for other in directories {
+        if let Some(why) = &other.offline
+            && other.id != source.id
+            && other.has_writing_role()
+        {
+            let text = format!("the directory is offline, so it cannot take segments: {why}");
+            return Some(Error::new(ErrorKind::Offline, text).at(&other.path));
+        }
+    }
+    None
 }
 
 impl Work {

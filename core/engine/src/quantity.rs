@@ -141,12 +141,14 @@ fn decimal(number: &str) -> Option<(u128, u32)> {
         Some(_) => return None,
         None => (number, ""),
     };
-    let digits = [whole, fraction].concat();
-    let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());
-    if whole.is_empty() || !is_plain || digits.len() > MAX_DIGITS {
+    if whole.is_empty() || whole.len() + fraction.len() > MAX_DIGITS {
         return None;
     }
-    Some((digits.parse().ok()?, fraction.len().try_into().ok()?))
+    let mut digits = 0;
+    for digit in whole.chars().chain(fraction.chars()) {
+        digits = 10 * digits + u128::from(digit.to_digit(10)?);
+    }
+    Some((digits, fraction.len().try_into().ok()?))
 }
 
 /// Parses a number with one of `units` and returns their product. Returns `None` if it is not a

@@ -121,11 +121,16 @@ impl Store {
     /// # Ok::<(), spanlog::Error>(())
     /// ```
     pub fn open(root: impl AsRef<Path>, options: Options) -> Result<Self> {
+        // Any process can become the owner, so none can be left to run the tasks.
+        check_shared(options.shared && !options.read_only, options.background)?;
         Self::open_on(Arc::new(OsDisk::for_store(&root)?), Arc::new(Clock::system()), root, options)
     }
 
     /// Like [`Store::open`], with the given disk and clock. The real file system is
     /// [`OsDisk::for_store`].
+    ///
+    /// A shared store may be opened without background threads here. The caller then has to know
+    /// which process is the owner, and [run](Store::run) the tasks there.
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -138,10 +143,6 @@ impl Store {
         if options.background || options.read_only {
             share_as_saved(disk.as_ref(), root.as_ref(), &mut options)?;
         }
-        // Any process can become the owner, so none can be left to run the tasks. A simulation
-        // knows the owner, because it controls all processes and their time.
-        let runs_tasks = options.background || clock.is_manual();
-        check_shared(options.shared && !options.read_only, runs_tasks)?;
         let opened = StoreBackend::open(&disk, &clock, root.as_ref(), &options, false)?;
         if !options.shared {
             return Ok(Self(Arc::new(PerProcess::new(opened))));

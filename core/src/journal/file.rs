@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{Access, Disk, File, MapWriter, WriteGauge, open_or_take_over};
+use spanlog_engine::disk::{Access, Disk, File, Limits, MapWriter, WriteGauge, open_or_take_over};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::journal::content::{Content, Loaded};
 use crate::journal::format::{
-    Change, MAX_HALF_BYTES, MIN_HALF_BYTES, Moment, Values, header, put_change, put_frame,
+    Change, MAX_HALF_BYTES, Moment, Values, header, put_change, put_frame,
 };
 use crate::journal::reading::{halves_agree, is_intact, read_bytes};
 use crate::journal::successor::Successor;
@@ -30,6 +30,7 @@ pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
 #[derive(Debug)]
 pub(super) struct JournalFile {
     disk: Arc<dyn Disk>,
+    limits: Limits,
     path: PathBuf,
     /// `None` if the file has to be created or replaced, for example after a failed flush.
     file: Option<Arc<dyn File>>,
@@ -75,6 +76,7 @@ impl JournalFile {
     pub fn open(disk: &Arc<dyn Disk>, path: &Path, end: Moment) -> Result<(Self, Content)> {
         let mut this = Self {
             disk: Arc::clone(disk),
+            limits: disk.limits(),
             path: path.to_owned(),
             file: None,
             map: None,
@@ -110,7 +112,7 @@ impl JournalFile {
         this.next = content.moment.next;
         this.written = 1;
         this.begun = 1;
-        this.is_compact = is_intact(&bytes) && halves_agree(&bytes, content.values());
+        this.is_compact = is_intact(&bytes, this.limits) && halves_agree(&bytes, content.values());
         this.is_stale = is_ahead;
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
         Ok((this, content))
@@ -142,7 +144,7 @@ impl JournalFile {
     pub fn append(&mut self, moment: Moment, changes: &[Change], logged: usize) -> Result<bool> {
         let Some(file) = self.file.as_ref().filter(|_| !self.is_stale) else { return Ok(false) };
         self.frame.clear();
-        self.frame.shrink_to(MIN_HALF_BYTES);
+        self.frame.shrink_to(self.limits.journal_half_bytes);
         put_frame(&mut self.frame, self.header_crc, moment, |out| {
             changes.iter().for_each(|(key, value)| put_change(out, key, value.as_deref()));
             logged
@@ -190,7 +192,7 @@ impl JournalFile {
         let start = half - self.start;
         file.write_at(start, &image)?;
         self.begin(start..start + image.len() as u64, content.moment);
-        self.is_too_long = 4 * (half_bytes(image.len()) as u64) < half;
+        self.is_too_long = 4 * (half_bytes(image.len(), self.limits) as u64) < half;
         Ok(())
     }
 
@@ -214,7 +216,7 @@ impl JournalFile {
         // Further halves of the current file get other numbers.
         self.number += 1;
         let image = content.image(self.number);
-        let half = half_bytes(image.len() * 4 / 3);
+        let half = half_bytes(image.len() * 4 / 3, self.limits);
         let predecessor = self.file.clone().filter(|_| image.len() <= half)?;
         let position = content.moment.position;
         Some(Successor { predecessor, image, position, len_bytes: 2 * half as u64 })
@@ -264,7 +266,7 @@ impl JournalFile {
     pub fn replace(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
         let image = content.image(self.number + 1);
         let end = image.len() as u64;
-        let bytes = whole_file(image, &self.path)?;
+        let bytes = whole_file(image, &self.path, self.limits)?;
         // There will be no older half to which recovery could return.
         flush_log(content.moment.position);
         let old = self.file.take();
@@ -350,19 +352,19 @@ fn is_long_enough(file: &dyn File, image_bytes: usize) -> bool {
 }
 
 /// Returns the length of the halves of a new file, whose first half starts with `image_bytes`.
-fn half_bytes(image_bytes: usize) -> usize {
-    (3 * image_bytes).next_multiple_of(4096).clamp(MIN_HALF_BYTES, MAX_HALF_BYTES)
+fn half_bytes(image_bytes: usize, limits: Limits) -> usize {
+    (3 * image_bytes).next_multiple_of(4096).clamp(limits.journal_half_bytes, MAX_HALF_BYTES)
 }
 
 /// Returns the content of a new file that starts with `image`.
-fn whole_file(mut image: Vec<u8>, path: &Path) -> Result<Vec<u8>> {
+fn whole_file(mut image: Vec<u8>, path: &Path, limits: Limits) -> Result<Vec<u8>> {
     let len = image.len();
     if len > MAX_HALF_BYTES {
         let error = Error::new(ErrorKind::TooLarge, "the journal would be too large").at(path);
         return Err(error.with_offset(len as u64).with_limit(MAX_HALF_BYTES as u64));
     }
     // Not zeros, because a file system may not allocate blocks for them.
-    image.resize(2 * half_bytes(len), 0xFF);
+    image.resize(2 * half_bytes(len, limits), 0xFF);
     Ok(image)
 }
 
@@ -378,7 +380,8 @@ fn writer(file: &dyn File, part: Range<u64>) -> Option<MapWriter> {
 /// # Errors
 /// Any error of the disk.
 pub fn write_file(disk: &dyn Disk, path: &Path, values: Values) -> Result<()> {
-    disk.replace(path, &whole_file(Content::of(values, Moment::default()).image(1), path)?)
+    let image = Content::of(values, Moment::default()).image(1);
+    disk.replace(path, &whole_file(image, path, disk.limits())?)
 }
 
 /// Replaces the corrupt file at `path`, whose content is `bytes`, durably by one with the values
@@ -398,5 +401,5 @@ pub fn repair_file(
     for mut removal in removals {
         content.apply_unlogged(&mut removal);
     }
-    disk.replace(path, &whole_file(content.image(1), path)?)
+    disk.replace(path, &whole_file(content.image(1), path, disk.limits())?)
 }

@@ -31,9 +31,6 @@ const VERSION: i32 = 2;
 pub(super) const HEADER_BYTES: usize = 16;
 const FRAME_HEADER_BYTES: usize = 28;
 
-/// Minimum length of a half. Flushing one takes as long as some thousand small changes.
-pub(super) const MIN_HALF_BYTES: usize = 1 << 20;
-
 /// Maximum length of a half. The file is read into memory as a whole.
 pub(super) const MAX_HALF_BYTES: usize = 768 << 20;
 

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use spanlog_engine::base::bytes::{read_i32, read_i64};
-use spanlog_engine::disk::{Access, Disk, EntryKind, MAX_WHOLE_FILE_BYTES};
+use spanlog_engine::disk::{Access, Disk, EntryKind, Limits, MAX_WHOLE_FILE_BYTES};
 use spanlog_engine::error::Result;
 
 use crate::journal::content::{Content, ENDLESS, Loaded};
 use crate::journal::format::{
-    HEADER_BYTES, Half, MAX_HALF_BYTES, MIN_HALF_BYTES, Moment, PREFIX_BYTES, Values,
-    decode_changes, frames, halves, header,
+    HEADER_BYTES, Half, MAX_HALF_BYTES, Moment, PREFIX_BYTES, Values, decode_changes, frames,
+    halves, header,
 };
 
 /// The first bytes of a half that was never written.
@@ -96,13 +96,13 @@ pub fn salvage(bytes: &[u8]) -> Values {
 
 /// Returns true if the content of a file that was closed is not corrupt.
 #[must_use]
-pub fn is_intact(bytes: &[u8]) -> bool {
+pub fn is_intact(bytes: &[u8], limits: Limits) -> bool {
     let halves = halves(bytes).unwrap_or_default();
     let Some(current) = halves.last() else { return false };
     let half_len = bytes.len() / 2;
     let other = &bytes[half_len - current.start as usize..];
     let is_decodable = |half: &Half<'_>| decode_changes(half.first.changes).is_some();
-    half_len >= MIN_HALF_BYTES
+    half_len >= limits.journal_half_bytes
         && (halves.len() == 2 || other.starts_with(&UNWRITTEN))
         && halves.iter().all(is_decodable)
         && frames(current.bytes).map_while(|frame| frame).count() == 1

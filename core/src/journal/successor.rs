@@ -8,8 +8,6 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Disk, File};
 use spanlog_engine::error::Result;
 
-use crate::journal::format::MIN_HALF_BYTES;
-
 /// What a successor is made of.
 #[derive(Debug)]
 pub(super) struct Successor {
@@ -26,7 +24,7 @@ impl Successor {
     pub fn create(&self, disk: &dyn Disk, root: &Path) -> Result<Arc<dyn File>> {
         let file = disk.create_reserved(root, self.len_bytes)?;
         file.write_at(0, &self.image)?;
-        let unwritten = vec![0xFF; MIN_HALF_BYTES];
+        let unwritten = vec![0xFF; disk.limits().journal_half_bytes];
         for at in (self.image.len() as u64..self.len_bytes).step_by(unwritten.len()) {
             let len = unwritten.len().min((self.len_bytes - at) as usize);
             file.write_at(at, &unwritten[..len])?;

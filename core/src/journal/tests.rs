@@ -8,12 +8,13 @@ use spanlog_engine::disk::{Clock, Disk, MemDisk};
 use spanlog_engine::error::{ErrorKind, Result};
 
 use super::content::ENDLESS;
-use super::format::{HEADER_BYTES, MIN_HALF_BYTES, Moment, put_frame};
+use super::format::{HEADER_BYTES, Moment, put_frame};
 use super::reading::load_file;
 use super::{Values, read_file, salvage};
 use crate::options::Options;
 use crate::store::LocalStore;
 
+const MIN_HALF_BYTES: usize = spanlog_engine::disk::Limits::DEFAULT.journal_half_bytes;
 const PATH: &str = "/store/.spanlog/journal";
 
 fn open(disk: &Arc<MemDisk>) -> LocalStore {
@@ -133,8 +134,9 @@ fn frames_of_a_lost_half_stay_invalid() {
 #[test]
 fn a_closed_journal_survives_a_corrupt_half() {
     let disk = Arc::new(MemDisk::new());
-    let is_intact =
-        |disk: &MemDisk| super::is_intact(&disk.read(Path::new(PATH)).unwrap().unwrap());
+    let is_intact = |disk: &MemDisk| {
+        super::is_intact(&disk.read(Path::new(PATH)).unwrap().unwrap(), disk.limits())
+    };
     let store = open(&disk);
     for number in 0..5 {
         set(&store, "key", &[number]).unwrap();

@@ -243,7 +243,7 @@ fn journal(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
     if !survey.clean {
         return Ok(Vec::new());
     }
-    if read_bytes(disk, path)?.is_some_and(|bytes| !is_intact(&bytes)) {
+    if read_bytes(disk, path)?.is_some_and(|bytes| !is_intact(&bytes, disk.limits())) {
         let text = "one of the two halves of the journal is corrupt";
         return Ok(vec![Finding::new(FindingKind::Journal, path, text)]);
     }

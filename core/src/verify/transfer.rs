@@ -32,9 +32,6 @@ const COPIED_OPTIONS: [&str; 7] = [
 /// the source has replaced must not apply there either: they could delete what the source keeps.
 const LIMITS: [&str; 2] = ["retention", "capacity"];
 
-/// Bytes of the log that one step copies.
-const STEP_BYTES: u64 = 4 << 20;
-
 /// Copies all records of one open store to another one, which may have other directories and
 /// another segment length. Queue offsets, store times, ids and properties stay the same; positions
 /// are those of the new log. Only one thread at a time may run the copy, and no other code may
@@ -159,7 +156,8 @@ impl<'a> StoreCopy<'a> {
             view.has_index_entry()
                 && queue.is_some_and(|queue| view.queue_offset().get() < queue.next())
         };
-        let stopped = self.scan.step(STEP_BYTES, &mut |view| {
+        let step_bytes = target.engine.disk.limits().step_bytes;
+        let stopped = self.scan.step(step_bytes, &mut |view| {
             if has_passed(&view) {
                 return Ok(());
             }

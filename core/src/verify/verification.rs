@@ -24,9 +24,6 @@ use crate::verify::key_audit::KeyAudit;
 use crate::verify::queue_audit::QueueAudit;
 use crate::verify::report::Report;
 
-/// Bytes of the log that one step reads.
-const STEP_BYTES: u64 = 16 << 20;
-
 const TORN: &str = "a torn write: the next open truncates the log";
 const TORN_BEFORE_RECORDS: &str =
     "a torn write followed by whole records: the next open saves them and truncates the log";
@@ -294,7 +291,8 @@ impl Verification {
     fn step_log(&mut self) -> Result<()> {
         assert!(self.end.is_none(), "the log is read once");
         let report = &mut self.report;
-        let stopped = self.scan.step(STEP_BYTES, &mut |view| {
+        let step_bytes = self.survey.disk.limits().step_bytes;
+        let stopped = self.scan.step(step_bytes, &mut |view| {
             report.result.records += 1;
             self.queues.record(&view, &self.survey.queues, report)?;
             self.keys.record(&view, report)

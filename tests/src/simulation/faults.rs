@@ -1,7 +1,6 @@
 //! What happens to a running store.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use fastrand::Rng;
 use spanlog::disk::Disk;
@@ -10,6 +9,7 @@ use super::guarantees::Checked;
 use super::world::{HOUR_MS, UNLIMITED_BYTES, World};
 use super::{damage, listed, maintenance};
 use crate::fault_disk::{self, Conditions, Failure};
+use crate::scheduler::Delay;
 
 listed! {
     /// A fault. Those from `FailingCall` to `ClockYearsAhead` last for several steps.
@@ -26,8 +26,10 @@ listed! {
         FilledByOthers,
         /// All calls of a disk fail.
         FailingDisk,
-        /// Calls of a disk take a long time.
+        /// Changes and flushes of a disk do not return.
         FrozenDisk,
+        /// Flushes of a disk and the creation of files take some time.
+        SlowDisk,
         /// The disk of a segment directory is unmounted while its files are open.
         UnmountedDisk,
         /// A file system becomes read-only.
@@ -69,7 +71,8 @@ impl Fault {
 
     /// Returns true if calls of the disk can fail.
     pub(super) fn fails_calls(self) -> bool {
-        self <= Self::ReadOnlyDisk && !matches!(self, Self::FilledByOthers | Self::FrozenDisk)
+        self <= Self::ReadOnlyDisk
+            && !matches!(self, Self::FilledByOthers | Self::FrozenDisk | Self::SlowDisk)
     }
 
     /// Starts the fault before an operation.
@@ -100,7 +103,11 @@ impl Fault {
                 world.conditions.filled = Some((disks, [80, 87, 95][world.rng.usize(..3)]));
             }
             Self::FailingDisk => world.conditions.failing.push(mount),
-            Self::FrozenDisk => world.conditions.frozen = Some((mount, Arc::clone(&world.clock))),
+            Self::FrozenDisk => world.scheduler.set_delay(Some(Delay::Frozen(mount))),
+            Self::SlowDisk => {
+                let most_ms = [20, 150, 600][world.rng.usize(..3)];
+                world.scheduler.set_delay(Some(Delay::Slow(mount, most_ms)));
+            }
             Self::UnmountedDisk => {
                 let is_separate = world.has_many_disks && mount != world.root;
                 world.conditions.unmounted = is_separate.then_some(mount);
@@ -206,6 +213,7 @@ impl World {
             self.mem.set_capacity(&mount, UNLIMITED_BYTES);
             self.mem.set_read_only(&mount, false);
         }
+        self.scheduler.set_delay(None);
         if self.skew_ms != 0 {
             self.set_skew(0);
         }

@@ -1,7 +1,5 @@
 //! The guarantees of `docs/reference/guarantees.md`, and the checks that run after every step.
 
-use std::fmt;
-
 use spanlog::read::KeyQuery;
 use spanlog::{Error, ErrorKind, Position, Store};
 
@@ -13,6 +11,7 @@ use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State, TOPICS};
 use super::view::View;
 use super::world::World;
 use super::{Fault, listed};
+use crate::known_faults::known_fault;
 
 listed! {
     /// A guarantee, with its number in that document.
@@ -59,6 +58,8 @@ pub enum Stop {
     Failed(Error),
     /// The store is wrong.
     Violated(Guarantee, String),
+    /// A known fault has occurred, after which the model cannot follow the store.
+    KnownFault,
 }
 
 /// The result of an operation or a check.
@@ -67,17 +68,6 @@ pub type Checked<T = ()> = Result<T, Stop>;
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
         Self::Failed(error)
-    }
-}
-
-impl fmt::Display for Stop {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(error) => write!(f, "unexpected error: {error}"),
-            Self::Violated(guarantee, text) => {
-                write!(f, "guarantee {} ({guarantee:?}): {text}", *guarantee as u32)
-            }
-        }
     }
 }
 
@@ -98,11 +88,19 @@ impl Guarantee {
         outcome.map_err(|stop| match stop.into() {
             Stop::Failed(error) => Stop::Violated(self, format!("cannot {what}: {error}")),
             Stop::Violated(guarantee, text) => Stop::Violated(guarantee, format!("{what}: {text}")),
+            Stop::KnownFault => Stop::KnownFault,
         })
     }
 }
 
 impl World {
+    /// Records the symptom of an entry of `tests/known-faults.md`.
+    pub fn excuse(&mut self, name: &'static str) {
+        known_fault(name, false);
+        self.note(format!("  known fault: {name}"));
+        self.known_faults.insert(name);
+    }
+
     /// Checks everything that can be seen in the files.
     ///
     /// The reader is another process, with a healthy view of the disk. So it finds what a kill
@@ -163,7 +161,8 @@ impl World {
         self.note(format!("  {error}"));
         let has_cause = match error.kind() {
             ErrorKind::Full => self.may_be_full(),
-            ErrorKind::Io | ErrorKind::Poisoned | ErrorKind::Offline => self.may_fail(),
+            ErrorKind::Offline => self.may_fail() || self.past_faults.contains(&Fault::FrozenDisk),
+            ErrorKind::Io | ErrorKind::Poisoned => self.may_fail(),
             _ => false,
         };
         ensure!(Answers, has_cause, "no fault explains the error {error}");

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::MemDisk;
+use spanlog::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Options, Store};
 
@@ -23,7 +23,7 @@ pub const BACKUP_ROOT: &str = "/backup";
 const MAX_REPAIRS: usize = 3;
 
 /// A backup on another machine.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Backup {
     pub disk: Arc<MemDisk>,
     /// The next offset of each queue at the last update that succeeded.
@@ -98,6 +98,7 @@ pub fn kill_owner(world: &mut World) -> Checked {
     world.detach_disks(false);
     let client = &world.processes[1].disk;
     client.switch_to(Arc::clone(&world.mem) as _);
+    client.set_scheduler(&world.scheduler);
     if world.rng.u32(..4) == 0 {
         // The disks disappear together with the owner.
         client.set_conditions(Conditions { failing: vec!["/".into()], ..Conditions::default() });
@@ -141,6 +142,11 @@ fn check_answers_without_owner(world: &World) -> Checked {
 }
 
 impl Backup {
+    fn new(world: &World) -> Self {
+        let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
+        Self { disk, next: Vec::new(), is_complete: false }
+    }
+
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
         let options = giving(&world.options, true).shared(false).deliver(false).max_maps(1024);
         let clock = Arc::clone(&world.clock);
@@ -159,7 +165,8 @@ pub fn back_up(world: &mut World) -> Checked {
     // A backup cannot be updated once it has messages that a power failure took from its source.
     operations::flush(world)?;
     world.check_guarantees()?;
-    let backup = Backup { is_complete: false, ..world.backup.take().unwrap_or_default() };
+    let backup =
+        Backup { is_complete: false, ..world.backup.take().unwrap_or_else(|| Backup::new(world)) };
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     world.backup = Some(backup);
     let source_disk = world.new_disk();

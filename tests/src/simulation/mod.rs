@@ -8,6 +8,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `run.rs` | the choices of a seed, and its steps |
+//! | `summary.rs` | many seeds on all processors |
 //! | `world.rs` | the machine: disks, clock and processes |
 //! | `operations.rs`, `jobs.rs`, `state.rs` | what programs do |
 //! | `administration.rs`, `maintenance.rs` | what operators do |
@@ -34,6 +35,7 @@ mod policy;
 mod run;
 mod space;
 mod state;
+mod summary;
 mod view;
 mod world;
 
@@ -41,7 +43,8 @@ pub use coverage::Coverage;
 pub use faults::{Fault, random_call_failure};
 pub use guarantees::Guarantee;
 pub use operations::Operation;
-pub use run::{Run, simulate};
+pub use run::{Run, Violation, simulate};
+pub use summary::Summary;
 pub use world::describe;
 
 /// Declares an enum without fields, and the list `ALL` of its variants.

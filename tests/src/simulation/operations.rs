@@ -1,6 +1,7 @@
 //! What programs do with a store. Each operation first tells the model what a failed call may
 //! change, and after the call what must have changed.
 
+use spanlog::config::Role;
 use spanlog::embedding::{Next, Task};
 use spanlog::{Durability, Error, ErrorKind, Message, Position, Receipt, Store};
 
@@ -76,6 +77,11 @@ listed! {
 }
 
 impl Operation {
+    /// Returns true if the operation, unless it fails, has already checked the whole store.
+    pub(super) fn ends_with_check(self) -> bool {
+        matches!(self, Self::Append | Self::AppendDurable | Self::Reopen | Self::Restore)
+    }
+
     pub(super) fn run(self, world: &mut World) -> Checked {
         match self {
             Self::Append => moves::keeping_retiring(world, |world| append(world, false)),
@@ -110,8 +116,8 @@ impl Operation {
     }
 }
 
-/// The calls in which a store finds out that a disk hangs: two to create a file, and one check.
-const MAX_STALLS: u64 = 4;
+/// The time in which a store finds out that a disk hangs, and gives up its calls.
+const MAX_STALL_MS: i64 = 2000;
 
 /// Adds random messages for one queue to the model, and passes them to `call` in a random process.
 /// `stored` is their state after the call.
@@ -150,17 +156,15 @@ fn send<T>(
 pub fn append(world: &mut World, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
-    let stalls = world.processes[0].disk.stalls();
-    let watermarks = world.owner().watermarks()?;
+    let waited_ms = world.scheduler.waited_ms();
+    let is_needed = needs_frozen_disk(world)?;
     let outcome = send(world, count, Kind::Plain, |store, messages| {
         if is_durable { store.append_many_durable(messages) } else { store.append_many(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
-    // Making room tests and cleans every disk. Only with threads does it skip one that hangs.
-    let has_cleaned = outcome.is_err() || world.owner().watermarks()?.start > watermarks.start;
-    if !has_cleaned {
-        check_stalls(world, world.processes[0].disk.stalls() - stalls, watermarks.flushed)?;
-    }
+    let waited_ms = world.scheduler.waited_ms() - waited_ms;
+    let is_stalled = waited_ms > MAX_STALL_MS && !is_needed;
+    ensure!(FailingDisk, !is_stalled, "an append waited {waited_ms} ms for a frozen disk");
     match outcome {
         Ok(receipt) => check_receipt(world, first, &receipt, flushes),
         Err(Stop::Failed(error)) => {
@@ -171,26 +175,25 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
     }
 }
 
-/// Checks that an append which waited for the frozen disk needed it, or else was the last one to
-/// wait. Calls have no threads here, so none is given up: the store notices afterwards that one
-/// hung. `flushed` is the watermark before the append.
-fn check_stalls(world: &mut World, stalls: u64, flushed: Position) -> Checked {
-    let is_frozen = |path| world.conditions.is_frozen(path);
-    let is_alone = world.past_faults.iter().all(|fault| !fault.fails_calls());
-    if stalls == 0 || is_frozen(&world.root) || !is_alone {
-        return Ok(());
+/// Returns true if an append may have to wait for a disk: it has the root or the end of the log, or
+/// no other one can take segments.
+fn needs_frozen_disk(world: &World) -> Checked<bool> {
+    let is_frozen = |path| world.scheduler.is_frozen(path);
+    let is_alone = !world.may_be_full() && !world.has_capacity;
+    if !world.has(Fault::FrozenDisk)
+        || world.has(Fault::SlowDisk)
+        || !is_alone
+        || is_frozen(&world.root)
+    {
+        return Ok(true);
     }
     let segments = world.owner().segments()?;
-    let mut unflushed =
-        segments.iter().filter(|segment| flushed < segment.base + segment.len_bytes);
-    if unflushed.any(|segment| is_frozen(&segment.path)) {
-        return Ok(());
+    if segments.last().is_some_and(|last| is_frozen(&last.path)) {
+        return Ok(true);
     }
-    ensure!(FailingDisk, stalls <= MAX_STALLS, "{stalls} calls waited for the frozen disk");
-    let disks = world.owner().disks()?;
-    let is_used = disks.iter().any(|disk| is_frozen(&disk.path) && disk.offline.is_none());
-    ensure!(FailingDisk, !is_used, "the frozen disk is still online");
-    Ok(())
+    let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
+    let disks = reader.disks()?;
+    Ok(!disks.iter().any(|disk| disk.role == Role::ReadWrite && !is_frozen(&disk.path)))
 }
 
 /// Acknowledgements and updates are durable once a later message is, or the whole store.

@@ -1,5 +1,6 @@
 //! One run: the choices of a seed, and its steps.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fastrand::Rng;
@@ -9,14 +10,22 @@ use super::world::World;
 use super::{Coverage, Fault, Operation, liveness};
 use crate::fault_disk::SilentFault;
 
-/// Lines of the trace that the report of a violation contains.
-const REPORTED_LINES: usize = 70;
+/// Why a seed has failed.
+#[derive(Debug)]
+pub struct Violation {
+    /// The guarantee, or another kind of failure.
+    pub subject: String,
+    /// What is wrong, in one line.
+    pub text: String,
+}
 
 /// The result of a seed.
 #[derive(Debug)]
 pub struct Run {
-    /// The violation with its seed and the end of the trace, if there was one.
-    pub violation: Option<String>,
+    /// Why it has failed, if it has.
+    pub violation: Option<Violation>,
+    /// The entries of `tests/known-faults.md` whose symptoms occurred.
+    pub known_faults: BTreeSet<&'static str>,
     /// What happened, line by line.
     pub trace: Vec<String>,
     /// The counts of operations and faults.
@@ -67,18 +76,25 @@ pub fn simulate(seed: u64, silent_fault: Option<SilentFault>) -> Run {
     let is_shared = swarm.operations.contains(&Operation::Clients);
     let mut world = World::new(rng, is_shared, silent_fault);
     let outcome = catch_unwind(AssertUnwindSafe(|| run(&mut world, &swarm)));
-    let what = match outcome {
-        Ok(outcome) => outcome.err().map(|stop| stop.to_string()),
-        Err(panic) => Some(format!("panic: {:?}", panic.downcast_ref::<String>())),
+    let failure = match outcome {
+        Ok(Ok(()) | Err(Stop::KnownFault)) => None,
+        Ok(Err(Stop::Failed(error))) => Some(("unexpected error".into(), error.to_string())),
+        Ok(Err(Stop::Violated(guarantee, text))) => {
+            Some((format!("guarantee {} ({guarantee:?})", guarantee as u32), text))
+        }
+        Err(panic) => Some(("panic".into(), format!("{:?}", panic.downcast_ref::<String>()))),
     };
     let root = world.root.display().to_string();
-    let trace: Vec<_> = world.trace.iter().map(|line| line.replace(&root, "/store")).collect();
-    let last = trace[trace.len().saturating_sub(REPORTED_LINES)..].join("\n  ");
-    let violation = what.map(|what| format!("seed {seed}: {what}\n  {}\n  {last}", world.setup()));
-    Run { violation, trace, coverage: world.coverage.clone() }
+    Run {
+        violation: failure.map(|(subject, text)| Violation { subject, text }),
+        known_faults: world.known_faults.clone(),
+        trace: world.trace.iter().map(|line| line.replace(&root, "/store")).collect(),
+        coverage: world.coverage.clone(),
+    }
 }
 
 fn run(world: &mut World, swarm: &Swarm) -> Checked {
+    world.note(world.setup());
     world.start()?;
     for _ in 0..world.rng.usize(15..70) {
         let (operation, fault) = swarm.next_step(&mut world.rng);
@@ -95,16 +111,21 @@ fn run(world: &mut World, swarm: &Swarm) -> Checked {
 
 fn step(world: &mut World, operation: Operation, fault: Option<Fault>) -> Checked {
     world.coverage.count_step();
+    world.scheduler.begin_step();
     if let Some(fault) = fault {
         fault.begin(world);
     }
     let active = world.faults.clone();
     world.note(format!("{operation:?}"));
     match operation.run(world) {
-        Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
-        outcome => outcome?,
+        Ok(()) if operation.ends_with_check() => {}
+        Ok(()) => world.check_guarantees()?,
+        Err(Stop::Failed(error)) => {
+            world.check_error_has_cause(&error)?;
+            world.check_guarantees()?;
+        }
+        Err(stop) => return Err(stop),
     }
-    world.check_guarantees()?;
     let has_struck = fault.map_or(Ok(false), |fault| fault.finish(world))?;
     for fault in
         active.into_iter().filter(|fault| fault.lasts()).chain(fault.filter(|_| has_struck))

@@ -8,6 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Placement, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::Limits;
 use spanlog::{Batch, CursorOptions, Durability, Error, ErrorKind, Options, Store};
 use tempfile::TempDir;
 
@@ -21,6 +22,7 @@ use super::policy::giving;
 use super::view::View;
 use super::{Coverage, Fault};
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
+use crate::scheduler::Scheduler;
 
 /// Capacity of a disk that never becomes full.
 pub const UNLIMITED_BYTES: u64 = 1 << 40;
@@ -48,6 +50,7 @@ pub struct World {
     pub rng: Rng,
     pub mem: Arc<MemDisk>,
     pub clock: Arc<Clock>,
+    pub scheduler: Arc<Scheduler>,
     /// How far the clock is ahead of the true time.
     pub skew_ms: i64,
     /// How much older a message may seem because of steps of the clock that were plausible.
@@ -85,6 +88,7 @@ pub struct World {
     pub backup: Option<Backup>,
     pub snapshot: Option<Snapshot>,
     pub coverage: Coverage,
+    pub known_faults: BTreeSet<&'static str>,
     pub trace: Vec<String>,
     /// True if the power failed since the store was last opened.
     lost_power: bool,
@@ -103,9 +107,11 @@ impl World {
         let mut cursor_options = CursorOptions::new();
         cursor_options.max_attempts = max_attempts;
         cursor_options.hold_bytes = hold_bytes;
+        let clock = Arc::new(Clock::manual(START_MS));
         let world = Self {
-            mem: Arc::new(MemDisk::new()),
-            clock: Arc::new(Clock::manual(START_MS)),
+            mem: Arc::new(MemDisk::with_limits(random_limits(&mut rng))),
+            scheduler: Scheduler::new(&clock, rng.fork()),
+            clock,
             skew_ms: 0,
             drift_ms: 0,
             root,
@@ -128,6 +134,7 @@ impl World {
             backup: None,
             snapshot: None,
             coverage: Coverage::default(),
+            known_faults: BTreeSet::new(),
             trace: Vec::new(),
             lost_power: false,
             silent_fault,
@@ -143,7 +150,8 @@ impl World {
         let Options { durability, segment_size, retention, max_maps, shared, .. } = &self.options;
         let disks = format!("many disks {}, sparse {}", self.has_many_disks, self.is_sparse);
         let sizes = format!("segments of {segment_size}, {max_maps} maps");
-        format!("{durability:?}, {sizes}, retention {retention:?}, shared {shared}, {disks}")
+        let options = format!("{durability:?}, {sizes}, retention {retention:?}, shared {shared}");
+        format!("{options}, {disks}, {:?}", self.mem.limits())
     }
 
     /// Adds a line to the trace.
@@ -204,7 +212,9 @@ impl World {
     /// Lets time pass.
     pub fn wait(&mut self, time_ms: i64) {
         self.note(format!("  wait {time_ms} ms"));
+        self.scheduler.run_ready();
         self.clock.advance(time_ms);
+        self.scheduler.run_ready();
         self.update_deadlines();
     }
 
@@ -220,6 +230,7 @@ impl World {
     pub fn new_disk(&mut self) -> FaultDisk {
         let disk = self.healthy_disk();
         disk.set_conditions(self.conditions.clone());
+        disk.set_scheduler(&self.scheduler);
         if self.has(Fault::FailingCall) {
             disk.fail(super::random_call_failure(&mut self.rng));
         }
@@ -409,6 +420,7 @@ impl World {
         } else {
             self.mem.kill()
         });
+        self.scheduler = self.scheduler.stop();
         self.lost_power |= loses_power;
     }
 
@@ -420,6 +432,12 @@ impl World {
     }
 }
 
+impl Drop for World {
+    fn drop(&mut self) {
+        self.scheduler.stop();
+    }
+}
+
 /// Returns the path of a segment directory.
 pub fn dir_path(number: usize) -> PathBuf {
     PathBuf::from(format!("/d{number}"))
@@ -428,6 +446,27 @@ pub fn dir_path(number: usize) -> PathBuf {
 /// Formats the outcome of a call for a trace.
 pub fn describe<T>(outcome: &Result<T, Error>) -> String {
     outcome.as_ref().map_or_else(ToString::to_string, |_| "ok".into())
+}
+
+fn random_limits(rng: &mut Rng) -> Limits {
+    let mut limits = Limits::DEFAULT;
+    // The default journal is much larger than the log, and takes most of the time of its seeds.
+    if rng.u32(..20) > 0 {
+        limits.journal_half_bytes = 4096 << rng.u32(..4);
+    }
+    if rng.bool() {
+        limits.few_queues = rng.usize(1..6);
+    }
+    if rng.bool() {
+        limits.flushed_queues = rng.usize(..4);
+    }
+    if rng.bool() {
+        limits.unlisted_queues = rng.usize(..4);
+    }
+    if rng.bool() {
+        limits.step_bytes = rng.u64(1..10_000);
+    }
+    limits
 }
 
 fn random_options(rng: &mut Rng) -> Options {

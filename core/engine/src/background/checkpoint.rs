@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::background::{Next, Step};
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::checkpoint::{OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::consume_queue::{FEW_QUEUES, IndexEntry};
+use crate::consume_queue::IndexEntry;
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::error::Result;
@@ -302,7 +302,7 @@ impl Progress {
 
 /// Returns true if the entries in memory may be written, `seconds` after the last time.
 fn are_entries_due(engine: &Engine, seconds: u64) -> bool {
-    let allowed = FEW_QUEUES as u64 * seconds.max(1);
+    let allowed = engine.queues.few() as u64 * seconds.max(1);
     if engine.queues.changed() as u64 <= allowed {
         return true;
     }

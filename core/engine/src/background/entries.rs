@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
-use crate::consume_queue::FEW_QUEUES;
 use crate::engine::Engine;
 use crate::error::Result;
 
@@ -15,7 +14,7 @@ impl Engine {
     pub(super) fn entry_limit(&self) -> Position {
         // Loaded first: a checkpoint that counts many queues then flushes these records.
         let appended = self.log.appended();
-        if self.queues.count() > FEW_QUEUES { self.log.flushed() } else { appended }
+        if self.queues.count() > self.queues.few() { self.log.flushed() } else { appended }
     }
 
     /// Writes the entries that are in memory, without a flush. Includes queues whose files could
@@ -29,7 +28,7 @@ impl Engine {
 
     /// Writes the entries that are in memory, unless that takes long.
     pub fn write_few_entries(&self) {
-        if self.queues.changed() <= FEW_QUEUES {
+        if self.queues.changed() <= self.queues.few() {
             self.write_entries(false);
         }
     }

@@ -42,7 +42,7 @@ impl Engine {
         let is_mapped = log.write_path() == WritePath::Mapped && log.gauge.is_fast();
         // Otherwise followers wait for the flush, and the log may be truncated meanwhile.
         let is_alone = !log.requires_acks();
-        if !is_mapped || !is_alone || !self.options.background || self.clock.is_manual() {
+        if !is_mapped || !is_alone || !self.options.background {
             return false;
         }
         let into_page = position.get() % self.options.segment_size % HUGE_PAGE_BYTES;

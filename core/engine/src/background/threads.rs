@@ -148,16 +148,14 @@ impl Shared {
 
     /// The timer thread. If the system has no more threads, it runs the steps itself.
     fn run_timer(&self, workers: &[Arc<Worker>]) {
-        // A manual clock is set all the time.
-        let interval = if self.clock.is_manual() { MAX_SLEEP } else { ROUND_INTERVAL };
-        let mut next_round = Deadline::after(interval);
+        let mut next_round = Deadline::after(ROUND_INTERVAL);
         let mut threads: Vec<JoinHandle<()>> = Vec::new();
         while !self.is_stopping() {
             for ended in threads.extract_if(.., |thread| thread.is_finished()) {
                 drop(ended.join());
             }
             if next_round.remaining().is_zero() {
-                next_round = Deadline::after(interval);
+                next_round = Deadline::after(ROUND_INTERVAL);
                 threads.extend(start_round(workers));
             }
             let mut timeout = next_round.remaining();

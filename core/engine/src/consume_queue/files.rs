@@ -11,7 +11,8 @@ use crate::base::sync::{Mutex, RwLock};
 use crate::base::watermark::Published;
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::disk::{
-    Access, Disk, Entry, EntryKind, File, Map, check_access, is_out_of_resources, store_dir_exists,
+    Access, Disk, Entry, EntryKind, File, Limits, Map, check_access, is_out_of_resources,
+    store_dir_exists,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::segment::name::{parse_segment_name, segment_name};
@@ -52,6 +53,8 @@ pub(crate) trait Opener: Debug + Send + Sync {
 pub(crate) struct QueueStorage {
     /// The disk.
     pub(crate) disk: Arc<dyn Disk>,
+    /// The limits of the disk.
+    pub(crate) limits: Limits,
     /// The store's budget for mappings.
     pub(crate) budget: Arc<Budget>,
     /// Length of every queue file in bytes, a multiple of 20.
@@ -73,7 +76,9 @@ impl QueueStorage {
         segment_len: u64,
         access: Access,
     ) -> Arc<Self> {
-        Arc::new(Self { disk, budget, file_len, segment_len, access, opener: OnceLock::new() })
+        let limits = disk.limits();
+        let opener = OnceLock::new();
+        Arc::new(Self { disk, limits, budget, file_len, segment_len, access, opener })
     }
 }
 

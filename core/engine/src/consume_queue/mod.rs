@@ -23,7 +23,7 @@ pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
 pub use queue::{Bounds, ConsumeQueue};
-pub(crate) use queues::{FEW_QUEUES, is_valid_queue};
+pub(crate) use queues::is_valid_queue;
 pub use queues::{Queues, needs_rebuild};
 pub use tags::TagFilter;
 pub(crate) use times::TimeRun;

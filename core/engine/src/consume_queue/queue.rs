@@ -106,7 +106,10 @@ impl ConsumeQueue {
         let unwritten = Unwritten { first: bounds.max.get(), ..Unwritten::default() };
         Self {
             topic: topic.into(),
-            totals: Arc::new(TopicTotals::new(bounds.max.get())),
+            totals: Arc::new(TopicTotals::new(
+                bounds.max.get(),
+                files.storage.limits.unlisted_queues,
+            )),
             id,
             number: u32::MAX,
             files,

@@ -19,11 +19,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{BATCH_QUEUES, is_unreadable};
 use crate::record::{MessageView, is_directory_name};
 
-/// The files of this many queues can be opened or written in a few milliseconds. A store with more
-/// opens them on first use.
-pub(crate) const FEW_QUEUES: usize = 256;
-
-/// Number of queues that such a store opens at once, to notice if all files are missing.
+/// Number of queues that a store with many opens at once, to notice if all files are missing.
 const SAMPLED_QUEUES: usize = 16;
 
 /// All consume queues of a store. Any thread may look up a queue. One thread at a time may apply
@@ -406,10 +402,15 @@ impl Queues {
     /// Like [`ConsumeQueue::first_at`], for callers that ask all queues. If there are many, only
     /// those are searched that may have earlier messages.
     pub fn first_at(&self, queue: &ConsumeQueue, start: Position) -> Result<u64> {
-        if self.count() > FEW_QUEUES && start.get() < queue.min_until.load(Ordering::Acquire) {
+        if self.count() > self.few() && start.get() < queue.min_until.load(Ordering::Acquire) {
             return Ok(queue.entry_bounds().min.get());
         }
         queue.first_at(start)
+    }
+
+    /// Returns [`Limits::few_queues`](crate::disk::Limits::few_queues).
+    pub(crate) fn few(&self) -> usize {
+        self.storage.limits.few_queues
     }
 
     /// Records that no minimum offset is that of a message below `start`.

@@ -6,13 +6,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::base::sync::Mutex;
 use crate::base::waiting::Interest;
 
-/// Up to this many queues, visiting all of them is cheaper than listing those that have grown.
-const MAX_UNLISTED_QUEUES: usize = 16;
-
 /// Shared by the queues of a topic.
 #[derive(Debug)]
 pub(crate) struct TopicTotals {
     queues: AtomicUsize,
+    /// See [`Limits::unlisted_queues`](crate::disk::Limits::unlisted_queues).
+    max_unlisted: usize,
     messages: AtomicU64,
     /// Whether a caller waits for any of the queues.
     pub(super) interest: Interest,
@@ -22,9 +21,10 @@ pub(crate) struct TopicTotals {
 
 impl TopicTotals {
     /// Creates the totals of one queue.
-    pub(super) fn new(messages: u64) -> Self {
+    pub(super) fn new(messages: u64, max_unlisted: usize) -> Self {
         Self {
             queues: 1.into(),
+            max_unlisted,
             messages: messages.into(),
             interest: Interest::default(),
             grown: Mutex::default(),
@@ -62,7 +62,7 @@ impl TopicTotals {
 
     /// Returns true if the topic has enough queues for [`TopicTotals::grown_since`].
     pub(crate) fn lists_grown(&self) -> bool {
-        self.queues() > MAX_UNLISTED_QUEUES
+        self.queues() > self.max_unlisted
     }
 
     /// Returns the ids of the queues that have grown since the call that set `seen`, and updates

@@ -221,7 +221,9 @@ impl Directories {
                 ignored.push((option_of_key(&part.0).to_owned(), part.1));
             }
         }
-        if let Ok(wanted) = T::from_settings(&[policy.settings.clone(), ignored].concat()) {
+        if !ignored.is_empty()
+            && let Ok(wanted) = T::from_settings(&[policy.settings.clone(), ignored].concat())
+        {
             let wanted =
                 Policy { settings: wanted.settings(OptionScope::is_saved), ..policy.clone() };
             for OptionChange { name, old, new, .. } in policy.changes_to(&wanted) {

@@ -19,7 +19,7 @@ use crate::directory::{
     Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
     select_given,
 };
-use crate::disk::{Access, Clock, Disk, EntryKind, Lock, Pool, ok_unless_exhausted, random_number};
+use crate::disk::{Access, Clock, Disk, EntryKind, Lock, ok_unless_exhausted, random_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::private_dir;
 use crate::options::{DirectoryOptions, Options, Role, Setting};
@@ -198,7 +198,7 @@ impl Directories {
         let machine = Arc::new(Machine {
             disk: Arc::clone(disk),
             clock: Arc::clone(clock),
-            pool: Pool::new(),
+            pool: disk.new_pool(),
             store: registry.store,
             root: root.path.clone(),
             root_device: root.device,

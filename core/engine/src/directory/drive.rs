@@ -7,8 +7,6 @@
 //! A slow disk is not sick. If a call takes long, a *check* asks the file system for something that
 //! needs no I/O. Only if that hangs too, or if the call exceeds a generous limit, is the directory
 //! taken offline.
-//!
-//! With a manual clock, calls run in the calling thread, and the clock tells whether they hung.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -18,8 +16,9 @@ use std::time::Duration;
 use crate::base::sync::Mutex;
 use crate::directory::health::{Health, Sickness, Symptom};
 use crate::directory::registry::parse_label;
-use crate::disk::{Clock, Deadline, Disk, Job, Pool, Space, ready};
+use crate::disk::{Clock, Disk, Job, Pool, Space, is_pooled, ready};
 use crate::error::{Error, ErrorKind, Result};
+use crate::options::millis;
 use crate::retention::Directory;
 
 /// Callers wait in slices and count them. If the whole process was stopped, only one has passed.
@@ -43,13 +42,20 @@ const UNUSED_NAME: &str = ".spanlog-check";
 pub(super) struct Machine {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) clock: Arc<Clock>,
-    pub(super) pool: Arc<Pool>,
+    pub(super) pool: Arc<dyn Pool>,
     /// The id of the store, as in the labels.
     pub(super) store: u64,
     pub(super) root: PathBuf,
     pub(super) root_device: u64,
     /// Whether the store was opened read-only.
     pub(super) is_read_only: bool,
+}
+
+impl Machine {
+    /// Returns the steady time at which a call that begins now exceeds [`CALL_LIMIT`].
+    pub(super) fn call_limit_ms(&self) -> i64 {
+        self.clock.steady_ms().saturating_add_unsigned(millis(CALL_LIMIT))
+    }
 }
 
 /// One directory of an open store, and its health. Thread-safe.
@@ -79,8 +85,8 @@ struct State {
     has_failed_flush: bool,
     /// When it was last checked for a freeze.
     checked_ms: i64,
-    /// Calls for which nobody waits any more, each with the time at which it counts as hanging.
-    abandoned: Vec<(Weak<()>, Deadline)>,
+    /// Calls for which nobody waits any more, each with the steady time at which it hangs.
+    abandoned: Vec<(Weak<()>, i64)>,
     /// Files that have to be removed before the directory takes segments.
     leftovers: Vec<PathBuf>,
 }
@@ -112,8 +118,6 @@ pub(crate) struct Pending<T> {
     outcome: Receiver<Result<T>>,
     /// Alive until the call has returned.
     running: Weak<()>,
-    /// Whether the call was slow on a manual clock.
-    was_slow: bool,
 }
 
 impl Drive {
@@ -244,25 +248,18 @@ impl Drive {
         Err(self.offline_error())
     }
 
-    /// Starts `work` on another thread, unless the clock is manual.
+    /// Starts `work` on another thread.
     pub(crate) fn spawn<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Pending<T> {
-        let clock = &self.machine.clock;
-        if clock.is_manual() {
-            let began_ms = clock.now_ms();
-            let pending = self.finished(work());
-            let elapsed = Duration::from_millis(clock.now_ms().abs_diff(began_ms));
-            return Pending { was_slow: elapsed >= SLICE * ANSWER_SLICES, ..pending };
-        }
         let token = Arc::new(());
         let running = Arc::downgrade(&token);
         let outcome = self.machine.pool.run(move || {
             let _token = token;
             work()
         });
-        Pending { drive: Arc::clone(self), outcome, running, was_slow: false }
+        Pending { drive: Arc::clone(self), outcome, running }
     }
 
     /// Starts `work`, on another thread if the store can work without this disk.
@@ -279,8 +276,8 @@ impl Drive {
         jobs: &mut Vec<Job>,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Pending<T> {
-        if !self.is_separate() || self.machine.clock.is_manual() {
-            return self.start(work);
+        if !self.is_separate() {
+            return self.finished(work());
         }
         let token = Arc::new(());
         let running = Arc::downgrade(&token);
@@ -290,12 +287,12 @@ impl Drive {
             drop(token);
             drop(sender.send(result));
         }));
-        Pending { drive: Arc::clone(self), outcome, running, was_slow: false }
+        Pending { drive: Arc::clone(self), outcome, running }
     }
 
     fn finished<T>(self: &Arc<Self>, outcome: Result<T>) -> Pending<T> {
         let drive = Arc::clone(self);
-        Pending { drive, outcome: ready(outcome), running: Weak::new(), was_slow: false }
+        Pending { drive, outcome: ready(outcome), running: Weak::new() }
     }
 
     /// Runs `work`, which calls the disk, and waits for it unless the disk hangs.
@@ -306,7 +303,7 @@ impl Drive {
         self: &Arc<Self>,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        if Pool::is_current() {
+        if is_pooled() {
             return work();
         }
         if self.hangs() {
@@ -343,7 +340,8 @@ impl Drive {
         let mut state = self.state.lock();
         state.is_written = is_written;
         let is_busy = state.has_abandoned_calls();
-        if state.abandoned.iter().any(|(_, limit)| limit.remaining().is_zero()) {
+        let steady_ms = self.machine.clock.steady_ms();
+        if state.abandoned.iter().any(|&(_, limit_ms)| limit_ms <= steady_ms) {
             state.health.fall_sick(&self.path, no_answer(Symptom::Frozen), now_ms);
         }
         let is_sick = state.health.sickness.is_some();
@@ -360,9 +358,7 @@ impl Drive {
         drop(state);
         let check = Check { is_written, checks_freeze, may_recover: is_sick && may_recover };
         let drive = Arc::clone(self);
-        let pending = self.start_among(jobs, move || drive.check(check));
-        // A caller that has no other directory would have waited.
-        Some(Pending { was_slow: pending.was_slow && depth != Depth::Revive, ..pending })
+        Some(self.start_among(jobs, move || drive.check(check)))
     }
 
     /// Checks the directory, and changes its health accordingly.
@@ -422,7 +418,7 @@ impl Drive {
         if *is_read_only {
             return Ok(());
         }
-        if check.checks_freeze && self.is_separate() && !self.machine.clock.is_manual() {
+        if check.checks_freeze && self.is_separate() {
             drop(disk.remove(&self.path.join(UNUSED_NAME)));
         }
         if check.may_recover {
@@ -475,7 +471,7 @@ fn no_answer(symptom: Symptom) -> Sickness {
 impl<T> Pending<T> {
     /// Waits for one slice. Returns the outcome if the call has returned.
     fn poll(&self, time: Duration) -> Option<Result<T>> {
-        match self.outcome.recv_timeout(time) {
+        match self.drive.machine.pool.receive(&self.outcome, time) {
             Ok(outcome) => Some(outcome),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
@@ -487,21 +483,17 @@ impl<T> Pending<T> {
 
     /// Stops waiting. The directory takes no segments until the call has returned.
     pub(super) fn abandon(&self) {
-        let call = (Weak::clone(&self.running), Deadline::after(CALL_LIMIT));
+        let call = (Weak::clone(&self.running), self.drive.machine.call_limit_ms());
         self.drive.state.lock().abandoned.push(call);
     }
 
-    /// On a manual clock, checks the disk after a slow call, as a waiting caller would have done.
-    fn check_if_slow(&self) {
-        if self.was_slow && self.drive.is_online() {
-            self.drive.is_found_hanging();
-        }
-    }
-
     /// Returns the outcome of the call, or `None` if the disk hangs and `may_give_up` agrees. A
-    /// call that takes longer than `limit` hangs.
-    pub(crate) fn wait(self, limit: Duration, may_give_up: impl Fn() -> bool) -> Option<Result<T>> {
-        self.check_if_slow();
+    /// call that takes longer than `limit` hangs. After `None`, the caller may wait again.
+    pub(crate) fn wait(
+        &self,
+        limit: Duration,
+        may_give_up: impl Fn() -> bool,
+    ) -> Option<Result<T>> {
         let mut waited = Duration::ZERO;
         loop {
             if let Some(outcome) = self.poll(SLICE) {
@@ -526,10 +518,6 @@ impl<T> Pending<T> {
 
     /// Returns the outcome of the call, or `None` if it is slow and `may_give_up` agrees.
     pub(super) fn wait_briefly(self, may_give_up: impl Fn() -> bool) -> Option<Result<T>> {
-        self.check_if_slow();
-        if self.was_slow && may_give_up() {
-            return None;
-        }
         let mut slices = 0;
         while slices < ANSWER_SLICES || !may_give_up() {
             if let Some(outcome) = self.poll(SLICE) {
@@ -547,9 +535,6 @@ impl Pending<Space> {
     /// `slices` counts the time that has passed since the check began.
     pub(super) fn finish_check(self, slices: &mut u32) -> Option<Space> {
         let drive = &self.drive;
-        if self.was_slow {
-            drive.fall_sick(no_answer(Symptom::Frozen));
-        }
         let mut outcome = self.poll(Duration::ZERO);
         while outcome.is_none() && *slices < ANSWER_SLICES {
             outcome = self.poll(SLICE);

@@ -9,7 +9,7 @@ use crate::directory::Directories;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive, SLICE};
 use crate::directory::health::Symptom;
 use crate::directory::ownership::check_ownership;
-use crate::disk::{Deadline, Disk, Entry, Space, sleep};
+use crate::disk::{Disk, Entry, Space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Role;
 use crate::retention::Directory;
@@ -57,8 +57,8 @@ impl Directories {
         if drive.is_unresponsive() {
             return Err(drive.offline_error());
         }
-        let limit = Deadline::after(CALL_LIMIT);
-        let may_give_up = || drive.is_unresponsive() || limit.remaining().is_zero();
+        let limit_ms = self.machine.call_limit_ms();
+        let may_give_up = || drive.is_unresponsive() || self.machine.clock.steady_ms() >= limit_ms;
         let outcome = drive.start(work).wait(CALL_LIMIT, may_give_up);
         outcome.unwrap_or_else(|| Err(drive.offline_error()))
     }
@@ -126,16 +126,11 @@ impl Directories {
         writers.iter().any(|(row, drive)| row.id != id && row.has_space() && drive.is_ready())
     }
 
-    /// Returns true if the store has threads, another directory, and its root on another disk than
-    /// directory `id`.
+    /// Returns true if the store has another directory, and its root on another disk than directory
+    /// `id`.
     pub(crate) fn can_work_without(&self, id: u64) -> bool {
         let is_separate = self.drive(id).is_some_and(|drive| drive.is_separate());
-        is_separate && self.has_several() && self.has_threads()
-    }
-
-    /// Returns true if calls can run on other threads.
-    pub(crate) fn has_threads(&self) -> bool {
-        !self.machine.clock.is_manual()
+        is_separate && self.has_several()
     }
 
     /// Returns true if the store has several directories.
@@ -182,7 +177,7 @@ impl Directories {
             if !writers.iter().any(|(_, drive)| drive.is_busy()) && is_none_ready() {
                 return Err(all_sick(&writers));
             }
-            sleep(SLICE);
+            self.machine.pool.pause(SLICE);
         }
         Ok(())
     }

@@ -63,6 +63,29 @@ impl SavedWatermarks {
         has_room
     }
 
+    /// Makes [`SavedWatermarks::has_failed`] false for one file. Returns false, and changes
+    /// nothing, if that splits a range and there is no room for the second part.
+    pub(crate) fn remove_failed(&mut self, directory: u64, base: Position, len: u64) -> bool {
+        let mut kept = Vec::new();
+        for (id, bases) in &self.failed_segments {
+            if *id != directory || !bases.contains(&base) {
+                kept.push((*id, bases.clone()));
+                continue;
+            }
+            if *bases.start() < base {
+                kept.push((*id, *bases.start()..=Position::new(base.get().saturating_sub(len))));
+            }
+            if base < *bases.end() {
+                kept.push((*id, base + len..=*bases.end()));
+            }
+        }
+        let has_room = kept.len() <= Self::MAX_FAILED;
+        if has_room {
+            self.failed_segments = kept;
+        }
+        has_room
+    }
+
     /// Reads the watermarks of the store without changing the file at `path`. Returns `None` if
     /// there are no valid ones.
     ///

@@ -123,8 +123,7 @@ impl Clock {
     }
 
     /// Returns true if only the caller changes the time.
-    #[doc(hidden)]
-    pub fn is_manual(&self) -> bool {
+    fn is_manual(&self) -> bool {
         self.manual_ms.is_some()
     }
 

@@ -18,7 +18,8 @@ use self::inode::Inode;
 use self::names::canonical;
 use self::state::DiskState;
 use super::access::failed;
-use super::{Access, Disk, Entry, File, FileSystem, Lock, Space, Stat};
+use super::pool::Immediate;
+use super::{Access, Disk, Entry, File, FileSystem, Limits, Lock, Pool, Space, Stat};
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -46,6 +47,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// ```
 pub struct MemDisk {
     state: Arc<Mutex<DiskState>>,
+    limits: Limits,
 }
 
 impl Default for MemDisk {
@@ -64,11 +66,18 @@ impl MemDisk {
     /// Creates an empty disk with a root directory and a capacity of 1 TiB.
     #[must_use]
     pub fn new() -> Self {
-        Self::with(DiskState::new())
+        Self::with_limits(Limits::DEFAULT)
     }
 
-    fn with(state: DiskState) -> Self {
-        Self { state: Arc::new(Mutex::new(state)) }
+    /// Like [`MemDisk::new`], with other limits for its stores.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limits(limits: Limits) -> Self {
+        Self { state: Arc::new(Mutex::new(DiskState::new())), limits }
+    }
+
+    fn with(&self, state: DiskState) -> Self {
+        Self { state: Arc::new(Mutex::new(state)), limits: self.limits }
     }
 
     /// Makes `mount` a file system with a capacity of `bytes` bytes. It includes all directories
@@ -98,7 +107,7 @@ impl MemDisk {
     #[must_use]
     pub fn crash(&self, choose: &mut dyn FnMut() -> bool) -> Self {
         let survived = self.state.lock().crash(choose);
-        Self::with(survived.with_inodes(|inode| inode.crash(choose)))
+        self.with(survived.with_inodes(|inode| inode.crash(choose)))
     }
 
     /// Simulates killing the process: returns the disk as it would be for the next process. The new
@@ -106,7 +115,7 @@ impl MemDisk {
     /// unnamed files and locks are lost.
     #[must_use]
     pub fn kill(&self) -> Self {
-        Self::with(self.state.lock().with_inodes(Inode::duplicate))
+        self.with(self.state.lock().with_inodes(Inode::duplicate))
     }
 }
 
@@ -211,6 +220,14 @@ impl Disk for MemDisk {
 
     fn remove(&self, path: &Path) -> Result<()> {
         self.state.lock().remove(&canonical(path)).map_err(failed("remove file", path))
+    }
+
+    fn new_pool(&self) -> Arc<dyn Pool> {
+        Arc::new(Immediate)
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
     }
 }
 

@@ -11,6 +11,7 @@ mod access;
 mod changes;
 mod clock;
 mod gauge;
+mod limits;
 mod map;
 mod mem;
 mod os;
@@ -26,6 +27,7 @@ pub use access::store_dir_exists;
 pub use access::{is_denied, none_if_missing, open_or_take_over};
 pub use clock::{Clock, TimeUnit, unit_of_time};
 pub use gauge::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES, WriteGauge};
+pub use limits::Limits;
 pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice};
 pub use mem::MemDisk;
 pub use os::{
@@ -33,14 +35,14 @@ pub use os::{
     descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
     process_number, random_number, wait_readable, without_forks, without_signals,
 };
-pub use pool::{sleep, start_thread};
+pub use pool::{Call, Job, Pool, sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found};
 pub(crate) use map::prefetch;
 pub(crate) use os::{UNNAMED_PREFIX, ok_unless_exhausted, timed};
-pub(crate) use pool::{Job, Pool, ready};
+pub(crate) use pool::{is_pooled, ready};
 
 use std::fmt::{self, Debug};
 use std::ops::Range;
@@ -279,6 +281,18 @@ pub trait Disk: Send + Sync + Debug {
 
     /// Removes a file or an empty directory. Open handles and maps of the file stay usable.
     fn remove(&self, path: &Path) -> Result<()>;
+
+    /// Returns the pool for the calls of one store or record queue.
+    #[doc(hidden)]
+    fn new_pool(&self) -> Arc<dyn Pool> {
+        pool::Threads::new()
+    }
+
+    /// Returns the limits of the stores on this disk.
+    #[doc(hidden)]
+    fn limits(&self) -> Limits {
+        Limits::DEFAULT
+    }
 }
 
 /// The smallest page size of all supported systems, and the smallest unit that a device reads.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Access, Disk, Entry, File, Lock, Space, Stat};
+use super::{Access, Disk, Entry, File, Limits, Lock, Pool, Space, Stat};
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -35,6 +35,14 @@ fn refuse<T>(path: &Path) -> Result<T> {
 }
 
 impl Disk for ReadOnlyDisk {
+    fn new_pool(&self) -> Arc<dyn Pool> {
+        self.disk.new_pool()
+    }
+
+    fn limits(&self) -> Limits {
+        self.disk.limits()
+    }
+
     fn stat(&self, path: &Path) -> Result<Option<Stat>> {
         if self.is_hidden(path) { Ok(None) } else { self.disk.stat(path) }
     }

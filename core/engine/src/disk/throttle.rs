@@ -43,7 +43,7 @@ pub enum Pace {
     Continue,
     /// Wake the thread that flushes, and sleep this long.
     Pause(Duration),
-    /// Flush. No other thread would, or the clock would stand still during a pause.
+    /// Flush. No other thread would.
     Flush,
 }
 
@@ -52,7 +52,7 @@ pub enum Pace {
 pub struct Throttle {
     clock: Arc<Clock>,
     horizon_ms: u64,
-    can_pause: bool,
+    has_thread: bool,
     /// The backlog was above the limit when it was last seen.
     is_active: AtomicBool,
     state: Mutex<State>,
@@ -79,7 +79,7 @@ impl Throttle {
         Self {
             clock: Arc::clone(clock),
             horizon_ms: interval_ms.max(HORIZON_MS),
-            can_pause: has_thread && !clock.is_manual(),
+            has_thread,
             is_active: AtomicBool::new(false),
             state: Mutex::new(state),
         }
@@ -117,7 +117,7 @@ impl Throttle {
         if !was_active {
             return Pace::Pause(Duration::ZERO);
         }
-        if !self.can_pause {
+        if !self.has_thread {
             return Pace::Flush;
         }
         let slowdown = ((backlog - limit) as f64 / limit as f64).min(MAX_SLOWDOWN);

@@ -29,9 +29,8 @@ struct Model {
 
 impl Model {
     fn new(writers: usize) -> Self {
-        let throttle = Throttle::new(&Arc::new(Clock::manual(0)), 500, true);
         Self {
-            throttle: Throttle { can_pause: true, ..throttle },
+            throttle: Throttle::new(&Arc::new(Clock::manual(0)), 500, true),
             writers: vec![0; writers],
             unflushed: VecDeque::new(),
             appended: 0,

@@ -30,9 +30,7 @@ impl Log {
     /// each disk, and the next one. It is 0 if the disks cannot work at the same time.
     pub(crate) fn segments_in_flight(&self) -> usize {
         let disks = self.directories.writing_disks();
-        let is_concurrent =
-            self.write_path() == WritePath::Mapped && self.directories.has_threads();
-        if disks > 1 && is_concurrent { disks + 1 } else { 0 }
+        if disks > 1 && self.write_path() == WritePath::Mapped { disks + 1 } else { 0 }
     }
 
     /// Returns the first position that counts as backlog for the throttle.
@@ -149,24 +147,25 @@ impl Log {
         };
         let may_give_up = || self.directories.has_other_than(id);
         let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
-        let outcome = match self.take_started(segment) {
-            Some(pending) => pending.wait(limit, may_give_up).map(|outcome| {
+        let leave =
+            || self.try_move(segment, end, staged, drive.offline_error()) || segment.is_moved();
+        let vanished = match self.take_started(segment) {
+            Some(pending) => {
+                let Some(outcome) = wait_or_leave(&pending, limit, may_give_up, leave) else {
+                    return Ok(());
+                };
                 outcome?;
                 let checked = Arc::clone(segment);
-                Ok(drive.call(move || Ok(unreachable(&checked))).unwrap_or_default())
-            }),
-            None if !drive.is_separate() => Some(flush().map(|()| unreachable(segment))),
-            None if drive.hangs() && may_give_up() => None,
+                drive.call(move || Ok(unreachable(&checked))).unwrap_or_default()
+            }
+            None if !drive.is_separate() => flush().map(|()| unreachable(segment))?,
+            None if drive.hangs() && may_give_up() && leave() => None,
             None => {
-                drive.spawn(flush_job(segment, &range, staged, is_suspect)).wait(limit, may_give_up)
+                let pending = drive.spawn(flush_job(segment, &range, staged, is_suspect));
+                wait_or_leave(&pending, limit, may_give_up, leave).unwrap_or(Ok(None))?
             }
         };
-        let Some(outcome) = outcome else {
-            // If the segment cannot be moved, there is nothing to do but to wait for its disk.
-            let is_moved = self.try_move(segment, end, staged, drive.offline_error());
-            return if is_moved || segment.is_moved() { Ok(()) } else { flush() };
-        };
-        if let Some(cause) = outcome? {
+        if let Some(cause) = vanished {
             self.try_move(segment, end, staged, cause);
         }
         Ok(())
@@ -241,6 +240,21 @@ impl Log {
         self.save_poison();
         Err(error)
     }
+}
+
+/// Returns the outcome of a flush, or `None` if its disk hangs and `leave` has moved the segment.
+fn wait_or_leave<T>(
+    flush: &Pending<T>,
+    limit: Duration,
+    may_give_up: impl Fn() -> bool,
+    leave: impl Fn() -> bool,
+) -> Option<Result<T>> {
+    let outcome = flush.wait(limit, may_give_up);
+    if outcome.is_some() || leave() {
+        return outcome;
+    }
+    // If the segment cannot be moved, there is nothing to do but to wait for its disk.
+    flush.wait(limit, || false)
 }
 
 /// Writes the staged bytes of `segment`, and flushes `range`. `is_suspect` is true if the range

@@ -168,6 +168,7 @@ impl Log {
     pub(crate) fn switch_to(&self, copy: &SegmentCopy) -> Result<bool> {
         let SegmentCopy { source, target, .. } = copy;
         assert!(source.end() <= self.flushed(), "failover moves segments that are not durable");
+        self.clear_failed(source, target)?;
         let path = copy.link()?;
         let Some(moved) = self.redirect(source, target.id, path) else { return Ok(false) };
         // A segment whose last move is not complete may have old files anywhere.
@@ -176,6 +177,12 @@ impl Log {
             log::info!("{} keeps its temporary name for now: {error}", moved.path().display());
         }
         Ok(true)
+    }
+
+    /// Waits until each segment is in the log whose directory an append or a failover has chosen.
+    pub(crate) fn wait_for_new_segments(&self) {
+        let _flushing = self.flushing.lock();
+        drop(self.tail.lock());
     }
 
     /// Makes the log continue outside of the directory `id`, so that all its segments can move.

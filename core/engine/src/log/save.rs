@@ -6,7 +6,9 @@ use crate::base::offsets::Position;
 use crate::directory::SavedWatermarks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
+use crate::retention::Directory;
 use crate::segment::Segment;
+use crate::segment::name::segment_name;
 
 impl Log {
     /// Saves the watermarks. `clean` marks the store as closed cleanly.
@@ -57,12 +59,38 @@ impl Log {
         let base = failed.base();
         let is_added = self.saved.lock().add_failed(directory, base, was_failing);
         if !is_added {
-            let text = "too many segment files whose flush failed";
-            return Err(
-                Error::new(ErrorKind::Full, text).with_limit(SavedWatermarks::MAX_FAILED as u64)
-            );
+            return Err(too_many_failed());
         }
         self.save_watermarks(false)
+    }
+
+    /// Lets `segment` return to a directory in which its flush has failed: recovery would prefer
+    /// any other file to one there. Requires: the segment is durable, and in another directory.
+    pub(super) fn clear_failed(&self, segment: &Segment, directory: &Directory) -> Result<()> {
+        let id = directory.id;
+        let base = segment.base();
+        if !self.saved.lock().has_failed(id, base) {
+            return Ok(());
+        }
+        let disk = self.directories.disk_of(id);
+        let dir = directory.path.clone();
+        // A disk that has failed may show a deleted file again.
+        self.directories.call(id, move || {
+            let path = dir.join(segment_name(base));
+            if disk.stat(&path)?.is_some() {
+                disk.remove(&path)?;
+            }
+            disk.sync_dir(&dir)
+        })?;
+        if !self.saved.lock().remove_failed(id, base, segment.len_bytes()) {
+            return Err(too_many_failed());
+        }
+        let saved = self.save_watermarks(false);
+        if saved.is_err() {
+            // The file still has the mark, so the next attempt has to find it.
+            self.saved.lock().add_failed(id, base, false);
+        }
+        saved
     }
 
     /// Removes a segment from those whose flush failed, without saving that.
@@ -103,4 +131,9 @@ impl Log {
             log::warn!("cannot record the moved segment in the saved watermarks yet: {error}");
         }
     }
+}
+
+fn too_many_failed() -> Error {
+    let text = "too many segment files whose flush failed";
+    Error::new(ErrorKind::Full, text).with_limit(SavedWatermarks::MAX_FAILED as u64)
 }

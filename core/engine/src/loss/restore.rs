@@ -24,9 +24,6 @@ use crate::losses::{Loss, Restoration};
 use crate::record::{MessageView, PADDING_BYTES};
 use crate::segment::SegmentList;
 
-/// Bytes of the backup that are read before the next check whether the store was closed.
-const STEP_BYTES: u64 = 4 << 20;
-
 impl Engine {
     /// Restores the lost messages that the backup at `path` has.
     ///
@@ -358,7 +355,7 @@ fn scan(
     let mut scan = Scan::new(segments.clone(), range.start);
     while scan.position() < range.end {
         engine.check_open()?;
-        let bytes = STEP_BYTES.min(range.end - scan.position());
+        let bytes = engine.disk.limits().step_bytes.min(range.end - scan.position());
         let mut within = |view: MessageView<'_>| {
             if view.position() < range.end { visit(&view) } else { Ok(()) }
         };

@@ -336,7 +336,7 @@ macro_rules! option_table {
                     _ => None,
                 };
                 updated.ok_or_else(|| info.error(&value))?;
-                changed.check_ranges()?;
+                changed.check_range_of(info)?;
                 changed.given.mark_text(name, info.kind, value);
                 *self = changed;
                 Ok(())
@@ -391,12 +391,17 @@ macro_rules! option_table {
 
             /// Checks that every value is in the range that the table states.
             fn check_ranges(&self) -> $crate::error::Result<()> {
-                use $crate::options::table::find;
-                $($(
-                    let info = find(Self::LIST, stringify!($name))?;
-                    info.check::<Self, _>(&self.$name, $low, $high)?;
-                )?)*
-                Ok(())
+                Self::LIST.iter().try_for_each(|info| self.check_range_of(info))
+            }
+
+            fn check_range_of(
+                &self,
+                info: &$crate::options::OptionInfo,
+            ) -> $crate::error::Result<()> {
+                match info.name {
+                    $($(stringify!($name) => info.check::<Self, _>(&self.$name, $low, $high),)?)*
+                    _ => Ok(()),
+                }
             }
         }
     };

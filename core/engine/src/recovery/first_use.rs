@@ -4,7 +4,7 @@
 //! after the end of a queue, and recovery has nothing to remove.
 
 use crate::checkpoint::OffsetTable;
-use crate::consume_queue::{FEW_QUEUES, Opener};
+use crate::consume_queue::Opener;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
 use crate::options::OnDamage;
@@ -17,7 +17,7 @@ impl Survey {
         let is_latest = table.last.is_some_and(|(_, ms)| ms == self.rocketmq.log_time_ms);
         let is_complete =
             !self.partial && self.lost.iter().all(|lost| lost.end <= table.start.get());
-        table.queues.len() > FEW_QUEUES
+        table.queues.len() > self.queues.few()
             && is_latest
             && is_complete
             && table.start >= self.first_base()

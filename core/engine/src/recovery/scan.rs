@@ -11,7 +11,7 @@ use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::checkpoint::OffsetTable;
-use crate::consume_queue::{FEW_QUEUES, needs_rebuild};
+use crate::consume_queue::needs_rebuild;
 use crate::disk::HEAD_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Damaged, Scan, StopReason};
@@ -144,7 +144,7 @@ impl Survey {
         report.was_clean = self.clean;
         report.scanned_from = scan.position();
         // See `Engine::entry_limit`. During a rebuild, no offset table relies on the files.
-        let has_many = is_restored && self.queues.count() > FEW_QUEUES;
+        let has_many = is_restored && self.queues.count() > self.queues.few();
         let limit = if has_many { self.flushed() } else { Position::MAX_STORED };
         let acknowledged = self.acknowledged.map_or(u64::MAX, Position::get);
         let truncate = loop {
@@ -188,7 +188,7 @@ impl Survey {
         };
         self.queues.publish(limit);
         // RocketMQ would not recover rebuilt entries, which may be of any age.
-        if !is_restored || self.queues.changed() <= FEW_QUEUES {
+        if !is_restored || self.queues.changed() <= self.queues.few() {
             self.queues.write(limit, false);
         }
         report.end = scan.position();

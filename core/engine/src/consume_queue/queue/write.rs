@@ -26,9 +26,6 @@ const MIN_SHARE_BYTES: usize = 32 * ENTRY_BYTES;
 /// The largest share of a queue.
 const MAX_SHARE_BYTES: usize = 64 << 10;
 
-/// With more changed queues than this, their file system is flushed instead of each file.
-const MAX_FLUSHED_QUEUES: usize = 64;
-
 /// Number of directories that may be created for a queue: its own, its topic's, and the parent of
 /// all topics.
 const LEVELS: usize = 3;
@@ -257,7 +254,8 @@ impl Queues {
 
     fn write_queue(&self, queue: &ConsumeQueue, limit: Position, retry: bool) {
         // The directory of batch topics may be on another disk.
-        let is_watched = self.count() > MAX_FLUSHED_QUEUES && !self.is_batch_topic(queue.topic());
+        let is_watched = self.count() > self.storage.limits.flushed_queues
+            && !self.is_batch_topic(queue.topic());
         if is_watched {
             // A flush of the file system only reports the errors since it was opened.
             self.watching.call_once(|| *self.file_system.lock() = self.open_file_system());
@@ -312,7 +310,7 @@ impl Queues {
         let mut synced_dirs = self.synced_dirs.lock();
         let mut changed = self.changed.lock().clone();
         let unnamed = unnamed_files(&changed);
-        if changed.len() > MAX_FLUSHED_QUEUES {
+        if changed.len() > self.storage.limits.flushed_queues {
             changed = self.sync_file_system(changed);
         }
         for queue in &changed {

@@ -1,0 +1,31 @@
+//! The sizes at which a store changes its methods.
+
+/// The sizes at which a store changes its methods. A simulation lowers them, so that small stores
+/// run the code for large ones. All processes that use the same files must agree on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Minimum length of a half of the journal in bytes, a multiple of 4096.
+    pub journal_half_bytes: usize,
+    /// A store with more queues opens their files on first use, and writes them less often.
+    pub few_queues: usize,
+    /// If more queues have changed, the whole file system is flushed instead of their files.
+    pub flushed_queues: usize,
+    /// If a topic has more queues, it lists those that have grown for waiters and cursors.
+    pub unlisted_queues: usize,
+    /// Bytes of the log that one step of a backup, a restore or a verification reads.
+    pub step_bytes: u64,
+}
+
+impl Limits {
+    /// The limits for real disks.
+    pub const DEFAULT: Self = Self {
+        // Flushing it takes as long as some thousand small changes.
+        journal_half_bytes: 1 << 20,
+        // Their files can be opened or written in a few milliseconds.
+        few_queues: 256,
+        flushed_queues: 64,
+        // Visiting all of them is cheaper than the list.
+        unlisted_queues: 16,
+        step_bytes: 4 << 20,
+    };
+}

@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex, MutexGuard};
 
-use spanlog::disk::{Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, Space, Stat};
+use spanlog::disk::{
+    Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, MemDisk, Space, Stat,
+};
 use spanlog::internal::{Limits, Pool};
 use spanlog::{Error, ErrorKind, Result};
 
@@ -167,12 +169,20 @@ pub enum SilentFault {
     Zero,
 }
 
+/// The unit in which a disk becomes unreadable.
+pub const SECTOR_BYTES: u64 = 512;
+
 /// Faults that last. Each affects everything below a path.
 #[derive(Clone, Debug, Default)]
 pub struct Conditions {
     /// Disks on which every operation fails, except those that the operating system answers from
     /// memory: [`Disk::stat`], and reading or mapping an open file.
     pub failing: Vec<PathBuf>,
+    /// Those of the failing disks whose file systems have shut down. They also refuse to read or
+    /// map an open file.
+    pub shut_down: Vec<PathBuf>,
+    /// A file, and the offset of a sector in it that cannot be read.
+    pub bad_sector: Option<(PathBuf, u64)>,
     /// A mount point that shows an empty directory of another disk. Open files still work.
     pub unmounted: Option<PathBuf>,
     /// Disks that another program has filled, and their usage in percent.
@@ -235,10 +245,17 @@ impl Plan {
 
     /// Applies the conditions to a call, and returns its failure.
     fn apply_conditions(&self, operation: Operation, path: &Path) -> Option<Failure> {
-        if matches!(operation, Operation::Stat | Operation::ReadAt | Operation::Map) {
-            return None;
-        }
-        self.conditions.is_failing(path).then_some(Failure::Io)
+        let conditions = &self.conditions;
+        let has_bad_sector = conditions.bad_sector.as_ref().is_some_and(|(bad, _)| bad == path);
+        let fails = match operation {
+            Operation::Stat => false,
+            Operation::Read if has_bad_sector => true,
+            Operation::ReadAt | Operation::Map => {
+                conditions.shut_down.iter().any(|dir| path.starts_with(dir))
+            }
+            _ => conditions.is_failing(path),
+        };
+        fails.then_some(Failure::Io)
     }
 
     /// Advances the plan by one call and returns the failure planned for it.
@@ -395,6 +412,11 @@ impl FaultDisk {
     /// Fails all reads of a file, as a bad sector does, until the file is removed or replaced.
     pub fn fail_reads(&self, path: &Path) {
         self.plan().unreadable = Some(path.to_owned());
+    }
+
+    /// Returns true if calls fail because the process has ended, or is about to.
+    fn is_killed(&self) -> bool {
+        self.plan().faults.iter().any(Fault::ends_process)
     }
 
     fn has_silent_fault(&self, fault: SilentFault) -> bool {
@@ -596,7 +618,15 @@ impl FaultFile {
         let is_silent = self.disk.has_silent_fault(SilentFault::Sync);
         let outcome =
             self.enter(Operation::Sync).and_then(|()| if is_silent { Ok(()) } else { flush() });
-        outcome.inspect_err(|_| self.failed.store(true, Ordering::Relaxed))
+        if outcome.is_err() {
+            self.failed.store(true, Ordering::Relaxed);
+            if !self.disk.is_killed()
+                && let Ok(map) = self.inner.map(Access::Read)
+            {
+                MemDisk::fail_writeback(&map);
+            }
+        }
+        outcome
     }
 }
 
@@ -630,7 +660,7 @@ impl File for FaultFile {
     /// An injected fault leaves the first half of the bytes written, like a disk that becomes full.
     fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()> {
         if let Err(error) = self.enter(Operation::WriteAt) {
-            let is_killed = self.disk.plan().faults.iter().any(Fault::ends_process);
+            let is_killed = self.disk.is_killed();
             // The kernel notices that a process was killed only between two pages.
             let middle = at + bytes.len() as u64 / 2;
             let end = if is_killed { at.max(middle / 4096 * 4096) } else { middle };
@@ -642,6 +672,13 @@ impl File for FaultFile {
 
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
         self.enter(Operation::ReadAt)?;
+        if let Some((path, sector)) = &self.disk.plan().conditions.bad_sector
+            && *path == self.path
+            && at < sector + SECTOR_BYTES
+            && *sector < at + bytes.len() as u64
+        {
+            return Err(Error::io("read file", path, io::Error::from_raw_os_error(libc::EIO)));
+        }
         self.inner.read_at(at, bytes)
     }
 

@@ -57,6 +57,19 @@ struct CallThread {
 thread_local! {
     /// In the thread of a call: the other ends of the channels of its [`CallThread`].
     static CHANNELS: RefCell<Option<(Sender<Wake>, Receiver<()>)>> = const { RefCell::new(None) };
+    /// See [`before_each_call`].
+    static HOOK: RefCell<Option<Hook>> = const { RefCell::new(None) };
+}
+
+type Hook = Box<dyn FnMut(&Path)>;
+
+/// Runs `work`, and `hook` before each call that it makes to a disk with a scheduler. Calls of the
+/// pool are left out: they may belong to another process.
+pub fn before_each_call<T>(hook: impl FnMut(&Path) + 'static, work: impl FnOnce() -> T) -> T {
+    HOOK.set(Some(Box::new(hook)));
+    let outcome = work();
+    HOOK.set(None);
+    outcome
 }
 
 /// Runs the calls of all processes of a machine.
@@ -143,6 +156,11 @@ impl Scheduler {
 
     /// Blocks for as long as an operation waits for the disk of `path`.
     pub fn hold_up(&self, operation: Operation, path: &Path) {
+        HOOK.with_borrow_mut(|hook| {
+            if let Some(hook) = hook {
+                hook(path);
+            }
+        });
         let Some(wake) = self.wake_of(operation, path) else { return };
         let was_suspended = CHANNELS.with_borrow(|channels| {
             let Some((suspended, resume)) = channels else { return false };
@@ -228,7 +246,11 @@ impl Scheduler {
         drop(state);
         match call {
             Unfinished::Queued(call) if may_block => self.resume(CallThread::new(call)),
-            Unfinished::Queued(call) => call()(),
+            Unfinished::Queued(call) => {
+                let hook = HOOK.take();
+                call()();
+                HOOK.set(hook);
+            }
             Unfinished::Suspended(_, thread) => self.resume(thread),
         }
         true

@@ -24,9 +24,6 @@ use crate::retention::{Directory, Move, MovePlanner};
 use crate::segment::name::is_moving;
 use crate::segment::{Segment, SegmentList};
 
-/// The most bytes that one step copies and flushes. A flush of the log may have to wait for them.
-const MAX_STEP_BYTES: u64 = 8 << 20;
-
 /// The fewest bytes that one step copies, however low the rate is.
 const MIN_STEP_BYTES: u64 = 4096;
 
@@ -232,7 +229,8 @@ impl Mover {
         if count_in(&log.snapshot(), id) > 0 {
             return false;
         }
-        log.wait_for_new_segments();
+        log.wait_for_running_flush();
+        log.wait_for_appends();
         count_in(&log.snapshot(), id) == 0
     }
 
@@ -280,8 +278,10 @@ impl Mover {
             return Next::At(now_ms.saturating_add_unsigned(PLAN_MS));
         }
         let rate = self.engine.policy().move_rate;
-        let step_bytes = if rate == 0 { MAX_STEP_BYTES } else { rate / 10 };
-        let written = self.continue_move(work, step_bytes.clamp(MIN_STEP_BYTES, MAX_STEP_BYTES));
+        // A flush of the log may have to wait for the bytes of a step.
+        let most = self.engine.disk.limits().step_bytes;
+        let step_bytes = if rate == 0 { most } else { most.min(rate / 10) };
+        let written = self.continue_move(work, step_bytes.max(MIN_STEP_BYTES));
         let mut schedule = self.schedule.lock();
         schedule.copied_bytes = work.copy.as_ref().map_or(0, |copy| copy.copied);
         schedule.current.take_if(|_| work.copy.is_none());

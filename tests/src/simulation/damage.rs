@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::embedding::Task;
 use spanlog::report::SegmentReport;
 use spanlog::{ErrorKind, Options};
 
@@ -60,10 +59,9 @@ impl World {
             self.open()?;
         }
         let segments = self.owner().segments()?;
-        if kills && self.options.checkpoint_bytes == 0 {
-            // Without a checkpoint, the loss of the last records looks like a power failure.
-            self.owner().wait_indexed()?;
-            self.owner().run(Task::Checkpoint)?;
+        self.unsaved = u64::MAX;
+        if kills {
+            self.unsaved = self.checkpoint.unwrap_or(0);
             self.crash(false);
         } else {
             self.close()?;
@@ -78,7 +76,7 @@ impl World {
     /// Allows the loss of a range of the log.
     fn lose(&mut self, range: std::ops::Range<u64>) {
         self.note(format!("  the records in {range:?} are destroyed"));
-        self.model.lose(&range);
+        self.model.lose(&range, self.unsaved);
         self.backup = None;
         self.snapshot = None;
     }

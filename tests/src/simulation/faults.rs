@@ -1,6 +1,6 @@
 //! What happens to a running store.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 use spanlog::disk::Disk;
@@ -8,8 +8,9 @@ use spanlog::disk::Disk;
 use super::guarantees::Checked;
 use super::world::{HOUR_MS, UNLIMITED_BYTES, World};
 use super::{damage, listed, maintenance};
-use crate::fault_disk::{self, Conditions, Failure};
+use crate::fault_disk::{self, Conditions, Failure, SECTOR_BYTES};
 use crate::scheduler::Delay;
+use crate::small_store::files;
 
 listed! {
     /// A fault. Those from `FailingCall` to `ClockYearsAhead` last for several steps.
@@ -24,8 +25,12 @@ listed! {
         FullDisk,
         /// Another program fills disks up to one of the thresholds.
         FilledByOthers,
-        /// All calls of a disk fail.
+        /// All calls of a disk fail, except for reads of open files.
         FailingDisk,
+        /// A file system shuts down. Only existing mappings still work.
+        DeadDisk,
+        /// One sector of one file cannot be read.
+        BadSector,
         /// Changes and flushes of a disk do not return.
         FrozenDisk,
         /// Flushes of a disk and the creation of files take some time.
@@ -103,6 +108,11 @@ impl Fault {
                 world.conditions.filled = Some((disks, [80, 87, 95][world.rng.usize(..3)]));
             }
             Self::FailingDisk => world.conditions.failing.push(mount),
+            Self::DeadDisk => {
+                world.conditions.failing.push(mount.clone());
+                world.conditions.shut_down.push(mount);
+            }
+            Self::BadSector => choose_bad_sector(world, &mount),
             Self::FrozenDisk => world.scheduler.set_delay(Some(Delay::Frozen(mount))),
             Self::SlowDisk => {
                 let most_ms = [20, 150, 600][world.rng.usize(..3)];
@@ -136,6 +146,14 @@ pub fn random_call_failure(rng: &mut Rng) -> fault_disk::Fault {
     let operation = rng.choice(fault_disk::Operation::ALL);
     let failure = if rng.bool() { Failure::Full } else { Failure::Io };
     fault_disk::Fault { operation, nth: rng.u64(1..4), failure, persistent: rng.u8(..) < 40 }
+}
+
+fn choose_bad_sector(world: &mut World, mount: &Path) {
+    let Some((path, len)) = world.rng.choice(files(world.mem.as_ref(), mount)) else { return };
+    // Most files use only their first sectors.
+    let at = world.rng.u64(..len.clamp(1, 8192)) / SECTOR_BYTES * SECTOR_BYTES;
+    world.note(format!("  {} at {at}", path.display()));
+    world.conditions.bad_sector = Some((path, at));
 }
 
 /// Lets the owner lose its disks in the middle of the next operation, in half of the cases.

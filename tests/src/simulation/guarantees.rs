@@ -7,7 +7,7 @@ use self::Guarantee::{
     Answers, Deletion, FailingDisk, Held, Jobs, Looking, Offsets, Reopening, State as HostState,
     Survival,
 };
-use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State, TOPICS};
+use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State};
 use super::view::View;
 use super::world::World;
 use super::{Fault, listed};
@@ -48,6 +48,12 @@ listed! {
         Reopening = 15,
         /// A store resumes when the faults stop.
         Liveness = 16,
+        /// Space comes back.
+        Space = 17,
+        /// Health is true.
+        Health = 18,
+        /// No write succeeds long after the last successful flush.
+        Flushing = 19,
     }
 }
 
@@ -59,7 +65,7 @@ pub enum Stop {
     /// The store is wrong.
     Violated(Guarantee, String),
     /// A known fault has occurred, after which the model cannot follow the store.
-    KnownFault,
+    KnownFault(&'static str),
 }
 
 /// The result of an operation or a check.
@@ -88,7 +94,7 @@ impl Guarantee {
         outcome.map_err(|stop| match stop.into() {
             Stop::Failed(error) => Stop::Violated(self, format!("cannot {what}: {error}")),
             Stop::Violated(guarantee, text) => Stop::Violated(guarantee, format!("{what}: {text}")),
-            Stop::KnownFault => Stop::KnownFault,
+            known => known,
         })
     }
 }
@@ -251,9 +257,10 @@ impl Model {
             || (message.was_due && allowed.contains(&State::Parked));
         match (seen, message.state()) {
             (State::Stored(place), _) if may_be_new => {
-                let is_unused = !self.offsets[message.queue].contains_key(&place.offset);
-                ensure!(Offsets, is_unused, "message {number} reuses the offset of {place:?}");
-                return Ok(());
+                let Some(old) = self.offsets[message.queue].get(&place.offset) else {
+                    return Ok(());
+                };
+                return Err(old.reuse(format!("message {number} reuses the offset of {place:?}")));
             }
             (State::Absent, State::Stored(place)) if place.position < view.start => {
                 ensure!(Deletion, message.may_expire, "message {number} at {place:?} was deleted");
@@ -287,7 +294,8 @@ impl Model {
             // They may be stored twice, and a view has only one place for each.
             return Ok(());
         }
-        for (topic, key) in TOPICS.iter().flat_map(|topic| KEYS.map(|key| (*topic, key))) {
+        for (topic, key) in self.topics().into_iter().flat_map(|topic| KEYS.map(|key| (topic, key)))
+        {
             let matches = |sent: &Sent| self.queues[sent.queue].0 == topic && sent.key == Some(key);
             let expected = all.iter().filter(|(message, _)| matches(message));
             let mut expected: Vec<_> = expected.map(|&(_, position)| position).collect();

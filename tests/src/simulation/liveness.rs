@@ -7,11 +7,11 @@ use spanlog::ErrorKind;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 
-use super::Guarantee::Liveness;
+use super::Guarantee::{Health, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, Kind, State};
 use super::world::{HOUR_MS, World};
-use super::{jobs, maintenance, operations};
+use super::{health, jobs, maintenance, operations, space};
 
 /// Ends the faults, and checks that a durable append succeeds.
 pub fn check_appends_resume(world: &mut World) -> Checked {
@@ -49,20 +49,28 @@ fn make_writable(world: &mut World) -> Checked {
 /// Ends the faults, and checks that appends, deliveries, jobs and cleaning complete their work.
 pub fn check_everything_resumes(world: &mut World) -> Checked {
     check_appends_resume(world)?;
-    Liveness.require("use all disks again", check_disks_recover(world))?;
     world.held.clear();
+    check_recovery(world)?;
+    Liveness.require("deliver", check_deliveries(world))?;
+    Liveness.require("finish the jobs", check_jobs(world))?;
+    Liveness.require("clean", check_cleaning(world))?;
+    Liveness.require("verify", maintenance::verify_while_open(world))?;
+    world.crash(true);
+    world.open()?;
+    Space.require("delete everything", space::check_space_comes_back(world))
+}
+
+/// Checks that the store is healthy a minute after the faults. From then on they excuse no error.
+pub fn check_recovery(world: &mut World) -> Checked {
+    Liveness.require("use all disks again", check_disks_recover(world))?;
     // Appends continue after a failed flush of a consume queue, but cleaning does not.
     if world.owner().inspect()?.poisoned.is_some() {
         ensure!(Liveness, world.may_fail(), "no fault explains why the store is poisoned");
         world.close()?;
         world.open()?;
     }
-    Liveness.require("deliver", check_deliveries(world))?;
-    Liveness.require("finish the jobs", check_jobs(world))?;
-    Liveness.require("clean", check_cleaning(world))?;
-    Liveness.require("verify", maintenance::verify_while_open(world))?;
-    world.crash(true);
-    world.open()
+    world.past_faults.retain(|fault| fault.is_of_clock());
+    Health.require("inspect", health::check_health(world, false))
 }
 
 fn check_disks_recover(world: &mut World) -> Checked {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::Disk;
+use spanlog::embedding::Task;
 use spanlog::{CursorOptions, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
@@ -15,6 +16,7 @@ use super::maintenance::{BACKUP_ROOT, back_up, verify};
 use super::model::{JOBS, State};
 use super::view::{LIMITS, View};
 use super::world::{World, describe};
+use super::{operations, overlap};
 use crate::small_store::files;
 
 /// A cursor that exists only during the operation.
@@ -109,10 +111,25 @@ fn restore(world: &mut World) -> Checked {
         world.crash(loses_power);
         world.spawn(world.options.clone())?;
     }
-    let restored = world.owner().restore(BACKUP_ROOT)?;
-    // Messages that were destroyed earlier count as lost if they are next to a lost segment.
-    let is_complete = restored.missing.is_empty() || world.model.has_lost_records;
+    let store = world.owner().clone();
+    let is_busy = world.rng.bool();
+    let mut other = |world: &mut World| if is_busy { append_and_run(world) } else { Ok(()) };
+    let work = || store.restore(BACKUP_ROOT);
+    let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), &mut other, work)??;
+    // The caller checks that every message is back.
+    if !restored.missing.is_empty() && (world.model.has_lost_records || world.model.is_copy) {
+        world.excuse("restore-misses-unused-offsets");
+        return Ok(());
+    }
+    let is_complete = restored.missing.is_empty();
     ensure!(Backup, is_complete, "a complete backup results in {restored:?}");
+    Ok(())
+}
+
+fn append_and_run(world: &mut World) -> Checked {
+    operations::append_unchecked(world)?;
+    let task = [Task::Flush, Task::Index, Task::Checkpoint, Task::Probe][world.rng.usize(..4)];
+    world.owner().run(task)?;
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use super::model::{Kind, State};
 use super::policy::giving;
 use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
-use super::{Fault, operations};
+use super::{Fault, overlap};
 use crate::fault_disk::{Conditions, FaultDisk};
 
 pub const BACKUP_ROOT: &str = "/backup";
@@ -30,6 +30,8 @@ pub struct Backup {
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
+    /// The end of the log of the store when the last update ended.
+    pub source_end: u64,
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -144,7 +146,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false }
+        Self { disk, next: Vec::new(), is_complete: false, source_end: 0 }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
@@ -160,29 +162,71 @@ fn copy(source: &Store, target: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates or updates the backup, from a process that reads the store.
+/// Creates or updates the backup, in half of the cases while other operations run.
+pub fn back_up_while_busy(world: &mut World) -> Checked {
+    if world.rng.bool() {
+        return back_up(world);
+    }
+    let before = read_files(world)?;
+    let mut states = vec![before.state.clone()];
+    update_backup(world, &mut |world| {
+        overlap::any_operation(world)?;
+        states.push(read_files(world)?.state);
+        Ok(())
+    })?;
+    let copied = read_backup(world)?;
+    let after = read_files(world)?;
+    for (number, state) in before.messages.iter().enumerate() {
+        let copy = copied.messages[number];
+        let is_kept = matches!(state, State::Stored(_)) && *state == after.messages[number];
+        let is_copied = matches!(copy, State::Stored(_));
+        ensure!(Guarantee::Backup, is_copied || !is_kept, "the backup lacks message {number}");
+    }
+    let is_moment = states.contains(&copied.state);
+    ensure!(Guarantee::Backup, is_moment, "the backup has a state that the store never had");
+    back_up(world)
+}
+
+/// Creates or updates the backup, and compares it with the store.
 pub fn back_up(world: &mut World) -> Checked {
-    // A backup cannot be updated once it has messages that a power failure took from its source.
-    operations::flush(world)?;
-    world.check_guarantees()?;
-    let backup =
-        Backup { is_complete: false, ..world.backup.take().unwrap_or_else(|| Backup::new(world)) };
-    let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
-    world.backup = Some(backup);
-    let source_disk = world.new_disk();
-    let source = world.open_on(&source_disk, world.options.clone().read_only(true))?;
-    copy(&source, &target)?;
-    ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
-    Guarantee::Backup.require("close the backup", target.close())?;
-    check_backup(world)?;
-    let backup = world.backup.as_mut().expect("set above");
+    update_backup(world, &mut |_| Ok(()))?;
+    check_copy(world, &read_files(world)?, &read_backup(world)?)?;
+    let backup = world.backup.as_mut().expect("a backup was made");
     let queues = 0..world.model.queues.len();
     backup.next = queues.map(|queue| world.model.next_offset(queue)).collect();
     backup.is_complete = true;
     Ok(())
 }
 
-fn check_backup(world: &World) -> Checked {
+/// Copies the store in a process that reads it. `other` runs in between.
+fn update_backup(world: &mut World, other: &mut dyn FnMut(&mut World) -> Checked) -> Checked {
+    let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
+    let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
+    let source_disk = world.new_disk();
+    let opening = world.opening(&source_disk, world.options.clone().read_only(true));
+    let start = world.model.start;
+    let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
+    backup.is_complete = false;
+    backup.source_end = world.model.end;
+    world.backup = Some(backup);
+    match copied? {
+        Err(error) if error.kind() == ErrorKind::Offline && world.model.start > start => {
+            world.note(format!("  {error}"));
+            return Err(Stop::KnownFault("backup-fails-beside-retention"));
+        }
+        outcome => outcome?,
+    }
+    ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
+    Guarantee::Backup.require("close the backup", target.close())
+}
+
+fn read_files(world: &World) -> Checked<View> {
+    let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
+    View::of(&reader, &world.model)
+}
+
+/// Reads and verifies the backup.
+fn read_backup(world: &World) -> Checked<View> {
     let backup = world.backup.as_ref().expect("a backup was made");
     let read = backup.open(world, true).map_err(Stop::from);
     let copied = read.and_then(|target| View::of(&target, &world.model));
@@ -190,8 +234,7 @@ fn check_backup(world: &World) -> Checked {
     let verification = verify(&FaultDisk::new(backup.disk.clone()), Path::new(BACKUP_ROOT), None)?;
     let findings = verification.findings();
     ensure!(Guarantee::Backup, verification.is_sound(), "the backup is damaged: {findings:?}");
-    let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
-    check_copy(world, &View::of(&reader, &world.model)?, &copied)
+    Ok(copied)
 }
 
 /// Checks that a copy has everything of its original. It may also have messages that have expired.
@@ -269,9 +312,31 @@ pub fn verify(disk: &FaultDisk, root: &Path, options: Option<&Options>) -> Check
 
 /// Checks that no fault of a running store has damaged its files.
 pub fn verify_while_open(world: &mut World) -> Checked {
-    let verification = verify(&world.new_disk(), &world.root, Some(&world.options))?;
+    verify_beside(world, &mut |_| Ok(()))
+}
+
+/// Likewise, in half of the cases while other operations run.
+pub fn verify_while_busy(world: &mut World) -> Checked {
+    if world.rng.bool() {
+        return verify_while_open(world);
+    }
+    verify_beside(world, &mut overlap::any_operation)
+}
+
+fn verify_beside(world: &mut World, other: &mut dyn FnMut(&mut World) -> Checked) -> Checked {
+    let disk = world.new_disk();
+    let root = world.root.clone();
+    let options = world.options.clone();
+    let work = || verify(&disk, &root, Some(&options));
+    let verification = overlap::interrupting(world, Path::new("/"), other, work)??;
     let findings = verification.findings();
-    let faults = [Fault::FailingCall, Fault::FailingDisk, Fault::UnmountedDisk];
+    let faults = [
+        Fault::FailingCall,
+        Fault::FailingDisk,
+        Fault::DeadDisk,
+        Fault::BadSector,
+        Fault::UnmountedDisk,
+    ];
     let is_unreadable = faults.into_iter().any(|fault| world.has(fault));
     ensure!(Damage, verification.is_sound() || is_unreadable, "unexpected damage: {findings:?}");
     Ok(())

@@ -15,7 +15,8 @@
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
-//! | `guarantees.rs`, `liveness.rs` | the checks |
+//! | `overlap.rs` | operations in the middle of another one |
+//! | `guarantees.rs`, `liveness.rs`, `health.rs`, `space.rs` | the checks |
 //! | `coverage.rs` | how often each operation met each fault |
 
 mod administration;
@@ -23,6 +24,7 @@ mod coverage;
 mod damage;
 mod faults;
 mod guarantees;
+mod health;
 mod ids;
 mod jobs;
 mod liveness;
@@ -31,6 +33,7 @@ mod maintenance;
 mod model;
 mod moves;
 mod operations;
+mod overlap;
 mod policy;
 mod run;
 mod space;

@@ -4,19 +4,19 @@
 //! states that each message may have. A call that succeeds replaces them, and one that fails adds
 //! to them. A power failure returns to the states at the position where the recovered log ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use spanlog::record::MessageView;
 
 use super::Guarantee;
-use super::guarantees::{Checked, ensure};
+use super::guarantees::{Checked, Stop, ensure};
 use super::view::View;
 
 /// The topic whose messages are jobs.
 pub const JOBS: &str = "jobs";
 
-/// All topics.
+/// The topics with which a run begins.
 pub const TOPICS: [&str; 2] = [JOBS, "new.eu"];
 
 /// The cursor that takes the jobs.
@@ -157,14 +157,43 @@ impl Sent {
     }
 }
 
+/// An offset that a queue has assigned.
+#[derive(Clone, Copy, Debug)]
+pub struct Assigned {
+    /// The end of its record.
+    end: u64,
+    trace: Trace,
+}
+
+/// What is left of a message to show that its offset is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trace {
+    /// The bounds of its queue include it.
+    Bounds,
+    /// It may only be reserved, so that the next append skips it.
+    Reserved,
+    /// Its record was destroyed after a crash, before any checkpoint had its offset.
+    Nothing,
+}
+
+impl Assigned {
+    /// Returns the result of a run in which the offset is assigned again.
+    pub fn reuse(&self, text: String) -> Stop {
+        if self.trace == Trace::Nothing {
+            return Stop::KnownFault("crash-and-lost-segment-reuse-offsets");
+        }
+        Stop::Violated(Guarantee::Offsets, text)
+    }
+}
+
 /// The expected contents of a store.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     /// Topic and number of each queue.
     pub queues: Vec<(&'static str, u32)>,
     pub messages: Vec<Sent>,
-    /// For each queue, the offsets that were assigned, with the end of each record.
-    pub offsets: Vec<BTreeMap<u64, u64>>,
+    /// For each queue, the offsets that were assigned.
+    pub offsets: Vec<BTreeMap<u64, Assigned>>,
     /// What the host's state may be: its versions since the last durable update.
     pub states: Vec<HostState>,
     /// The start of the log when it was last read.
@@ -175,6 +204,8 @@ pub struct Model {
     pub durable: u64,
     /// True once records were destroyed.
     pub has_lost_records: bool,
+    /// True once the store was replaced by a copy of its backup.
+    pub is_copy: bool,
 }
 
 impl Model {
@@ -240,10 +271,26 @@ impl Model {
         self.offsets[queue].last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
-    /// Returns the lowest end that the bounds of a queue may have. They do not show the offsets of
-    /// destroyed records, which only the next append skips.
+    /// Returns the lowest end that the bounds of a queue may have.
     pub fn least_end(&self, queue: usize) -> u64 {
-        if self.has_lost_records { 0 } else { self.next_offset(queue) }
+        let mut offsets = self.offsets[queue].iter();
+        let last = offsets.rfind(|(_, assigned)| assigned.trace == Trace::Bounds);
+        last.map_or(0, |(offset, _)| offset + 1)
+    }
+
+    /// Adds a queue unless it exists, and returns its index.
+    pub fn add_queue(&mut self, name: (&'static str, u32)) -> usize {
+        if let Some(index) = self.queues.iter().position(|known| *known == name) {
+            return index;
+        }
+        self.queues.push(name);
+        self.offsets.push(BTreeMap::new());
+        self.queues.len() - 1
+    }
+
+    /// Returns the topics of all queues.
+    pub fn topics(&self) -> BTreeSet<&'static str> {
+        self.queues.iter().map(|&(topic, _)| topic).collect()
     }
 
     /// Returns the messages of a topic.
@@ -259,6 +306,10 @@ impl Model {
                 && message.place(view.start).is_none()
                 && seen == State::Absent
                 && !message.allowed.contains(&State::Absent);
+            if let State::Stored(place) = seen {
+                let assigned = Assigned { end: place.end, trace: Trace::Bounds };
+                self.offsets[message.queue].insert(place.offset, assigned);
+            }
             if seen == message.state() || has_expired {
                 continue;
             }
@@ -266,7 +317,6 @@ impl Model {
             if let State::Stored(place) = seen {
                 needed = place.end;
                 message.stored_ms = place.store_ms - skew_ms;
-                self.offsets[message.queue].insert(place.offset, place.end);
             }
             message.history.push((needed, seen));
             message.allowed = vec![seen];
@@ -297,12 +347,21 @@ impl Model {
             }
         }
         for offsets in &mut self.offsets {
-            offsets.retain(|_, needed| *needed <= end);
+            offsets.retain(|_, assigned| assigned.end <= end);
         }
     }
 
-    /// Allows the loss of a range of the log. Its offsets remain assigned.
-    pub fn lose(&mut self, range: &Range<u64>) {
+    /// Allows the loss of a range of the log. Its offsets remain assigned. Those of the records
+    /// from `unsaved` on are known only from the log.
+    pub fn lose(&mut self, range: &Range<u64>, unsaved: u64) {
+        for assigned in self.offsets.iter_mut().flat_map(BTreeMap::values_mut) {
+            if assigned.end > unsaved && range.start < assigned.end && assigned.end <= range.end {
+                assigned.trace = Trace::Nothing;
+            } else if assigned.trace == Trace::Bounds {
+                // The next view shows which messages are left.
+                assigned.trace = Trace::Reserved;
+            }
+        }
         self.has_lost_records = true;
         self.durable = 0;
         for message in &mut self.messages {
@@ -335,8 +394,11 @@ impl Model {
             message.ack = if is_open { Ack::No } else { Ack::Maybe };
             message.settle(state);
         }
-        let assigned = |end: u64| end.checked_sub(1).map(|last| (last, 0)).into_iter().collect();
-        self.offsets = next.iter().copied().map(assigned).collect();
+        self.offsets.iter_mut().for_each(BTreeMap::clear);
+        for (offsets, &end) in self.offsets.iter_mut().zip(next).filter(|(_, end)| **end > 0) {
+            offsets.insert(end - 1, Assigned { end: 0, trace: Trace::Reserved });
+        }
+        self.is_copy = true;
         self.states = vec![view.state.clone()];
         self.start = view.start;
         self.end = view.end;

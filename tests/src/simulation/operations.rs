@@ -5,22 +5,27 @@ use spanlog::config::Role;
 use spanlog::embedding::{Next, Task};
 use spanlog::{Durability, Error, ErrorKind, Message, Position, Receipt, Store};
 
-use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
+use super::Guarantee::{Deletion, FailingDisk, FullDisk, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, JOBS, KEYS, Kind, State, TOPICS};
+use super::model::{Ack, JOBS, KEYS, Kind, State};
 use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
-    Fault, administration, ids, jobs, listed, loss, maintenance, moves, policy, space, state,
+    Fault, administration, health, ids, jobs, listed, loss, maintenance, moves, policy, space,
+    state,
 };
 
 listed! {
-    /// An operation.
+    /// An operation. Those up to `Move` leave the store open.
     Operation {
         /// Appends a message or a batch.
         Append,
         /// Appends and waits for the disk.
         AppendDurable,
+        /// Appends to a queue with a new name or number.
+        NewQueue,
+        /// Appends for some seconds while the background tasks run, and asks for the health.
+        KeepRunning,
         /// Sends an earlier message again, with its id.
         Repeat,
         /// Reads and looks up everything through a writer's handle, and holds a batch.
@@ -82,10 +87,18 @@ impl Operation {
         matches!(self, Self::Append | Self::AppendDurable | Self::Reopen | Self::Restore)
     }
 
+    /// Returns true if the operation may run in the middle of another one: it leaves the store
+    /// open, and is not interrupted itself.
+    pub(super) fn may_overlap(self) -> bool {
+        self <= Self::Move && self != Self::KeepRunning
+    }
+
     pub(super) fn run(self, world: &mut World) -> Checked {
         match self {
             Self::Append => moves::keeping_retiring(world, |world| append(world, false)),
             Self::AppendDurable => append(world, true),
+            Self::NewQueue => append_to_new_queue(world),
+            Self::KeepRunning => health::keep_running(world),
             Self::Repeat => ids::repeat(world),
             Self::Read => read(world),
             Self::Flush => flush(world),
@@ -105,16 +118,20 @@ impl Operation {
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
             Self::Move => moves::keeping_retiring(world, moves::move_segments),
-            Self::Backup => maintenance::back_up(world),
+            Self::Backup => maintenance::back_up_while_busy(world),
             Self::Restore => maintenance::restore(world),
             Self::LoseDisk => loss::lose_and_restore(world),
-            Self::Verify => maintenance::verify_while_open(world),
+            Self::Verify => maintenance::verify_while_busy(world),
             Self::Repair => maintenance::stop_and_repair(world),
             Self::Reopen => world.close().and_then(|_| world.open()),
             Self::Clients => maintenance::change_clients(world),
         }
     }
 }
+
+/// Topics that a run may add. Some are prefixes of others, differ only in case, or look like files.
+const INVENTED_TOPICS: [&str; 8] =
+    [JOBS, "job", "Jobs", "jobs.0", "0", "a|b-c_d", "new.eu.x", "00000000000000000000"];
 
 /// The time in which a store finds out that a disk hangs, and gives up its calls.
 const MAX_STALL_MS: i64 = 2000;
@@ -123,11 +140,11 @@ const MAX_STALL_MS: i64 = 2000;
 /// `stored` is their state after the call.
 fn send<T>(
     world: &mut World,
+    queue: usize,
     count: usize,
     kind: Kind,
     call: impl FnOnce(&Store, &[Message<'_>]) -> Result<T, Error>,
 ) -> Checked<T> {
-    let queue = world.rng.usize(..world.model.queues.len());
     let first = world.model.messages.len();
     for _ in 0..count {
         // A batch fits into the smallest segment.
@@ -154,11 +171,34 @@ fn send<T>(
 
 /// Appends a message or a batch.
 pub fn append(world: &mut World, is_durable: bool) -> Checked {
+    let queue = any_queue(world);
+    append_to(world, queue, is_durable)
+}
+
+/// Appends a message without reading the store, which may not match the model at the moment.
+pub fn append_unchecked(world: &mut World) -> Checked {
+    let queue = any_queue(world);
+    send(world, queue, 1, Kind::Plain, Store::append_many).map(drop)
+}
+
+fn any_queue(world: &mut World) -> usize {
+    world.rng.usize(..world.model.queues.len())
+}
+
+fn append_to_new_queue(world: &mut World) -> Checked {
+    let topic = INVENTED_TOPICS[world.rng.usize(..INVENTED_TOPICS.len())];
+    let number =
+        [world.rng.u32(..10), i32::MAX.unsigned_abs()][usize::from(world.rng.u32(..8) == 0)];
+    let queue = world.model.add_queue((topic, number));
+    append_to(world, queue, false)
+}
+
+fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let waited_ms = world.scheduler.waited_ms();
     let is_needed = needs_frozen_disk(world)?;
-    let outcome = send(world, count, Kind::Plain, |store, messages| {
+    let outcome = send(world, queue, count, Kind::Plain, |store, messages| {
         if is_durable { store.append_many_durable(messages) } else { store.append_many(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
@@ -205,8 +245,10 @@ fn flush_changes(world: &mut World) {
 }
 
 fn check_receipt(world: &mut World, first: usize, receipt: &Receipt, flushes: bool) -> Checked {
-    let next = world.model.next_offset(world.model.messages[first].queue);
-    ensure!(Offsets, receipt.queue_offset.get() >= next, "{receipt:?}, expected offset {next}");
+    let offsets = &world.model.offsets[world.model.messages[first].queue];
+    if let Some((offset, old)) = offsets.range(receipt.queue_offset.get()..).next() {
+        return Err(old.reuse(format!("{receipt:?}, but {offset} was assigned")));
+    }
     if flushes {
         world.model.durable = world.model.durable.max(receipt.end.get());
         flush_changes(world);
@@ -232,7 +274,7 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
         ensure!(FullDisk, error.kind() == ErrorKind::Full, "a lack of space caused {error}");
     }
     // A poisoned store failed earlier. Without reserved blocks, an append is a call of the disk.
-    let is_sick = [Fault::FailingDisk, Fault::UnmountedDisk].into_iter().any(only);
+    let is_sick = [Fault::FailingDisk, Fault::DeadDisk, Fault::UnmountedDisk].into_iter().any(only);
     if is_sick && error.kind() != ErrorKind::Poisoned && !world.is_sparse {
         check_no_directory_is_left(world, error)?;
     }
@@ -297,11 +339,13 @@ pub fn delay(world: &mut World) -> Checked {
     // Longer than a frozen disk holds up the call, after which the message would not be parked.
     let delay_ms = [100_000, 200_000, HOUR_MS, 100 * HOUR_MS][world.rng.usize(..4)];
     let kind = Kind::Delayed(world.clock.now_ms() + delay_ms);
-    send(world, 1, kind, Store::append_many).map(drop)
+    let queue = any_queue(world);
+    send(world, queue, 1, kind, Store::append_many).map(drop)
 }
 
 fn prepare(world: &mut World) -> Checked {
-    send(world, 1, Kind::Prepared, |store, messages| store.prepare(&messages[0])).map(drop)
+    let queue = any_queue(world);
+    send(world, queue, 1, Kind::Prepared, |store, messages| store.prepare(&messages[0])).map(drop)
 }
 
 /// Returns the number of a random message that is parked. Sends one if there is none.
@@ -403,7 +447,7 @@ fn wait_and_clean(world: &mut World) -> Checked {
 }
 
 fn delete_topic(world: &mut World) -> Checked {
-    let topic = TOPICS[world.rng.usize(..TOPICS.len())];
+    let topic = world.rng.choice(world.model.topics()).expect("the model has a queue");
     world.note(format!("  {topic}"));
     if topic == JOBS {
         jobs::close_cursors(world)?;

@@ -73,11 +73,14 @@ fn subset<T: Copy>(rng: &mut Rng, all: &[T]) -> Vec<T> {
 pub fn simulate(seed: u64, silent_fault: Option<SilentFault>) -> Run {
     let mut rng = Rng::with_seed(seed);
     let swarm = Swarm::new(&mut rng);
-    let is_shared = swarm.operations.contains(&Operation::Clients);
-    let mut world = World::new(rng, is_shared, silent_fault);
+    let mut world = World::new(rng, swarm.operations.clone(), silent_fault);
     let outcome = catch_unwind(AssertUnwindSafe(|| run(&mut world, &swarm)));
     let failure = match outcome {
-        Ok(Ok(()) | Err(Stop::KnownFault)) => None,
+        Ok(Ok(())) => None,
+        Ok(Err(Stop::KnownFault(name))) => {
+            world.excuse(name);
+            None
+        }
         Ok(Err(Stop::Failed(error))) => Some(("unexpected error".into(), error.to_string())),
         Ok(Err(Stop::Violated(guarantee, text))) => {
             Some((format!("guarantee {} ({guarantee:?})", guarantee as u32), text))
@@ -96,7 +99,8 @@ pub fn simulate(seed: u64, silent_fault: Option<SilentFault>) -> Run {
 fn run(world: &mut World, swarm: &Swarm) -> Checked {
     world.note(world.setup());
     world.start()?;
-    for _ in 0..world.rng.usize(15..70) {
+    let steps = if world.rng.u32(..50) == 0 { 150..300 } else { 15..70 };
+    for _ in 0..world.rng.usize(steps) {
         let (operation, fault) = swarm.next_step(&mut world.rng);
         step(world, operation, fault)?;
         if swarm.faults.contains(&Fault::OlderCopy) && world.rng.u32(..8) == 0 {
@@ -104,6 +108,9 @@ fn run(world: &mut World, swarm: &Swarm) -> Checked {
         }
         if !world.faults.is_empty() && world.rng.u32(..6) == 0 {
             liveness::check_appends_resume(world)?;
+            if world.rng.bool() {
+                liveness::check_recovery(world)?;
+            }
         }
     }
     liveness::check_everything_resumes(world)
@@ -116,16 +123,7 @@ fn step(world: &mut World, operation: Operation, fault: Option<Fault>) -> Checke
         fault.begin(world);
     }
     let active = world.faults.clone();
-    world.note(format!("{operation:?}"));
-    match operation.run(world) {
-        Ok(()) if operation.ends_with_check() => {}
-        Ok(()) => world.check_guarantees()?,
-        Err(Stop::Failed(error)) => {
-            world.check_error_has_cause(&error)?;
-            world.check_guarantees()?;
-        }
-        Err(stop) => return Err(stop),
-    }
+    run_and_check(world, operation)?;
     let has_struck = fault.map_or(Ok(false), |fault| fault.finish(world))?;
     for fault in
         active.into_iter().filter(|fault| fault.lasts()).chain(fault.filter(|_| has_struck))
@@ -133,4 +131,15 @@ fn step(world: &mut World, operation: Operation, fault: Option<Fault>) -> Checke
         world.coverage.count_pair(operation, fault);
     }
     Ok(())
+}
+
+/// Runs an operation, and checks the whole store and the cause of an error.
+pub(super) fn run_and_check(world: &mut World, operation: Operation) -> Checked {
+    world.note(format!("{operation:?}"));
+    match operation.run(world) {
+        Ok(()) if operation.ends_with_check() => return Ok(()),
+        Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
+        outcome => outcome?,
+    }
+    world.check_guarantees()
 }

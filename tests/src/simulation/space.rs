@@ -1,19 +1,27 @@
-//! A store that runs out of space, and the jobs that it must keep.
+//! A store that runs out of space, the jobs that it must keep, and the space that it gives back.
+
+use std::time::Duration;
 
 use spanlog::config::Thresholds;
+use spanlog::disk::Disk;
+use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Options};
 
-use super::Guarantee::{FullDisk, Jobs, Liveness};
+use super::Guarantee::{FullDisk, Jobs, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, CURSOR, JOBS};
+use super::model::{Ack, CURSOR, DEAD_LETTERS, JOBS, STATE_KEYS};
 use super::operations::append;
 use super::world::World;
+use crate::small_store::files;
 
 /// More than the metadata and the log of any run.
 const CAPACITY: u64 = 64 << 20;
 
 /// Appends after the capacity is set. They take several segments.
 const APPENDS: usize = 12;
+
+/// The segments of a store without messages: the last one, and one that the deletions have begun.
+const EMPTY_SEGMENTS: usize = 2;
 
 /// Runs an operation that may delete segments, and checks that it deletes no unfinished job.
 pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
@@ -77,5 +85,55 @@ fn append_or_be_refused(world: &mut World) -> Checked {
     // A segment may expire while calls wait for a frozen disk.
     let has_waited = world.clock.now_ms() > began_ms;
     ensure!(Liveness, count == 0 || has_waited, "{count} segments may be deleted, but: {error}");
+    Ok(())
+}
+
+/// Finishes and deletes everything, and checks that the store is then about as small as a new one.
+pub fn check_space_comes_back(world: &mut World) -> Checked {
+    delete_everything(world)?;
+    world.close()?;
+    let segment_len = world.options.segment_size;
+    let mut segments = 0;
+    for dir in &world.dirs {
+        segments += files(world.mem.as_ref(), dir).len();
+    }
+    ensure!(Space, segments <= EMPTY_SEGMENTS, "{segments} segments of {segment_len} B are left");
+    let root = world.root.clone();
+    let index = files(world.mem.as_ref(), &root.join("index"));
+    ensure!(Space, index.len() <= 1, "files of the key index are left: {index:?}");
+    // A journal shrinks when it is four times as long as a new one for its content.
+    let most = 8 * world.mem.limits().journal_half_bytes as u64;
+    let journal = world.mem.stat(&root.join(".spanlog/journal"))?.map_or(0, |stat| stat.len);
+    ensure!(Space, journal <= most, "the journal has {journal} bytes, expected at most {most}");
+    for (topic, queue) in world.model.queues.clone() {
+        let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
+        ensure!(Space, left.len() <= 1, "files of a deleted queue are left: {left:?}");
+        if !left.is_empty() {
+            world.excuse("deleted-topics-keep-files");
+        }
+    }
+    Ok(())
+}
+
+fn delete_everything(world: &mut World) -> Checked {
+    let store = world.owner().clone();
+    for parked in store.transactions(Duration::ZERO, usize::MAX)? {
+        store.rollback(&parked.id)?;
+    }
+    for parked in store.delayed(None, usize::MAX)? {
+        store.cancel(&parked.topic, &parked.id)?;
+    }
+    let mut update = StateUpdate::new();
+    for key in STATE_KEYS {
+        update = update.set(key, None);
+    }
+    store.update_state(&update)?;
+    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS]) {
+        store.delete_topic(topic, true)?;
+    }
+    // Longer than any id is remembered.
+    world.wait(2 * world.options.id_window.as_millis() as i64);
+    store.trim(store.watermarks()?.appended)?;
+    store.clean(None)?;
     Ok(())
 }

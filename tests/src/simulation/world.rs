@@ -20,7 +20,7 @@ use super::maintenance::Backup;
 use super::model::{Ack, JOBS, Model, State, TOPICS};
 use super::policy::giving;
 use super::view::View;
-use super::{Coverage, Fault};
+use super::{Coverage, Fault, Operation};
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
 use crate::scheduler::Scheduler;
 
@@ -48,6 +48,8 @@ pub struct Process {
 #[derive(Debug)]
 pub struct World {
     pub rng: Rng,
+    /// The operations of the seed.
+    pub operations: Vec<Operation>,
     pub mem: Arc<MemDisk>,
     pub clock: Arc<Clock>,
     pub scheduler: Arc<Scheduler>,
@@ -83,6 +85,8 @@ pub struct World {
     pub opened_end: u64,
     /// The position of a checkpoint from which the next open must continue.
     pub checkpoint: Option<u64>,
+    /// While the store is shut down: the position from which only the log has the queue offsets.
+    pub unsaved: u64,
     /// Batches that are held while the store changes, each with a copy of its records.
     pub held: Vec<(Batch, Vec<Vec<u8>>)>,
     pub backup: Option<Backup>,
@@ -99,7 +103,12 @@ pub struct World {
 
 impl World {
     /// Creates a machine without a store.
-    pub fn new(mut rng: Rng, is_shared: bool, silent_fault: Option<SilentFault>) -> Self {
+    pub fn new(
+        mut rng: Rng,
+        operations: Vec<Operation>,
+        silent_fault: Option<SilentFault>,
+    ) -> Self {
+        let is_shared = operations.contains(&Operation::Clients);
         let real_root = is_shared.then(|| tempfile::tempdir().expect("create a directory"));
         let root = real_root.as_ref().map_or(Path::new("/store"), TempDir::path).to_owned();
         let max_attempts = (rng.u32(..4) > 0).then(|| rng.u32(1..4));
@@ -109,6 +118,7 @@ impl World {
         cursor_options.hold_bytes = hold_bytes;
         let clock = Arc::new(Clock::manual(START_MS));
         let world = Self {
+            operations,
             mem: Arc::new(MemDisk::with_limits(random_limits(&mut rng))),
             scheduler: Scheduler::new(&clock, rng.fork()),
             clock,
@@ -130,6 +140,7 @@ impl World {
             model: Model::new(random_queues(&mut rng)),
             opened_end: 0,
             checkpoint: None,
+            unsaved: u64::MAX,
             held: Vec::new(),
             backup: None,
             snapshot: None,
@@ -193,6 +204,11 @@ impl World {
         self.past_faults.iter().any(|fault| fault.fails_calls())
     }
 
+    /// Returns true if the calls of the owner may fail because it ends during this step.
+    pub fn is_owner_ending(&self) -> bool {
+        self.past_faults.contains(&Fault::Kill) || self.past_faults.contains(&Fault::PowerFailure)
+    }
+
     /// Returns true if the store has a reason to return `Full`.
     pub fn may_be_full(&self) -> bool {
         let lacks_space =
@@ -238,7 +254,19 @@ impl World {
     }
 
     pub fn open_on(&self, disk: &FaultDisk, options: Options) -> Result<Store, Error> {
-        Store::open_on(Arc::new(disk.clone()), Arc::clone(&self.clock), &self.root, options)
+        self.opening(disk, options)()
+    }
+
+    /// Returns [`World::open_on`] as work for another thread.
+    pub fn opening(
+        &self,
+        disk: &FaultDisk,
+        options: Options,
+    ) -> impl FnOnce() -> Result<Store, Error> + use<> {
+        let disk = Arc::new(disk.clone());
+        let clock = Arc::clone(&self.clock);
+        let root = self.root.clone();
+        move || Store::open_on(disk, clock, root, options)
     }
 
     /// Returns the options that create the store: all are given, and so are the directories.
@@ -277,7 +305,8 @@ impl World {
     /// Checks that a sick disk did not cause the `error` of opening while others could do its work.
     /// A disk that cannot be read needs the option `allow_offline`, which is tried on a copy.
     fn check_sick_disk_opens(&mut self, error: &Error) -> Checked {
-        let sicknesses = [Fault::FailingDisk, Fault::ReadOnlyDisk, Fault::UnmountedDisk];
+        let sicknesses =
+            [Fault::FailingDisk, Fault::DeadDisk, Fault::ReadOnlyDisk, Fault::UnmountedDisk];
         let is_only_sick = self.faults.iter().all(|fault| sicknesses.contains(fault));
         let is_sick = |path: &Path| {
             self.mem.is_read_only(path)
@@ -307,6 +336,7 @@ impl World {
             // Recovery moved the end of the log back into a directory whose role is read-only.
             Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => {
                 self.note(format!("  {error}"));
+                self.excuse("log-ends-in-a-read-only-directory");
                 let reader = self.options.clone().read_only(true);
                 let disks = self.open_on(&self.healthy_disk(), reader)?.disks()?;
                 let writable = |path| DirectoryOptions::new(path).role(Role::ReadWrite);
@@ -360,6 +390,9 @@ impl World {
     fn rewind_model(&mut self, end: u64) -> Checked {
         // Its log may have a part that the store no longer has.
         self.snapshot.take_if(|snapshot| snapshot.end > end);
+        if self.backup.take_if(|backup| backup.source_end > end).is_some() {
+            self.excuse("backup-is-ahead-of-its-source");
+        }
         let before = self.model.messages.clone();
         self.model.rewind(end);
         let mut pairs = before.iter().zip(&self.model.messages);

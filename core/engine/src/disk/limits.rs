@@ -12,7 +12,7 @@ pub struct Limits {
     pub flushed_queues: usize,
     /// If a topic has more queues, it lists those that have grown for waiters and cursors.
     pub unlisted_queues: usize,
-    /// Bytes of the log that one step of a backup, a restore or a verification reads.
+    /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
     pub step_bytes: u64,
 }
 
@@ -26,6 +26,6 @@ impl Limits {
         flushed_queues: 64,
         // Visiting all of them is cheaper than the list.
         unlisted_queues: 16,
-        step_bytes: 4 << 20,
+        step_bytes: 8 << 20,
     };
 }

@@ -179,12 +179,6 @@ impl Log {
         Ok(true)
     }
 
-    /// Waits until each segment is in the log whose directory an append or a failover has chosen.
-    pub(crate) fn wait_for_new_segments(&self) {
-        let _flushing = self.flushing.lock();
-        drop(self.tail.lock());
-    }
-
     /// Makes the log continue outside of the directory `id`, so that all its segments can move.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::MemDisk;
 use super::inode::Inode;
 use super::names::canonical;
+use crate::disk::Map;
 use crate::disk::access::failed;
 use crate::error::Result;
 
@@ -73,6 +74,15 @@ impl MemDisk {
         }
         let inode = state.track(inode);
         state.put(&path, inode);
+    }
+
+    /// Marks the pages of the file of `map` as clean without writing them, as Linux does after a
+    /// failed flush. They stay readable, but no later flush saves them from a power failure.
+    #[doc(hidden)]
+    pub fn fail_writeback(map: &Map) {
+        if let Some(mut changes) = map.changes() {
+            changes.take_dirty(0..u64::MAX);
+        }
     }
 
     /// Removes the file or directory at `path` with all its contents, like a disk that was lost.

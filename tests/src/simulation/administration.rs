@@ -4,7 +4,7 @@ use spanlog::jobs::JobState;
 use spanlog::report::JobReport;
 
 use super::Guarantee::Jobs;
-use super::guarantees::{Checked, ensure};
+use super::guarantees::{Checked, Stop, ensure};
 use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
 use super::world::World;
@@ -16,12 +16,15 @@ impl Listing {
     /// Lists the jobs in a random process, and compares them with the counts.
     fn of(world: &mut World) -> Checked<Self> {
         let is_exact = is_exact(world);
-        let store = world.any_store();
+        let store = world.any_store().clone();
         let counts = store.job_counts(JOBS, CURSOR)?;
         let mut listing = Self(Default::default());
         for state in JobState::ALL {
             let jobs = store.jobs(JOBS, CURSOR, state, usize::MAX)?;
             let agrees = counts.of(state) == jobs.len() as u64;
+            if is_exact && counts.of(state) > jobs.len() as u64 && world.model.is_copy {
+                return Err(Stop::KnownFault("counts-include-unused-offsets"));
+            }
             ensure!(Jobs, agrees || !is_exact, "{counts:?}, but {} are {state}", jobs.len());
             listing.0[state as usize] = jobs;
         }

@@ -284,6 +284,9 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
     if path.ends_with("journal") {
         world.model.doubt_acks();
     }
+    if path.ends_with("floors") {
+        world.model.lose_floors();
+    }
     // The error of a corrupt registry names this remedy.
     let options = options.adopt(path.ends_with(".spanlog/store"));
     let is_repaired = match repair(world, &options) {
@@ -299,6 +302,11 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
                 world.model.messages.iter_mut().filter(|sent| sent.state() == State::Absent);
             deleted.for_each(|message| message.is_abandoned = true);
         }
+    }
+    if path.ends_with("journal") && world.model.has_lost_records {
+        // The only other copy of the state may have been among them.
+        let reader = world.open_on(&world.healthy_disk(), options.clone().read_only(true));
+        world.model.states.push(read_state(&reader?)?);
     }
     repair_and_open(world, &options)
 }

@@ -103,8 +103,9 @@ impl World {
     /// Records the symptom of an entry of `tests/known-faults.md`.
     pub fn excuse(&mut self, name: &'static str) {
         known_fault(name, false);
-        self.note(format!("  known fault: {name}"));
-        self.known_faults.insert(name);
+        if self.known_faults.insert(name) {
+            self.note(format!("  known fault: {name}"));
+        }
     }
 
     /// Checks everything that can be seen in the files.
@@ -119,7 +120,9 @@ impl World {
         let view = Survival.require("read the files", View::of(&reader, &self.model))?;
         self.check_options(&reader)?;
         self.model.check(&view)?;
-        self.model.learn(&view, self.skew_ms);
+        for name in self.model.learn(&view, self.skew_ms) {
+            self.excuse(name);
+        }
         self.check_dead_letters(&view)?;
         Jobs.require("read the cursor", self.check_lag(&reader, &view))?;
         self.check_reopening(&reader)?;
@@ -185,7 +188,7 @@ impl World {
     }
 
     /// Checks that the saved cursor has all unfinished jobs before it, and no finished one.
-    fn check_lag(&self, reader: &Store, view: &View) -> Checked {
+    fn check_lag(&mut self, reader: &Store, view: &View) -> Checked {
         let model = &self.model;
         let cursors = reader.cursors()?;
         let is_job =
@@ -199,9 +202,12 @@ impl World {
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
         let most = (most + view.redriven.len()) as u64;
         let lag = cursor.lag.messages;
-        // The lag counts index entries, and those of destroyed records remain.
-        let is_right = least <= lag && (lag <= most || self.model.has_lost_records);
-        ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
+        if lag > most && self.model.has_unused_offsets() {
+            self.excuse("counts-include-unused-offsets");
+        } else {
+            let is_right = (least..=most).contains(&lag);
+            ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
+        }
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
         let counts = cursor.counts;
         let is_complete = counts.ready + counts.running + counts.delayed == lag + parked;
@@ -243,7 +249,7 @@ impl Model {
 
     fn check_state(&self, view: &View) -> Checked {
         let state = &view.state;
-        ensure!(HostState, self.states.contains(state), "{state:?} is none of {:?}", self.states);
+        ensure!(HostState, self.states.contains(state), "the state was never set: {state:?}");
         Ok(())
     }
 
@@ -257,10 +263,10 @@ impl Model {
             || (message.was_due && allowed.contains(&State::Parked));
         match (seen, message.state()) {
             (State::Stored(place), _) if may_be_new => {
-                let Some(old) = self.offsets[message.queue].get(&place.offset) else {
-                    return Ok(());
-                };
-                return Err(old.reuse(format!("message {number} reuses the offset of {place:?}")));
+                let old = self.offsets[message.queue].get(&place.offset);
+                let is_unused = old.is_none_or(|old| old.excuse().is_some());
+                ensure!(Offsets, is_unused, "message {number} reuses the offset of {place:?}");
+                return Ok(());
             }
             (State::Absent, State::Stored(place)) if place.position < view.start => {
                 ensure!(Deletion, message.may_expire, "message {number} at {place:?} was deleted");

@@ -117,7 +117,7 @@ fn restore(world: &mut World) -> Checked {
     let work = || store.restore(BACKUP_ROOT);
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), &mut other, work)??;
     // The caller checks that every message is back.
-    if !restored.missing.is_empty() && (world.model.has_lost_records || world.model.is_copy) {
+    if !restored.missing.is_empty() && world.model.has_unused_offsets() {
         world.excuse("restore-misses-unused-offsets");
         return Ok(());
     }

@@ -210,7 +210,10 @@ fn update_backup(world: &mut World, other: &mut dyn FnMut(&mut World) -> Checked
     backup.source_end = world.model.end;
     world.backup = Some(backup);
     match copied? {
-        Err(error) if error.kind() == ErrorKind::Offline && world.model.start > start => {
+        Err(error)
+            if matches!(error.kind(), ErrorKind::Offline | ErrorKind::Gone)
+                && world.model.start > start =>
+        {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("backup-fails-beside-retention"));
         }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use spanlog::record::MessageView;
 
 use super::Guarantee;
-use super::guarantees::{Checked, Stop, ensure};
+use super::guarantees::{Checked, ensure};
 use super::view::View;
 
 /// The topic whose messages are jobs.
@@ -172,17 +172,14 @@ enum Trace {
     Bounds,
     /// It may only be reserved, so that the next append skips it.
     Reserved,
-    /// Its record was destroyed after a crash, before any checkpoint had its offset.
-    Nothing,
+    /// Maybe nothing, because of the known fault with this name.
+    Nothing(&'static str),
 }
 
 impl Assigned {
-    /// Returns the result of a run in which the offset is assigned again.
-    pub fn reuse(&self, text: String) -> Stop {
-        if self.trace == Trace::Nothing {
-            return Stop::KnownFault("crash-and-lost-segment-reuse-offsets");
-        }
-        Stop::Violated(Guarantee::Offsets, text)
+    /// Returns the known fault that explains why the offset is assigned again, if there is one.
+    pub fn excuse(&self) -> Option<&'static str> {
+        if let Trace::Nothing(name) = self.trace { Some(name) } else { None }
     }
 }
 
@@ -268,7 +265,8 @@ impl Model {
 
     /// Returns the lowest offset that a queue may assign.
     pub fn next_offset(&self, queue: usize) -> u64 {
-        self.offsets[queue].last_key_value().map_or(0, |(offset, _)| offset + 1)
+        let last = self.offsets[queue].iter().rfind(|(_, assigned)| assigned.excuse().is_none());
+        last.map_or(0, |(offset, _)| offset + 1)
     }
 
     /// Returns the lowest end that the bounds of a queue may have.
@@ -299,8 +297,10 @@ impl Model {
         self.messages.iter_mut().filter(move |message| queues[message.queue].0 == topic)
     }
 
-    /// Records a view that the checks have accepted. `skew_ms` is the error of the clock.
-    pub fn learn(&mut self, view: &View, skew_ms: i64) {
+    /// Records a view that the checks have accepted. `skew_ms` is the error of the clock. Returns
+    /// the known faults that have made a queue reuse an offset.
+    pub fn learn(&mut self, view: &View, skew_ms: i64) -> Vec<&'static str> {
+        let mut faults = Vec::new();
         for (message, &seen) in self.messages.iter_mut().zip(&view.messages) {
             let has_expired = matches!(message.state(), State::Stored(_))
                 && message.place(view.start).is_none()
@@ -308,7 +308,10 @@ impl Model {
                 && !message.allowed.contains(&State::Absent);
             if let State::Stored(place) = seen {
                 let assigned = Assigned { end: place.end, trace: Trace::Bounds };
-                self.offsets[message.queue].insert(place.offset, assigned);
+                let old = self.offsets[message.queue].insert(place.offset, assigned);
+                if seen != message.state() {
+                    faults.extend(old.and_then(|old| old.excuse()));
+                }
             }
             if seen == message.state() || has_expired {
                 continue;
@@ -327,6 +330,7 @@ impl Model {
         }
         self.start = view.start;
         self.end = view.end;
+        faults
     }
 
     /// Ends the doubts about failed calls. Requires: a store was just opened and read.
@@ -356,7 +360,7 @@ impl Model {
     pub fn lose(&mut self, range: &Range<u64>, unsaved: u64) {
         for assigned in self.offsets.iter_mut().flat_map(BTreeMap::values_mut) {
             if assigned.end > unsaved && range.start < assigned.end && assigned.end <= range.end {
-                assigned.trace = Trace::Nothing;
+                assigned.trace = Trace::Nothing("crash-and-lost-segment-reuse-offsets");
             } else if assigned.trace == Trace::Bounds {
                 // The next view shows which messages are left.
                 assigned.trace = Trace::Reserved;
@@ -375,6 +379,20 @@ impl Model {
                 message.may_expire = true;
             }
         }
+    }
+
+    /// Notes that the file of the reserved offsets is lost.
+    pub fn lose_floors(&mut self) {
+        for assigned in self.offsets.iter_mut().flat_map(BTreeMap::values_mut) {
+            if assigned.trace == Trace::Reserved {
+                assigned.trace = Trace::Nothing("corrupt-floors-reuse-offsets");
+            }
+        }
+    }
+
+    /// Returns true if a queue may have offsets without a message between its bounds.
+    pub fn has_unused_offsets(&self) -> bool {
+        self.has_lost_records || self.is_copy
     }
 
     /// Returns a copy in which a message may be both parked and stored: the record that ended it

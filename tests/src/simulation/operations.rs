@@ -5,7 +5,7 @@ use spanlog::config::Role;
 use spanlog::embedding::{Next, Task};
 use spanlog::{Durability, Error, ErrorKind, Message, Position, Receipt, Store};
 
-use super::Guarantee::{Deletion, FailingDisk, FullDisk, Parked, Survival};
+use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, State};
 use super::view::{LIMITS, read_state};
@@ -245,10 +245,8 @@ fn flush_changes(world: &mut World) {
 }
 
 fn check_receipt(world: &mut World, first: usize, receipt: &Receipt, flushes: bool) -> Checked {
-    let offsets = &world.model.offsets[world.model.messages[first].queue];
-    if let Some((offset, old)) = offsets.range(receipt.queue_offset.get()..).next() {
-        return Err(old.reuse(format!("{receipt:?}, but {offset} was assigned")));
-    }
+    let next = world.model.next_offset(world.model.messages[first].queue);
+    ensure!(Offsets, receipt.queue_offset.get() >= next, "{receipt:?}, expected offset {next}");
     if flushes {
         world.model.durable = world.model.durable.max(receipt.end.get());
         flush_changes(world);

@@ -44,8 +44,11 @@ pub fn interrupting<T: Send>(
         let mut checked = Ok(());
         for path in stopped {
             if checked.is_ok() {
-                world.note(format!("  before a call for {}:", path.display()));
+                let noted = world.trace.len();
                 checked = other(world);
+                if world.trace.len() > noted {
+                    world.trace.insert(noted, format!("  before a call for {}:", path.display()));
+                }
             }
             resume.send(()).expect("the thread waits");
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use spanlog::config::Thresholds;
 use spanlog::disk::Disk;
 use spanlog::state::StateUpdate;
-use spanlog::{ErrorKind, Options};
+use spanlog::{ErrorKind, Message, Options};
 
 use super::Guarantee::{FullDisk, Jobs, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
@@ -20,8 +20,8 @@ const CAPACITY: u64 = 64 << 20;
 /// Appends after the capacity is set. They take several segments.
 const APPENDS: usize = 12;
 
-/// The segments of a store without messages: the last one, and one that the deletions have begun.
-const EMPTY_SEGMENTS: usize = 2;
+/// The topic whose messages complete the last segment of a run.
+const FILLER: &str = "filler";
 
 /// Runs an operation that may delete segments, and checks that it deletes no unfinished job.
 pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
@@ -92,12 +92,11 @@ fn append_or_be_refused(world: &mut World) -> Checked {
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
     world.close()?;
-    let segment_len = world.options.segment_size;
     let mut segments = 0;
     for dir in &world.dirs {
         segments += files(world.mem.as_ref(), dir).len();
     }
-    ensure!(Space, segments <= EMPTY_SEGMENTS, "{segments} segments of {segment_len} B are left");
+    ensure!(Space, segments == 1, "{segments} segments are left");
     let root = world.root.clone();
     let index = files(world.mem.as_ref(), &root.join("index"));
     ensure!(Space, index.len() <= 1, "files of the key index are left: {index:?}");
@@ -133,6 +132,9 @@ fn delete_everything(world: &mut World) -> Checked {
     }
     // Longer than any id is remembered.
     world.wait(2 * world.options.id_window.as_millis() as i64);
+    // The last segment is always kept, so it has to be a new one.
+    let end = store.watermarks()?.appended.get().next_multiple_of(world.options.segment_size);
+    while store.append(&Message::new(FILLER, 0, &[0; 3000]))?.position.get() < end {}
     store.trim(store.watermarks()?.appended)?;
     store.clean(None)?;
     Ok(())

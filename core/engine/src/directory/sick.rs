@@ -126,6 +126,13 @@ impl Directories {
         writers.iter().any(|(row, drive)| row.id != id && row.has_space() && drive.is_ready())
     }
 
+    /// Tests the sick directories at once, unless one other than `id` is ready for a segment.
+    pub(crate) fn revive_other_than(&self, id: u64) {
+        if !self.has_other_than(id) {
+            self.probe_to(Depth::Revive);
+        }
+    }
+
     /// Returns true if the store has another directory, and its root on another disk than directory
     /// `id`.
     pub(crate) fn can_work_without(&self, id: u64) -> bool {
@@ -165,17 +172,19 @@ impl Directories {
             return Ok(());
         }
         let is_none_ready = || self.writers().iter().all(|(_, drive)| !drive.is_ready());
+        let is_any_busy = || self.writers().iter().any(|(_, drive)| drive.is_busy());
         while is_none_ready() && !self.writers().is_empty() {
+            // The probe leaves out a disk that hangs, which may answer right afterwards.
+            let was_busy = is_any_busy();
             self.probe_to(Depth::Revive);
-            let writers = self.writers();
             if !is_none_ready() {
                 break;
             }
             if self.state.lock().is_closed {
                 return Err(Error::new(ErrorKind::Closed, "the store was closed"));
             }
-            if !writers.iter().any(|(_, drive)| drive.is_busy()) && is_none_ready() {
-                return Err(all_sick(&writers));
+            if !was_busy && !is_any_busy() && is_none_ready() {
+                return Err(all_sick(&self.writers()));
             }
             self.machine.pool.pause(SLICE);
         }

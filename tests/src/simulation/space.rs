@@ -92,11 +92,13 @@ fn append_or_be_refused(world: &mut World) -> Checked {
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
     world.close()?;
-    let mut segments = 0;
+    let mut segments = Vec::new();
     for dir in &world.dirs {
-        segments += files(world.mem.as_ref(), dir).len();
+        segments.extend(files(world.mem.as_ref(), dir));
     }
-    ensure!(Space, segments == 1, "{segments} segments are left");
+    // What a repair has set aside belongs to the operator.
+    segments.retain(|(path, _)| !path.iter().any(|name| name == "aside"));
+    ensure!(Space, segments.len() == 1, "segments are left: {segments:?}");
     let root = world.root.clone();
     let index = files(world.mem.as_ref(), &root.join("index"));
     ensure!(Space, index.len() <= 1, "files of the key index are left: {index:?}");
@@ -106,7 +108,8 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     ensure!(Space, journal <= most, "the journal has {journal} bytes, expected at most {most}");
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
-        ensure!(Space, left.len() <= 1, "files of a deleted queue are left: {left:?}");
+        // Retention keeps the file of the last message, and the one for the next.
+        ensure!(Space, left.len() <= 2, "files of a deleted queue are left: {left:?}");
         if !left.is_empty() {
             world.excuse("deleted-topics-keep-files");
         }
@@ -132,10 +135,13 @@ fn delete_everything(world: &mut World) -> Checked {
     }
     // Longer than any id is remembered.
     world.wait(2 * world.options.id_window.as_millis() as i64);
-    // The last segment is always kept, so it has to be a new one.
-    let end = store.watermarks()?.appended.get().next_multiple_of(world.options.segment_size);
-    while store.append(&Message::new(FILLER, 0, &[0; 3000]))?.position.get() < end {}
-    store.trim(store.watermarks()?.appended)?;
-    store.clean(None)?;
+    // The last segment is always kept, so it has to be a new one. A file of the key index that was
+    // still in use during the first deletion goes with the second.
+    for _ in 0..2 {
+        let end = store.watermarks()?.appended.get().next_multiple_of(world.options.segment_size);
+        while store.append(&Message::new(FILLER, 0, &[0; 3000]))?.position.get() < end {}
+        store.wait_indexed()?;
+        store.trim(store.watermarks()?.appended)?;
+    }
     Ok(())
 }

@@ -454,7 +454,7 @@ fn interrupted_first_copy_gets_the_options_of_its_source() {
     let source =
         open(&Arc::new(MemDisk::new()), large().id_window(Duration::from_secs(60))).unwrap();
     // More than one step copies.
-    for _ in 0..24 {
+    for _ in 0..40 {
         source.append(&spanlog::Message::new("large", 0, &vec![1; 1 << 18])).unwrap();
     }
     let backup = open(&Arc::new(MemDisk::new()), large()).unwrap();

@@ -3,13 +3,19 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
+use fastrand::Rng;
+use spanlog::config::Role;
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::Pool;
 use spanlog::report::DirectoryReport;
 use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::scheduler::{Delay, Scheduler};
+use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open};
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
@@ -32,6 +38,13 @@ impl Machine {
 
     fn open(&self, options: Options) -> Store {
         Store::open_on(self.disk.clone(), Arc::clone(&self.clock), ROOT, options).unwrap()
+    }
+
+    /// Lets a scheduler run the calls of the stores that are opened afterwards.
+    fn schedule(&self) -> Arc<Scheduler> {
+        let scheduler = Scheduler::new(&self.clock, Rng::with_seed(0));
+        self.disk.set_scheduler(&scheduler);
+        scheduler
     }
 
     fn set_unmounted(&self, dir: Option<&Path>) {
@@ -185,22 +198,22 @@ fn a_store_opens_with_a_torn_tail_on_any_read_only_disk() {
 
 #[test]
 fn full_segments_are_flushed_while_the_disk_of_an_earlier_one_is_busy() {
-    let machine = Machine { clock: Arc::new(Clock::system()), ..Machine::new() };
+    let machine = Machine::new();
+    let scheduler = machine.schedule();
     let store = machine.open(small_store::options());
-    let syncs = || machine.disk.count(Operation::Sync);
-    let before = syncs();
-    let first = machine.disk.pause(Operation::Sync);
-    let mut end = 0;
-    while store.segments().unwrap().len() < 4 {
+    append(&store, 0..1);
+    scheduler.set_delay(Some(Delay::Frozen(active(&store))));
+    let mut end = 1;
+    while store.segments().unwrap().len() < 3 {
         append(&store, end..end + 1);
         end += 1;
     }
-    first.wait();
-    while syncs() < before + 3 {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    scheduler.run_ready();
+    let second = &store.segments().unwrap()[1].path;
+    let durable = machine.mem.crash(&mut || false).read(second).unwrap();
+    assert_eq!(durable, machine.mem.read(second).unwrap());
     assert_eq!(store.watermarks().unwrap().flushed, Position::ZERO);
-    first.wait();
+    scheduler.set_delay(None);
     store.flush().unwrap();
     check(
         &open(&Arc::new(machine.mem.crash(&mut || false)), small_store::options()).unwrap(),
@@ -287,4 +300,88 @@ fn a_poisoned_store_abandons_its_dead_disk() {
             store.close().unwrap();
         }
     }
+}
+
+fn two_directories() -> Options {
+    small_store::bare_options().directory(DIRS[0]).directory(DIRS[1])
+}
+
+#[test]
+fn a_failover_uses_a_disk_that_has_recovered_since_the_last_probe() {
+    let machine = Machine::new();
+    let store = machine.open(two_directories());
+    for number in 0..2 {
+        append(&store, number..number + 1);
+        let failing = active(&store);
+        machine.mem.set_read_only(&failing, true);
+        store.flush().unwrap();
+        assert_ne!(active(&store), failing);
+        machine.mem.set_read_only(&failing, false);
+    }
+    check(&open(&Arc::new(machine.mem.crash(&mut || false)), two_directories()).unwrap(), 0..2);
+}
+
+/// The disk may thaw at any moment of the checks that a waiting append makes.
+#[test]
+fn an_append_waits_for_the_only_disk_however_long_it_is_frozen() {
+    for waited_ms in (0..1000).step_by(20) {
+        let machine = Machine::new();
+        let scheduler = machine.schedule();
+        let store = machine.open(small_store::bare_options().directory(DIRS[0]));
+        scheduler.set_delay(Some(Delay::Frozen(DIRS[0].into())));
+        machine.probe_after(&store, 1000);
+        scheduler.wait(Duration::from_millis(waited_ms), &mut |_| false);
+        append(&store, 0..1);
+        check(&store, 0..1);
+    }
+}
+
+#[test]
+fn a_segment_returns_to_the_disk_on_which_its_flush_has_failed() {
+    let machine = Machine::new();
+    let store = machine.open(two_directories());
+    append(&store, 0..5);
+    let failed = active(&store);
+    machine.mem.set_read_only(&failed, true);
+    store.flush().unwrap();
+    let other = active(&store);
+    store.close().unwrap();
+    machine.mem.set_read_only(&failed, false);
+
+    let store = machine.open(two_directories().move_rate(0));
+    append(&store, 5..100);
+    store.drain(&other).unwrap();
+    assert_eq!(files(machine.mem.as_ref(), &other), []);
+    let crashed = Arc::new(machine.mem.crash(&mut || true));
+    check(&open(&crashed, small_store::bare_options()).unwrap(), 0..100);
+}
+
+#[test]
+fn a_drain_names_the_offline_directory_that_could_take_the_segments() {
+    let machine = Machine::new();
+    let store = machine.open(two_directories());
+    append(&store, 0..5);
+    let source = active(&store);
+    let target = Path::new(DIRS.into_iter().find(|dir| Path::new(dir) != source).unwrap());
+    machine.mem.set_read_only(target, true);
+    let error = store.drain(&source).unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Offline, Some(target)), "{error}");
+}
+
+#[test]
+fn a_drain_waits_for_a_segment_that_is_being_created() {
+    let machine = Machine::new();
+    let store = machine.open(two_directories().move_rate(0));
+    store.set_role(DIRS[1], Role::Retiring).unwrap();
+    let link = machine.disk.pause(Operation::Link);
+    thread::scope(|scope| {
+        scope.spawn(|| append(&store, 0..1));
+        link.wait();
+        store.set_role(DIRS[1], Role::ReadWrite).unwrap();
+        let drain = spawn_sleeping(scope, || store.drain(DIRS[0]));
+        link.wait();
+        drain.join().unwrap().unwrap();
+    });
+    store.remove_directory(DIRS[0]).unwrap();
+    check(&store, 0..1);
 }

@@ -5,6 +5,7 @@ mod format;
 mod guarantees;
 mod imports;
 mod isolation;
+mod known_faults;
 mod languages;
 mod readme;
 mod source;

@@ -92,6 +92,7 @@ impl Log {
         // If the disk no longer answers, the copy gets its blocks as it is written.
         let used = used_bytes(source.as_ref()).unwrap_or(0);
         self.directories.revive_other_than(failed.directory());
+        self.forget_removed();
         let mut copy = self.replacement(failed, used, cause)?;
         loop {
             match self.copy(failed, source.as_ref(), &copy, end, staged) {

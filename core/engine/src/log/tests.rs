@@ -57,7 +57,7 @@ impl World {
     }
 
     fn flush(&self) -> Result<()> {
-        self.log.flush(None)
+        self.log.flush_to(self.log.appended())
     }
 
     fn flush_to(&self, position: Position) -> Result<()> {
@@ -280,7 +280,8 @@ fn flushed_records_survive_a_crash_across_segments() {
         let flushed = world.fill(12, 900);
         world.flush().unwrap();
         assert_eq!(world.log.flushed(), world.log.appended());
-        world.fill(12, 900);
+        // A segment that became full would be flushed at once.
+        world.fill(1, 200);
         let crashed = Arc::new(world.disk.crash(&mut || false));
         assert_eq!(walk(&crashed, 0).0, flushed, "{path:?}");
     }
@@ -306,7 +307,7 @@ fn staged_records_are_readable_once_flushed() {
 fn a_flush_can_end_before_the_last_record() {
     let world = World::new(WritePath::Mapped);
     let appended = world.fill(10, 900);
-    let middle = Position::new(appended[6].0);
+    let middle = Position::new(appended[9].0);
     world.log.flush_only_to(middle).unwrap();
     assert_eq!(world.log.flushed(), middle);
     world.log.flush_only_to(Position::new(900)).unwrap();

@@ -1,0 +1,22 @@
+//! Checks that each entry of `tests/known-faults.md` has a test or a check that shows it.
+
+use spanlog_tests::known_faults::names;
+
+use crate::source::texts;
+
+/// Returns those of `names` that no test of the repository mentions.
+fn without_test<'a>(names: &[&'a str]) -> Vec<&'a str> {
+    let files = texts(&["tests/src", "tests/tests/engine", "tests/tests/process", "cli/tests"]);
+    let is_used = |name: &str| files.iter().any(|(_, text)| text.contains(&format!("\"{name}\"")));
+    names.iter().copied().filter(|name| !is_used(name)).collect()
+}
+
+#[test]
+fn each_known_fault_has_a_test() {
+    assert_eq!(without_test(&names()), [""; 0]);
+}
+
+#[test]
+fn a_known_fault_without_a_test_is_detected() {
+    assert_eq!(without_test(&["no-test-shows-this"]), ["no-test-shows-this"]);
+}

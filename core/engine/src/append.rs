@@ -46,6 +46,14 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// Returns the receipt of the records at `positions`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(positions: Range<Position>, queue_offset: QueueOffset, store_ms: i64) -> Self {
+        let Range { start: position, end } = positions;
+        Self { position, queue_offset, end, store_ms, is_duplicate: false }
+    }
+
     /// Returns the receipt of a stored record.
     #[doc(hidden)]
     #[must_use]

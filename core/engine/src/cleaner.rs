@@ -68,6 +68,12 @@ pub trait Hold: Debug + Send + Sync {
     /// to find its records catches up here, so that it never has to read much.
     fn catch_up(&self) {}
 
+    /// Saves what must outlive the records before `end`, which this store or a follower is about
+    /// to delete. After an error, they are kept.
+    fn before_deletion(&self, _end: Position) -> Result<()> {
+        Ok(())
+    }
+
     /// Fails with `NotLeader` if another store decides which records are deleted.
     fn check_leading(&self) -> Result<()> {
         Ok(())
@@ -282,6 +288,11 @@ impl Cleaner {
         self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
     }
 
+    /// See [`Hold::before_deletion`].
+    fn before_deletion(&self, end: Position) -> Result<()> {
+        self.holds.iter().try_for_each(|hold| hold.before_deletion(end))
+    }
+
     /// Returns true if a hold has moved records.
     fn vacate(&self, request: VacateRequest) -> bool {
         self.holds.iter().any(|hold| hold.vacate(request))
@@ -482,6 +493,7 @@ impl Cleaner {
         }
         let persisted = engine.persist_below(start);
         let is_persisted = persisted.is_ok();
+        self.before_deletion(start)?;
         let deleted = match persisted {
             Ok(()) => engine.log.remove_before(start),
             // The disk of the root is so full that the queue offsets cannot be saved as usual.

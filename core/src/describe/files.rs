@@ -19,7 +19,7 @@ use crate::delay::{HALF, ParkedSet};
 use crate::describe::element::{Element, Elements, hex};
 use crate::describe::entries;
 use crate::journal::{
-    CURSORS, DELETED, POLICY, TABLE, decode_deletion, read_bytes, read_file, salvage,
+    CURSORS, DELETED, IDS, POLICY, TABLE, decode_deletion, read_bytes, read_file, salvage,
 };
 use crate::queue::Meta;
 use crate::replication::read_membership;
@@ -266,6 +266,8 @@ fn add_entry(element: &mut Element, key: &str, value: &[u8]) -> Option<()> {
         element.add("deleted", format!("{topic}/{queue}: below offset {end}"));
     } else if key == POLICY {
         element.add("policy", str::from_utf8(value).ok()?.trim_end().replace('\n', ", "));
+    } else if key.starts_with(IDS) {
+        element.add("ids", format!("{key}: {} bytes", value.len()));
     } else if key < CURSORS {
         element.add("state", format!("{}: {}", key.strip_prefix(TABLE).unwrap_or(key), hex(value)));
     } else {

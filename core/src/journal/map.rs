@@ -39,6 +39,9 @@ const SOURCE: &str = "$source";
 /// The key of the id of the store that has led the group first.
 const ORIGIN: &str = "$origin";
 
+/// The prefix of the keys of the ids of deleted messages.
+pub const IDS: &str = "$ids/";
+
 /// The keys of cursors begin with their topics, so they are the keys from this one on.
 pub const CURSORS: &str = "%";
 
@@ -281,6 +284,11 @@ impl Journal {
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.log.wait_for_followers()?;
+        self.update_now(change)
+    }
+
+    /// Like [`Journal::update`], but does not wait for followers, which may be waiting for room.
+    pub fn update_now(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.with(|state| {
             self.check_leading()?;
             let mut changes = change(state.content.values())?;
@@ -329,6 +337,17 @@ impl Journal {
         self.check_leading()?;
         engine.log_changes()?;
         engine.confirm_appended(term)
+    }
+
+    /// Like [`Journal::flush`], and sends the changes to followers without waiting for them.
+    pub fn flush_and_publish(&self) -> Result<()> {
+        self.flush()?;
+        if self.term() != 0
+            && let Err(error) = self.publish()
+        {
+            log::debug!("cannot send the changes of the journal yet: {error}");
+        }
+        Ok(())
     }
 
     /// Copies the changes to the log for followers, and returns its end.

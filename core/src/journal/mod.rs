@@ -1,5 +1,5 @@
 //! The journal: all that a store knows besides its messages, as one sorted map. Cursors, the host's
-//! table and deleted topics are its entries (decision 72).
+//! table, deleted topics and the ids of deleted messages are its entries (decision 72).
 //!
 //! **Every crash image, backup and follower is one moment of the log and the map.** Two rules
 //! ensure this:
@@ -37,7 +37,7 @@ pub(crate) use deletions::{DELETED, decode_deletion};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{Change, Values};
-pub(crate) use map::{CURSORS, Journal, TABLE, source_of};
+pub(crate) use map::{CURSORS, IDS, Journal, TABLE, source_of};
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use state::journal_path;

@@ -14,7 +14,7 @@ use spanlog_engine::record::{Message, MessageView, Stamp, property, record_bytes
 use crate::delay::prepare;
 use crate::delay::record::due_ms;
 use crate::store::LocalStore;
-use crate::store::ids::Written;
+use crate::store::id_records::Written;
 
 impl LocalStore {
     /// Appends a batch.
@@ -141,7 +141,6 @@ impl LocalStore {
                 .with_offset(queue_offset)
                 .with_limit(queue.next()));
         }
-        self.ids.reset();
         let mut bytes = view.bytes().to_vec();
         engine.log.append(
             &mut bytes,
@@ -152,6 +151,7 @@ impl LocalStore {
             },
             |()| queue.advance(taken.saturating_sub(queue.next())),
         )?;
+        self.ids.reset();
         engine.notify_appended();
         Ok(())
     }

@@ -1,12 +1,11 @@
 //! [`Ids`]: keeps a message from being stored if its id was stored within the window.
 //!
-//! The log is the only record of ids: a message with one has the property `ID_MS`. The ids of the
-//! latest appends are in memory, and earlier ones are found with the key index. Without one, all
-//! ids of the window are read into memory. Nothing is done before the first append with an id
-//! (decision 74).
+//! A message with an id has the property `ID_MS`. The ids of the latest appends are in memory, and
+//! earlier ones are found with the key index. Without one, all ids of the window are read into
+//! memory, but not before the first append with an id. [`DeletedIds`] has those that the log no
+//! longer does (decision 74).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -18,33 +17,34 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::key_index::KeyKind;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::{KeyQuery, position_before, query_in};
-use spanlog_engine::record::{Message, MessageView, property};
+use spanlog_engine::record::Message;
 
 use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC};
+use crate::store::deleted_ids::DeletedIds;
+use crate::store::id_records::{Entry, Key, Written, id_of, is_deleted, key, read_ids};
 
 /// Number of ids that a store with a key index keeps in memory. They take about 40 MB.
 const MAX_RECENT: usize = if cfg!(test) { 100 } else { 250_000 };
-
-/// A hash of a topic and an id. It is so long that no two are equal, and callers cannot predict it.
-type Key = [u64; 2];
 
 /// The ids of an open store. Thread-safe.
 #[derive(Debug)]
 pub struct Ids {
     engine: Arc<Engine>,
+    deleted: Arc<DeletedIds>,
     /// Held from the search for an id until its message is in the log, but not for the flush.
     window: Mutex<Option<Window>>,
 }
 
 impl Ids {
     /// Creates the state without reading anything.
-    pub fn new(engine: &Arc<Engine>) -> Self {
-        Self { engine: Arc::clone(engine), window: Mutex::default() }
+    pub fn new(engine: &Arc<Engine>, deleted: Arc<DeletedIds>) -> Self {
+        Self { engine: Arc::clone(engine), deleted, window: Mutex::default() }
     }
 
-    /// Discards the ids in memory. Must be called when the log gets records of another store.
+    /// Discards the ids in memory. Must be called after the log got records of another store.
     pub fn reset(&self) {
         *self.window.lock() = None;
+        self.deleted.reset();
     }
 
     /// Calls `write` with those messages of a batch that are not duplicates. It returns the record
@@ -64,6 +64,7 @@ impl Ids {
             Some(window) => guard.insert(window),
             None => guard.insert(Window::load(engine)?),
         };
+        window.read_returned(engine)?;
         window.evict(engine);
 
         let mut new = Vec::new();
@@ -74,7 +75,9 @@ impl Ids {
                 new.push(message.clone());
                 continue;
             };
-            match window.find(engine, message.topic, id)? {
+            // In this order, the id of a segment that is deleted meanwhile is in one of the two.
+            let found = window.find(engine, message.topic, id)?;
+            match found.or_else(|| self.deleted.find(message.topic, key(message.topic, id))) {
                 Some(mut first) => {
                     first.is_duplicate = true;
                     duplicates.push(first);
@@ -87,12 +90,12 @@ impl Ids {
             return Ok(joined(duplicates.into_iter()));
         }
 
-        let records = write(&new)?;
+        let records = self.deleted.appending(|| write(&new))?;
         assert_eq!(records.len(), new.len(), "each message has a record");
         let time_ms = window.now_ms(engine);
         for (message, &record) in new.iter().zip(&records) {
             let Some(id) = message.id else { continue };
-            window.insert(window.key(message.topic, id), Entry { record, time_ms });
+            window.insert(key(message.topic, id), Entry { record, time_ms });
         }
         Ok(joined(records.iter().map(|record| record.receipt)))
     }
@@ -118,29 +121,6 @@ fn joined(receipts: impl Iterator<Item = Receipt>) -> Receipt {
     receipts.reduce(join).expect("no batch is empty")
 }
 
-/// The record of a message.
-#[derive(Clone, Copy, Debug)]
-pub struct Written {
-    pub receipt: Receipt,
-    /// Its queue in the message's topic, or `None` if it is parked.
-    pub queue: Option<u32>,
-}
-
-impl Written {
-    /// Returns what a record of the log says about a message for `topic`.
-    fn of(view: &MessageView<'_>, topic: &str) -> Self {
-        Self { receipt: Receipt::of(view), queue: (view.topic() == topic).then(|| view.queue()) }
-    }
-}
-
-/// The first message with an id.
-#[derive(Clone, Copy, Debug)]
-struct Entry {
-    record: Written,
-    /// When it was appended, by [`Window::now_ms`].
-    time_ms: i64,
-}
-
 /// The ids that were stored within the option `id_window`.
 #[derive(Debug)]
 struct Window {
@@ -149,7 +129,7 @@ struct Window {
     epoch_ms: i64,
     /// The version of the store's losses. A lost message may be stored again.
     losses: u64,
-    hasher: RandomState,
+    /// The times are those of [`Window::now_ms`].
     recent: BTreeMap<Key, Entry>,
     /// The key and position of each entry, oldest first.
     order: VecDeque<(Key, Position)>,
@@ -157,22 +137,25 @@ struct Window {
     earlier: Range<Position>,
     /// None of them was appended after this time.
     earlier_ms: i64,
+    /// The records whose ids are unknown while their directory is offline.
+    offline: Vec<Range<Position>>,
 }
 
 impl Window {
     fn load(engine: &Engine) -> Result<Self> {
         let end = engine.log.appended();
-        engine.flush_and_index_to(end)?;
+        engine.make_visible(end)?;
+        engine.index_appended();
         let now_ms = engine.clock.now_ms();
         let mut window = Self {
             epoch_ms: now_ms.saturating_sub(engine.clock.steady_ms()),
             len_ms: millis(engine.policy().id_window),
             losses: engine.losses.version(),
-            hasher: RandomState::new(),
             recent: BTreeMap::new(),
             order: VecDeque::new(),
             earlier: end..end,
             earlier_ms: now_ms,
+            offline: Vec::new(),
         };
         let start = position_before(engine, window.start_ms(engine)).min(end);
         if engine.options.key_index {
@@ -183,19 +166,29 @@ impl Window {
         Ok(window)
     }
 
-    /// Adds the ids of a range of the log. Those of unreadable records stay unknown.
+    /// Adds the ids of a range of the log.
     fn read(&mut self, engine: &Engine, range: Range<Position>) -> Result<()> {
-        let start_ms = self.start_ms(engine);
         let now_ms = self.now_ms(engine);
-        engine.log.walk(range, &mut |view| {
-            let Some((topic, id, time_ms)) = id_of(view) else { return };
-            let key = self.key(topic, id);
-            let is_first = !self.recent.contains_key(&key);
-            let record = Written::of(view, topic);
-            if is_first && time_ms > start_ms && !is_deleted(engine, topic, record) {
-                self.insert(key, Entry { record, time_ms: time_ms.min(now_ms) });
+        let offline = read_ids(engine, range, self.start_ms(engine), &mut |key, entry| {
+            if !self.recent.contains_key(&key) {
+                self.insert(key, Entry { time_ms: entry.time_ms.min(now_ms), ..entry });
             }
         })?;
+        self.offline.extend(offline);
+        Ok(())
+    }
+
+    /// Adds the ids of the segments whose directory is back.
+    fn read_returned(&mut self, engine: &Engine) -> Result<()> {
+        for at in (0..self.offline.len()).rev() {
+            let range = self.offline[at].clone();
+            let snapshot = engine.log.snapshot();
+            let segment = snapshot.find(range.start);
+            if segment.is_none_or(|segment| engine.directories.is_ready(segment.directory())) {
+                self.read(engine, range)?;
+                self.offline.swap_remove(at);
+            }
+        }
         Ok(())
     }
 
@@ -214,10 +207,6 @@ impl Window {
         self.now_ms(engine).saturating_sub_unsigned(self.len_ms)
     }
 
-    fn key(&self, topic: &str, id: &str) -> Key {
-        [0, 1].map(|half| self.hasher.hash_one((half, topic, id)))
-    }
-
     fn insert(&mut self, key: Key, entry: Entry) {
         self.order.push_back((key, entry.record.receipt.position));
         self.recent.insert(key, entry);
@@ -233,10 +222,13 @@ impl Window {
                 self.recent.get(&key).filter(|entry| entry.record.receipt.position == position);
             if let Some(entry) = entry {
                 if entry.time_ms <= start_ms {
-                    self.earlier.start = self.earlier.start.max(position);
+                    // A copy of a message says nothing about the age of the records before it.
+                    if entry.record.receipt.store_ms <= start_ms {
+                        self.earlier.start = self.earlier.start.max(position);
+                    }
                 } else if engine.options.key_index && self.order.len() > MAX_RECENT {
                     self.earlier.end = self.earlier.end.max(entry.record.receipt.end);
-                    self.earlier_ms = entry.time_ms;
+                    self.earlier_ms = self.earlier_ms.max(entry.time_ms);
                 } else {
                     return;
                 }
@@ -247,16 +239,35 @@ impl Window {
     }
 
     /// Returns the receipt of the first message with this topic and id.
-    fn find(&self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
+    fn find(&mut self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
         let start_ms = self.start_ms(engine);
-        if let Some(entry) = self.recent.get(&self.key(topic, id)) {
+        if let Some(entry) = self.recent.get(&key(topic, id)) {
             let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry.record);
             return Ok(is_known.then_some(entry.record.receipt));
         }
         if self.earlier.is_empty() || self.earlier_ms <= start_ms {
             return Ok(None);
         }
+        engine.make_visible(self.earlier.end)?;
+        let outcome = self.look_up(engine, topic, id);
+        if outcome.is_ok() {
+            return outcome;
+        }
+        // A lookup reads all records that the key index lacks, whatever the id. If their directory
+        // is offline, it would fail for new ids too.
+        let indexed = engine.keys.indexed().max(self.earlier.start);
+        if indexed >= self.earlier.end {
+            return outcome;
+        }
+        self.read(engine, indexed..self.earlier.end)?;
+        self.earlier.end = indexed;
+        self.find(engine, topic, id)
+    }
+
+    /// Like [`Window::find`], for the records in `earlier`.
+    fn look_up(&self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
         engine.flush_and_index_to(self.earlier.end)?;
+        let start_ms = self.start_ms(engine);
         // Records that were appended after the clock was set back have earlier times.
         let start_ms = start_ms.min(engine.clock.now_ms().saturating_sub_unsigned(self.len_ms));
         let query =
@@ -277,26 +288,4 @@ impl Window {
         // The others are copies: the delivery of a delayed message, for example.
         Ok(found.into_iter().min_by_key(|receipt| receipt.position))
     }
-}
-
-/// Returns the topic for which a record was appended, its id, and the time of that append.
-fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
-    let time_ms = view.property(property::ID_MS)?.parse().ok()?;
-    let topic = view.destination().map_or(view.topic(), |(topic, _)| topic);
-    Some((topic, view.unique_id()?, time_ms))
-}
-
-/// Returns true if the message was deleted with its topic.
-fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
-    let Written { receipt, queue } = record;
-    if let Some(queue) = queue {
-        let queue = engine.queues.find(topic, queue);
-        return queue.is_some_and(|queue| receipt.queue_offset.get() < queue.deleted_below());
-    }
-    // A parked message has no offset in the topic. It may be any deleted one that is later.
-    engine.queues.of_topic(topic).iter().any(|queue| {
-        let end = queue.deleted_below();
-        let last = queue.next_entry(end.saturating_sub(1), end).ok().flatten();
-        last.is_some_and(|(_, last)| receipt.position < last.position)
-    })
 }

@@ -25,6 +25,7 @@ use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::{Replica, can_refetch, saved_group};
+use crate::store::deleted_ids::DeletedIds;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
 
@@ -40,7 +41,7 @@ pub struct LocalStore {
     pub(super) cleaner: Arc<Cleaner>,
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
-    pub(super) ids: Arc<Ids>,
+    pub ids: Arc<Ids>,
     pub journal: Arc<Journal>,
     pub recovery: Recovery,
     /// The role of the store in its replication group.
@@ -119,6 +120,7 @@ impl LocalStore {
     fn new(opened: Opened<(Arc<Journal>, SavedCursors)>, options: &Options) -> Self {
         let Opened { engine, loaded: (journal, saved_cursors), recovery, lock } = opened;
         let parking = Arc::new(Parking::new(&engine, options.deliver));
+        let deleted_ids = Arc::new(DeletedIds::new(&engine, &journal));
         let mut cursors = None;
         // Dead letters need the cleaner, which needs the cursors.
         let cleaner = Arc::new_cyclic(|cleaner| {
@@ -128,11 +130,12 @@ impl LocalStore {
             let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
             let cursors = cursors.insert(Arc::new(new));
             // In this order, a message that is delivered in between is held by one of the two.
-            let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone(), journal.clone()];
+            let holds: Vec<Arc<dyn Hold>> =
+                vec![parking.clone(), cursors.clone(), journal.clone(), deleted_ids.clone()];
             Cleaner::new(&engine, holds)
         });
         let cursors = cursors.expect("created with the cleaner");
-        let ids = Arc::new(Ids::new(&engine));
+        let ids = Arc::new(Ids::new(&engine, deleted_ids));
         let set_fenced = set_fenced(&parking, &cursors, &ids);
         Self {
             replica: Replica::new(&cleaner, &engine, &journal, options, set_fenced),

@@ -11,7 +11,7 @@
 //!    joins the background threads while it holds the first two, so no step may take them. A change
 //!    of the directories holds the last one while it waits for appends and flushes.
 //! 2. In a read-only store, the scan of its view. In others, `Cleaner::deleting`.
-//! 3. The lock of `Ids`, then that of `Parking`.
+//! 3. The lock of `Ids`, then that of `DeletedIds` or of `Parking`.
 //! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.
 
@@ -21,8 +21,10 @@ mod configure;
 mod cursor_tests;
 mod cursors;
 mod delete;
+mod deleted_ids;
 mod destroy;
 mod directories;
+mod id_records;
 mod ids;
 #[cfg(test)]
 mod ids_tests;

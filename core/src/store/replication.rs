@@ -32,9 +32,11 @@ impl LocalStore {
 
     /// See [`Store::append_log`](crate::Store::append_log).
     pub(crate) fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
+        let outcome = self.replica.append_log(position, bytes);
         self.ids.reset();
-        let end = self.replica.append_log(position, bytes)?;
+        let end = outcome?;
         if self.journal.is_usable() && self.journal.follow()? {
+            self.ids.reset();
             self.cursors.reload()?;
         }
         Ok(end)

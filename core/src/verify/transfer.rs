@@ -231,6 +231,7 @@ impl<'a> StoreCopy<'a> {
             FileKind::Journal => {
                 let journal = self.journal.as_ref().map_err(Error::duplicate)?;
                 target.journal.import(journal.clone(), id_of(self.source)?)?;
+                target.ids.reset();
                 target.cursors.reload()?;
                 target.cursors.truncate()
             }

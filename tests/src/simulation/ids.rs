@@ -3,6 +3,7 @@
 use spanlog::Message;
 
 use super::Guarantee::Survival;
+use super::faults::Fault;
 use super::guarantees::{Checked, ensure};
 use super::model::{Kind, Model, Sent, State};
 use super::world::World;
@@ -38,6 +39,9 @@ pub fn repeat(world: &mut World) -> Checked {
     let numbers = messages.filter(|(_, sent)| may_repeat(world, sent)).map(|(number, _)| number);
     let numbers: Vec<_> = numbers.collect();
     let Some(number) = world.rng.choice(numbers) else { return Ok(()) };
+    if may_be_unreadable(world)? && world.model.messages[number].state() != State::Absent {
+        return Ok(());
+    }
     let sent = world.model.messages[number].clone();
     world.note(format!("  message {number}, which is {:?}", sent.state()));
     if sent.state() == State::Absent {
@@ -60,6 +64,23 @@ pub fn repeat(world: &mut World) -> Checked {
     Ok(())
 }
 
+/// Returns true if a deletion may be unable to save the ids of its segment.
+pub fn may_be_unsaved(world: &World) -> bool {
+    let faults = Fault::FailingCall..=Fault::ReadOnlyDisk;
+    let mut faults = world.past_faults.range(faults);
+    faults.any(|fault| fault.fails_calls())
+}
+
+/// Returns true if ids may be unknown because their directory is offline and cannot be read.
+fn may_be_unreadable(world: &World) -> Checked<bool> {
+    let faults = [Fault::FailingCall, Fault::FailingDisk, Fault::UnmountedDisk];
+    if !faults.iter().any(|fault| world.past_faults.contains(fault)) {
+        return Ok(false);
+    }
+    let is_offline = world.owner().disks()?.iter().any(|disk| disk.offline.is_some());
+    Ok(is_offline || world.has(Fault::FailingDisk) || world.has(Fault::UnmountedDisk))
+}
+
 /// Returns true if the store must know the id of a message, or has never stored it.
 fn may_repeat(world: &World, sent: &Sent) -> bool {
     let Some(id_ms) = sent.id_ms else { return false };
@@ -69,7 +90,7 @@ fn may_repeat(world: &World, sent: &Sent) -> bool {
     let is_recent = has_true_time && age_ms < world.options.id_window.as_millis() * 9 / 10;
     let is_certain = match sent.state() {
         State::Absent => sent.kind == Kind::Plain && sent.attempts == 0 && !sent.may_expire,
-        State::Stored(place) if place.position < world.model.start => false,
+        State::Stored(place) if place.position < world.model.start && world.may_lack_ids => false,
         state => sent.allowed == [state],
     };
     is_recent && is_certain && !world.model.has_lost_records

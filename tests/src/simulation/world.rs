@@ -57,6 +57,8 @@ pub struct World {
     pub skew_ms: i64,
     /// How much older a message may seem because of steps of the clock that were plausible.
     pub drift_ms: i64,
+    /// True once a segment was deleted while its ids could not be read or saved.
+    pub may_lack_ids: bool,
     pub root: PathBuf,
     /// The segment directories when the store was last asked.
     pub dirs: Vec<PathBuf>,
@@ -124,6 +126,7 @@ impl World {
             clock,
             skew_ms: 0,
             drift_ms: 0,
+            may_lack_ids: false,
             root,
             dirs: (0..rng.usize(1..=4)).map(dir_path).collect(),
             has_many_disks: rng.u32(..5) > 0,

@@ -10,6 +10,7 @@ mod failing_disks;
 mod full_disks;
 mod golden;
 mod handles;
+mod ids;
 mod looking;
 mod lookup;
 mod losses;

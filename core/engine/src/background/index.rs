@@ -87,6 +87,12 @@ impl Engine {
     /// `Unreplicated`, and those of [`Log::flush_to`](crate::log::Log::flush_to) and
     /// [`Engine::index_to`].
     pub fn flush_and_index_to(&self, end: Position) -> Result<()> {
+        self.make_visible(end)?;
+        self.index_to(end)
+    }
+
+    /// Like [`Engine::flush_and_index_to`], but does not index, and so reads no segment.
+    pub fn make_visible(&self, end: Position) -> Result<()> {
         let log = &self.log;
         let term = log.term();
         if log.visible().end() < end {
@@ -97,7 +103,7 @@ impl Engine {
             let limit = if log.lacks_followers() { Duration::ZERO } else { Duration::MAX };
             log.sleep_until_acknowledged(term, end, limit)?;
         }
-        self.index_to(end)
+        Ok(())
     }
 
     /// Adds the keys of all indexed records to the key index.

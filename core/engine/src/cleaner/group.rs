@@ -93,6 +93,10 @@ impl Cleaner {
         let trim = if may_force { Position::MAX_STORED } else { Position::ZERO };
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, true, trim);
         let released = plan.start.unwrap_or(start).min(asked);
+        if let Err(error) = self.before_deletion(released) {
+            log::warn!("cannot release segments to a follower yet: {error}");
+            return;
+        }
         self.exchange.lock().released = released;
         if released < asked && plan.obstacle() == Some(&Reason::KeptForParked) {
             let movable = self.plan_for(&policy, now_ms, true, trim, &|| fixed(&holders));

@@ -202,7 +202,7 @@ impl KeyIndex {
 
     /// Returns the position below which all records are in the index.
     #[must_use]
-    pub(crate) fn indexed(&self) -> Position {
+    pub fn indexed(&self) -> Position {
         Position::new(self.indexed.load(Ordering::Acquire))
     }
 

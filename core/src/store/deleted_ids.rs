@@ -1,0 +1,319 @@
+//! [`DeletedIds`]: the ids of messages that cleaning has deleted within the option `id_window`.
+//!
+//! Before a segment is deleted, its recent ids become a few entries of the journal, called blocks.
+//! So they survive restarts, and reach backups and followers (decision 74).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde::{Deserialize, Serialize};
+use spanlog_engine::Engine;
+use spanlog_engine::append::Receipt;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::cleaner::Hold;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::options::millis;
+use spanlog_engine::read::position_before;
+use spanlog_engine::retention::Holder;
+
+use crate::encoding::{decode, encode};
+use crate::journal::{IDS, Journal, Values};
+use crate::store::id_records::{Entry, Key, Written, is_deleted, read_ids};
+
+/// Maximum number of ids. They take about 20 MB of the journal, and 60 MB of memory.
+const MAX_IDS: u64 = 500_000;
+
+/// Bytes of the capacity for each id. With its spare room, the journal takes a quarter of them.
+const CAPACITY_PER_ID: u64 = 1024;
+
+/// Maximum number of ids in a block.
+const BLOCK_IDS: usize = 256;
+
+/// The ids of the deleted messages of an open store. Thread-safe.
+#[derive(Debug)]
+pub struct DeletedIds {
+    engine: Arc<Engine>,
+    journal: Arc<Journal>,
+    /// No message after this position has an id, so a store that uses none reads no segments.
+    ids_end: AtomicU64,
+    /// `None` until the journal was read.
+    blocks: Mutex<Option<Blocks>>,
+}
+
+impl DeletedIds {
+    /// Creates the state without reading anything.
+    pub fn new(engine: &Arc<Engine>, journal: &Arc<Journal>) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            journal: Arc::clone(journal),
+            ids_end: AtomicU64::new(engine.log.appended().get()),
+            blocks: Mutex::default(),
+        }
+    }
+
+    /// Discards the state in memory, after the log or the journal got the data of another store.
+    pub fn reset(&self) {
+        *self.blocks.lock() = None;
+        self.ids_end.fetch_max(self.engine.log.appended().get(), Ordering::SeqCst);
+    }
+
+    /// Calls `write`, which appends messages with ids. Requires: no other thread does so.
+    pub fn appending<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.ids_end.store(u64::MAX, Ordering::SeqCst);
+        let outcome = write();
+        self.ids_end.store(self.engine.log.appended().get(), Ordering::SeqCst);
+        outcome
+    }
+
+    /// Returns the receipt of the deleted message with this key.
+    pub fn find(&self, topic: &str, key: Key) -> Option<Receipt> {
+        let entry = self.with(|blocks| blocks.get(key))?;
+        if entry.time_ms <= self.start_ms() || is_deleted(&self.engine, topic, entry.record) {
+            return None;
+        }
+        let mut receipt = entry.record.receipt;
+        if receipt.end > self.engine.log.start() {
+            // This store is a backup, in which these positions belong to other records.
+            receipt.position = Position::ZERO;
+            receipt.end = Position::ZERO;
+        }
+        Some(receipt)
+    }
+
+    fn with<T>(&self, visit: impl FnOnce(&mut Blocks) -> T) -> T {
+        // A corrupt journal is reported elsewhere, and does not stop appends.
+        let load = || self.journal.read(Blocks::load).unwrap_or_default();
+        visit(self.blocks.lock().get_or_insert_with(load))
+    }
+
+    /// Returns the latest time that is not in the window.
+    fn start_ms(&self) -> i64 {
+        self.engine.clock.now_ms().saturating_sub_unsigned(millis(self.engine.policy().id_window))
+    }
+
+    /// Returns true if this store changes its journal. A follower gets the ids from its leader.
+    fn is_writer(&self) -> bool {
+        self.journal.is_usable() && !self.engine.options.read_only && !self.engine.log.is_fenced()
+    }
+
+    /// Adds the ids of the records before `end`.
+    fn collect(&self, end: Position) -> Result<()> {
+        let engine = &*self.engine;
+        let end = end.min(Position::new(self.ids_end.load(Ordering::SeqCst)));
+        let end = end.min(engine.log.visible().end());
+        let from = self.with(|blocks| blocks.collected).max(engine.log.start());
+        if end <= from {
+            return Ok(());
+        }
+        let start_ms = self.start_ms();
+        let from = from.max(position_before(engine, start_ms));
+        let now_ms = engine.clock.now_ms();
+        let capacity = engine.policy().capacity;
+        let most = if capacity == 0 { MAX_IDS } else { MAX_IDS.min(capacity / CAPACITY_PER_ID) };
+        read_ids(engine, from..end, start_ms, &mut |key, entry| {
+            let entry = Entry { time_ms: entry.time_ms.min(now_ms), ..entry };
+            self.with(|blocks| blocks.add(key, entry, most as usize));
+        })?;
+        self.with(|blocks| {
+            blocks.collected = end;
+            blocks.is_last_open = false;
+        });
+        Ok(())
+    }
+
+    /// Removes the blocks that have left the window, and makes the others durable.
+    fn save(&self) -> Result<()> {
+        let start_ms = self.start_ms();
+        let needs_flush = self.with(|blocks| {
+            blocks.expire(start_ms);
+            blocks.write(&self.journal)?;
+            Ok(blocks.needs_flush)
+        })?;
+        if needs_flush {
+            // Outside the lock, so that appends continue. Only cleaning sets the flag.
+            self.journal.flush_and_publish()?;
+            self.with(|blocks| blocks.needs_flush = false);
+        }
+        Ok(())
+    }
+}
+
+impl Hold for DeletedIds {
+    fn holders(&self) -> Vec<Holder> {
+        Vec::new()
+    }
+
+    fn catch_up(&self) {
+        if self.is_writer()
+            && let Err(error) = self.save()
+        {
+            log::debug!("cannot save the ids of deleted messages yet: {error}");
+        }
+    }
+
+    fn before_deletion(&self, end: Position) -> Result<()> {
+        if !self.is_writer() {
+            return Ok(());
+        }
+        let Err(error) = self.collect(end).and_then(|()| self.save()) else { return Ok(()) };
+        let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
+        if !lacks_room && !self.engine.directories.shortage.is_short() {
+            return Err(error);
+        }
+        // What frees space never waits for space. The next deletion or round tries again.
+        log::warn!("cannot save the ids of deleted messages yet: {error}");
+        Ok(())
+    }
+}
+
+/// The ids in memory.
+#[derive(Debug, Default)]
+struct Blocks {
+    /// The blocks by number, oldest first. None is empty.
+    all: BTreeMap<u64, Vec<SavedId>>,
+    /// The block of each id, and its index there.
+    index: BTreeMap<Key, (u64, usize)>,
+    /// Total length of the blocks.
+    len: usize,
+    /// The numbers of the blocks that have to be written to the journal, or removed from it.
+    changed: BTreeSet<u64>,
+    needs_flush: bool,
+    /// The last block takes further ids. One that was saved does not, or the log would get it
+    /// again with each segment.
+    is_last_open: bool,
+    /// The ids of the records before this position were added.
+    collected: Position,
+    /// It was logged that there are too many ids.
+    has_warned: bool,
+}
+
+impl Blocks {
+    fn load(values: &Values) -> Self {
+        let mut blocks = Self::default();
+        for (name, value) in values.range(IDS.to_owned()..) {
+            let Some(number) = name.strip_prefix(IDS) else { break };
+            let Ok(number) = u64::from_str_radix(number, 16) else { continue };
+            for saved in decode::<Vec<SavedId>>(value).unwrap_or_default() {
+                blocks.push(number, saved);
+            }
+        }
+        blocks
+    }
+
+    fn get(&self, key: Key) -> Option<Entry> {
+        let (number, at) = self.index.get(&key)?;
+        Some(self.all[number][*at].entry())
+    }
+
+    fn push(&mut self, number: u64, saved: SavedId) {
+        let block = self.all.entry(number).or_default();
+        self.index.insert(saved.key(), (number, block.len()));
+        block.push(saved);
+        self.len += 1;
+    }
+
+    /// Adds an id, and removes the oldest ones if there are more than `most`.
+    fn add(&mut self, key: Key, entry: Entry, most: usize) {
+        // A moved message is a copy of one that is known. So is one whose deletion has failed.
+        if let Some(known) = self.get(key)
+            && known.time_ms == entry.time_ms
+            && known.record.queue == entry.record.queue
+            && (entry.record.queue.is_none() || known.record.receipt == entry.record.receipt)
+        {
+            return;
+        }
+        let number = match self.all.last_key_value() {
+            Some((&last, block)) if self.is_last_open && block.len() < BLOCK_IDS => last,
+            Some((&last, _)) => last.saturating_add(1),
+            None => 0,
+        };
+        self.push(number, SavedId::new(key, entry));
+        self.changed.insert(number);
+        self.is_last_open = true;
+        while self.len > most {
+            self.remove_oldest();
+            if !mem::replace(&mut self.has_warned, true) {
+                log::warn!(
+                    "more than {most} messages with ids were deleted within id_window, so the \
+                     oldest ids may be forgotten: keep messages longer, or shorten id_window"
+                );
+            }
+        }
+    }
+
+    fn expire(&mut self, start_ms: i64) {
+        while let Some((_, block)) = self.all.first_key_value()
+            && block.iter().all(|saved| saved.time_ms <= start_ms)
+        {
+            self.remove_oldest();
+        }
+    }
+
+    fn remove_oldest(&mut self) {
+        let Some((number, block)) = self.all.pop_first() else { return };
+        for (at, saved) in block.iter().enumerate() {
+            if self.index.get(&saved.key()) == Some(&(number, at)) {
+                self.index.remove(&saved.key());
+            }
+        }
+        self.len -= block.len();
+        self.changed.insert(number);
+    }
+
+    fn write(&mut self, journal: &Journal) -> Result<()> {
+        if self.changed.is_empty() {
+            return Ok(());
+        }
+        let mut changes = Vec::new();
+        for number in &self.changed {
+            let value = self.all.get(number).map(encode).transpose()?;
+            changes.push((format!("{IDS}{number:016x}"), value));
+        }
+        journal.update_now(|_| Ok(changes))?;
+        self.changed.clear();
+        self.needs_flush = true;
+        Ok(())
+    }
+}
+
+/// An id in a block (`FORMAT.md`, section 8). Differences are shorter than absolute values.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct SavedId {
+    key: [[u8; 8]; 2],
+    time_ms: i64,
+    store_after_ms: i64,
+    position: u64,
+    len: u64,
+    queue: Option<u32>,
+    queue_offset: u64,
+}
+
+impl SavedId {
+    fn new(key: Key, entry: Entry) -> Self {
+        let Written { receipt, queue } = entry.record;
+        Self {
+            key: key.map(u64::to_be_bytes),
+            time_ms: entry.time_ms,
+            store_after_ms: receipt.store_ms.wrapping_sub(entry.time_ms),
+            position: receipt.position.get(),
+            len: receipt.end.since(receipt.position),
+            queue,
+            queue_offset: receipt.queue_offset.get(),
+        }
+    }
+
+    fn key(&self) -> Key {
+        self.key.map(u64::from_be_bytes)
+    }
+
+    fn entry(&self) -> Entry {
+        let positions =
+            Position::new(self.position)..Position::new(self.position.saturating_add(self.len));
+        let store_ms = self.time_ms.wrapping_add(self.store_after_ms);
+        let receipt = Receipt::new(positions, QueueOffset::new(self.queue_offset), store_ms);
+        Entry { record: Written { receipt, queue: self.queue }, time_ms: self.time_ms }
+    }
+}

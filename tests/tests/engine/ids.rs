@@ -1,0 +1,159 @@
+//! Ids of messages that were deleted, or whose disk is dead.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::disk::{Clock, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::repair::StoreCopy;
+use spanlog::{Message, Options, Receipt, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::small_store::{
+    NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options,
+};
+
+const WINDOW_MS: i64 = 600_000;
+
+fn put(store: &Store, id: &str) -> Receipt {
+    store.append(&Message::new(TOPIC, 0, &[7; 200]).id(id)).unwrap()
+}
+
+/// Returns a directory that does not have the active segment.
+fn inactive_directory(store: &Store) -> PathBuf {
+    let is_first_active = store.segments().unwrap().last().unwrap().path.starts_with("/d0");
+    PathBuf::from(if is_first_active { "/d1" } else { "/d0" })
+}
+
+/// Deletes all messages that were appended before.
+fn turn_over(store: &Store) {
+    let end = store.watermarks().unwrap().appended;
+    append(store, 0..60);
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > end);
+}
+
+#[test]
+fn appends_with_new_ids_do_not_need_a_dead_disk() {
+    for key_index in [true, false] {
+        let mem = Arc::new(MemDisk::new());
+        for mount in ["/d0", "/d1", "/d2", ROOT] {
+            mem.set_capacity(Path::new(mount), 1 << 30);
+        }
+        let options = options().key_index(key_index).max_maps(8);
+        let store = open(&mem, options.clone()).unwrap();
+        for number in 0..300 {
+            put(&store, &format!("old {number}"));
+        }
+        store.close().unwrap();
+
+        let disk = Arc::new(FaultDisk::new(mem));
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options).unwrap();
+        let dead = inactive_directory(&store);
+        disk.set_conditions(Conditions { failing: vec![dead], ..Conditions::default() });
+        assert!(!put(&store, "new").is_duplicate);
+        assert!(put(&store, "new").is_duplicate);
+
+        disk.set_conditions(Conditions::default());
+        clock.advance(60_000);
+        store.run(Task::Probe).unwrap();
+        for number in 0..300 {
+            assert!(put(&store, &format!("old {number}")).is_duplicate, "{number}");
+        }
+    }
+}
+
+#[test]
+fn the_first_append_with_an_id_does_not_need_to_index_a_dead_disk() {
+    for key_index in [true, false] {
+        let mem = Arc::new(MemDisk::new());
+        for mount in ["/d0", "/d1", "/d2", ROOT] {
+            mem.set_capacity(Path::new(mount), 1 << 30);
+        }
+        let disk = Arc::new(FaultDisk::new(mem));
+        let store = open(&disk, options().key_index(key_index).max_maps(8)).unwrap();
+        append(&store, 0..300);
+        store.flush().unwrap();
+        let dead = inactive_directory(&store);
+        disk.set_conditions(Conditions { failing: vec![dead], ..Conditions::default() });
+        assert!(!put(&store, "new").is_duplicate);
+        assert!(put(&store, "new").is_duplicate);
+    }
+}
+
+#[test]
+fn the_id_of_a_parked_message_that_cleaning_has_moved_is_known() {
+    for key_index in [true, false] {
+        let disk = Arc::new(MemDisk::new());
+        let options = options().key_index(key_index);
+        let delayed = Message::new(TOPIC, 0, b"later").id("a").delay(Duration::from_secs(3600));
+        let prepared = Message::new(TOPIC, 0, b"maybe").id("b");
+        let store = open(&disk, options.clone()).unwrap();
+        store.append(&delayed).unwrap();
+        store.prepare(&prepared).unwrap();
+        store.close().unwrap();
+
+        let store = open(&disk, options).unwrap();
+        put(&store, "other");
+        turn_over(&store);
+        store.commit("b").unwrap();
+        assert!(store.append(&delayed).unwrap().is_duplicate);
+        store.prepare(&prepared).unwrap();
+        assert_eq!(store.transactions(Duration::ZERO, 9).unwrap(), []);
+    }
+}
+
+#[test]
+fn the_id_of_a_deleted_message_is_known_for_its_window_after_any_restart() {
+    for key_index in [true, false] {
+        let disk = Arc::new(MemDisk::new());
+        let options = options().key_index(key_index);
+        let store = open(&disk, options.clone()).unwrap();
+        append(&store, 0..3);
+        let mut first = put(&store, "a");
+        first.is_duplicate = true;
+        turn_over(&store);
+        let mut images = vec![disk.kill(), disk.crash(&mut || false)];
+        store.close().unwrap();
+        images.push(disk.kill());
+        for image in images {
+            let open = |now_ms| open_at(&Arc::new(image.kill()), options.clone(), now_ms).unwrap();
+            let store = open(NOW_MS + WINDOW_MS - 1);
+            assert_eq!(put(&store, "a"), first);
+            turn_over(&store);
+            assert_eq!(put(&store, "a"), first);
+            store.delete_topic(TOPIC, false).unwrap();
+            assert!(!put(&store, "a").is_duplicate);
+            assert!(!put(&open(NOW_MS + WINDOW_MS), "a").is_duplicate);
+        }
+    }
+}
+
+#[test]
+fn a_backup_knows_the_id_of_a_deleted_message() {
+    let source = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    append(&source, 0..200);
+    put(&source, "a");
+    turn_over(&source);
+    let backup = open(&Arc::new(MemDisk::new()), bare_options()).unwrap();
+    let mut copy = StoreCopy::new(&source, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    assert!(backup.append_durable(&Message::new(TOPIC, 0, b"").id("a")).unwrap().is_duplicate);
+}
+
+#[test]
+fn ids_of_deleted_messages_do_not_fill_a_capacity() {
+    let disk = Arc::new(MemDisk::new());
+    let options = Options::new().capacity(4 << 20).key_index(false).background(false);
+    let store = open(&disk, options.clone()).unwrap();
+    let ids: Vec<_> = (0..24_000).map(|number| number.to_string()).collect();
+    for batch in ids.chunks(20) {
+        let message = |id| Message::new(TOPIC, 0, &[7; 200]).id(String::as_str(id));
+        store.append_many(&batch.iter().map(message).collect::<Vec<_>>()).unwrap();
+    }
+    let deleted = store.bounds(TOPIC, 0).unwrap().unwrap().min.get() as usize;
+    store.close().unwrap();
+    let store = open(&disk, options).unwrap();
+    assert!(put(&store, &ids[deleted - 3800]).is_duplicate);
+    assert!(!put(&store, &ids[0]).is_duplicate);
+}

@@ -54,6 +54,7 @@ pub struct CursorOptions {
     /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. `u32::MAX`
     /// removes the limit. With a limit, a message whose lease has expired or whose consumer has
     /// ended is redelivered in a poll of its own, so that it cannot use up the attempts of others.
+    /// If it was in a batch, this holds even after its last attempt, because it may not have run.
     /// Default `None`: the saved value, or no limit.
     pub max_attempts: Option<u32>,
     /// Whether queues with higher numbers are served first, like the priority topics of RocketMQ

@@ -20,6 +20,9 @@ const TERSE_STEP_MS: u64 = 60_000;
 const STAGES: [Stage; 4] =
     [Stage::Abandoned, Stage::Kept(UNCLAIMED), Stage::Rejected, Stage::Released];
 
+/// Added to the number of an open stage for [`Pending::is_alone`].
+const ALONE: usize = 4;
+
 /// A value of a queue in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
@@ -122,6 +125,7 @@ fn encode_page(progress: &Progress, page: u64, out: &mut Vec<u8>) {
         }
         let (pending, reason) = state;
         let stage = STAGES.iter().position(|&stage| stage == pending.stage).expect("it is saved");
+        let stage = if pending.is_alone && pending.stage.is_open() { stage | ALONE } else { stage };
         let reason = reason.unwrap_or_default();
         let due_ms = pending.due_ms.max(0).unsigned_abs();
         for number in [first - end, count, pending.attempts.into(), due_ms, stage as u64] {
@@ -152,7 +156,7 @@ fn as_terse(pending: &Pending) -> Pending {
         return as_saved(pending);
     }
     let due_ms = pending.due_ms.max(0).unsigned_abs().next_multiple_of(TERSE_STEP_MS);
-    Pending { due_ms: i64::try_from(due_ms).unwrap_or(i64::MAX), delivery: 0, ..*pending }
+    Pending::new(pending.attempts, i64::try_from(due_ms).unwrap_or(i64::MAX), 0, pending.stage)
 }
 
 /// Decodes the head of a queue.
@@ -196,14 +200,16 @@ fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> 
     let mut end = within.start;
     while !from.is_empty() {
         let (run, attempts, due_ms) = take_run(&mut from, end..within.end)?;
-        let stage = *STAGES.get(usize::try_from(take_number(&mut from)?).ok()?)?;
+        let number = usize::try_from(take_number(&mut from)?).ok()?;
+        let is_alone = number & ALONE != 0;
+        let stage = *STAGES.get(number & !ALONE)?;
         let delivery = u64::from_be_bytes(from.split_off(..8)?.try_into().ok()?);
         let reason_len = usize::try_from(take_number(&mut from)?).ok()?;
         let reason = str::from_utf8(from.split_off(..reason_len)?).ok()?;
         end = run.end;
         for offset in run {
             let reason = (!reason.is_empty()).then(|| reason.to_owned());
-            progress.set(offset, Pending { attempts, due_ms, delivery, stage }, reason);
+            progress.set(offset, Pending { attempts, due_ms, delivery, stage, is_alone }, reason);
         }
     }
     Some(())
@@ -219,7 +225,7 @@ fn decode_unpaged(progress: &mut Progress, mut from: &[u8]) -> Option<()> {
         let stage = if due_ms == 0 { Stage::Abandoned } else { Stage::Rejected };
         end = run.end;
         for offset in run {
-            progress.set(offset, Pending { attempts, due_ms, delivery: 0, stage }, None);
+            progress.set(offset, Pending::new(attempts, due_ms, 0, stage), None);
         }
     }
     Some(())

@@ -119,6 +119,11 @@ impl Member {
             state.served = queues.last().map(|queue| queue.id());
             delivery.is_incomplete = true;
         }
+        if let Some(most) = settings.max_attempts()
+            && delivery.len() == 1
+        {
+            note_last_attempt(&mut state, &delivery, most);
+        }
         // The next acknowledgement saves the deliveries as well.
         if let Err(error) = self.entry.save(&mut state)
             && error.kind() != ErrorKind::Closed
@@ -240,8 +245,9 @@ impl Member {
         let settings = delivery.settings;
         let count = goal.max_messages.saturating_sub(delivery.len());
         let due = settings.due(progress, now_ms, count).into_iter();
-        let (dead, mut due): (Vec<_>, Vec<_>) =
-            due.partition(|(at, old)| settings.is_exhausted(old) && !self.is_lost(queue, *at));
+        let (dead, mut due): (Vec<_>, Vec<_>) = due.partition(|(at, old)| {
+            settings.is_exhausted(old) && !old.is_in_doubt() && !self.is_lost(queue, *at)
+        });
         for (offset, _) in dead {
             progress.exhaust(offset, delivery.id, delivery.moved_ms);
             delivery.exhausted.push(delivery.lease(queue.id(), QueueOffset::new(offset)));
@@ -252,6 +258,14 @@ impl Member {
         if let Some(at) = due.iter().position(|(_, old)| is_limited && old.stage.is_open()) {
             due.truncate(if at == 0 && delivery.is_empty() { 1 } else { at });
             delivery.is_closed = true;
+        }
+        if let Some(most) = settings.max_attempts()
+            && let [(offset, old)] = due[..]
+            && old.attempts >= most
+            && old.is_in_doubt()
+        {
+            // It may never have run, so it gets its last attempt again.
+            progress.set_attempts(offset, most.saturating_sub(1));
         }
         due.sort_unstable_by_key(|&(offset, _)| offset);
         for run in due.chunk_by(|one, next| one.0 + 1 == next.0) {
@@ -394,6 +408,18 @@ impl Member {
         progress.skip(end..last);
         batch.set_attempts(attempts);
         end.max(last)
+    }
+}
+
+/// Records it if the only message of a delivery has used its last attempt. If its consumer then
+/// dies or hangs, no other message can be the cause.
+fn note_last_attempt(state: &mut CursorState, delivery: &Delivery, max_attempts: u32) {
+    for message in delivery {
+        if message.attempt() >= max_attempts
+            && let Some(progress) = state.queues.get_mut(&message.queue())
+        {
+            progress.set_alone(message.queue_offset().get());
+        }
     }
 }
 

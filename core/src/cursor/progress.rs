@@ -112,9 +112,24 @@ pub struct Pending {
     pub delivery: u64,
     /// What became of that delivery.
     pub stage: Stage,
+    /// That delivery was its last attempt, and had no other messages.
+    pub is_alone: bool,
 }
 
 impl Pending {
+    /// Returns the state of a message that was not delivered alone.
+    #[must_use]
+    pub fn new(attempts: u32, due_ms: i64, delivery: u64, stage: Stage) -> Self {
+        Self { attempts, due_ms, delivery, stage, is_alone: false }
+    }
+
+    /// Returns true if the last attempt may not have been one: the delivery has ended without an
+    /// outcome, and the consumer may have died or hung in another of its messages.
+    #[must_use]
+    pub fn is_in_doubt(&self) -> bool {
+        self.stage.is_open() && !self.is_alone
+    }
+
     /// Returns the number among `counts` that includes this message.
     fn counter<'a>(&self, counts: &'a mut JobCounts, now_ms: i64) -> &'a mut u64 {
         match self.stage.member() {
@@ -247,8 +262,24 @@ impl Progress {
     pub fn deliver(&mut self, offset: u64, delivery: u64, stage: Stage, due_ms: i64) -> u32 {
         let attempts = self.supersede(offset).map_or(0, |old| old.attempts).saturating_add(1);
         self.set_next(self.next.max(offset.saturating_add(1)));
-        self.insert(offset, Pending { attempts, due_ms, delivery, stage });
+        self.insert(offset, Pending::new(attempts, due_ms, delivery, stage));
         attempts
+    }
+
+    /// Records that the last attempt of a message is delivered without others.
+    pub fn set_alone(&mut self, offset: u64) {
+        if let Some(pending) = self.pending.get_mut(&offset) {
+            pending.is_alone = true;
+            self.note_change(offset);
+        }
+    }
+
+    /// Lowers the number of attempts of a pending message.
+    pub fn set_attempts(&mut self, offset: u64, attempts: u32) {
+        if let Some(pending) = self.pending.get_mut(&offset) {
+            pending.attempts = attempts;
+            self.note_change(offset);
+        }
     }
 
     /// Adds a pending message that was saved, or that replaces the previous state of its offset.
@@ -351,8 +382,7 @@ impl Progress {
     /// Makes a message due that was skipped because it was lost.
     pub fn requeue(&mut self, offset: u64) {
         if offset < self.next && !self.pending.contains_key(&offset) {
-            let pending = Pending { attempts: 0, due_ms: 0, delivery: 0, stage: Stage::Released };
-            self.insert(offset, pending);
+            self.insert(offset, Pending::new(0, 0, 0, Stage::Released));
         }
     }
 
@@ -469,7 +499,7 @@ impl Progress {
     /// Like [`Progress::exhaust`], for a message that was skipped because it has expired.
     pub fn expire(&mut self, offset: u64, attempts: u32, delivery: u64, due_ms: i64) {
         debug_assert!(offset < self.next, "the message was skipped");
-        let pending = Pending { attempts, due_ms, delivery, stage: Stage::Rejected };
+        let pending = Pending::new(attempts, due_ms, delivery, Stage::Rejected);
         self.set(offset, pending, Some("expired".to_owned()));
     }
 

@@ -162,6 +162,50 @@ fn job_that_ends_its_worker_uses_up_only_its_own_attempts() {
 }
 
 #[test]
+fn jobs_that_never_ran_do_not_become_dead_letters_with_their_batch() {
+    for max_attempts in [1, 2] {
+        let mut world = World::new();
+        (0..2).for_each(|queue| world.append(queue, 10));
+        let mut cursor = world.cursor(limited(max_attempts));
+        if max_attempts == 2 {
+            for (queue, offset, _) in poll(&cursor, 99) {
+                cursor.nack(lease(&cursor, queue, offset), Duration::ZERO, None).unwrap();
+            }
+        }
+        assert_eq!(poll(&cursor, 99).len(), 20);
+        let mut done = 0;
+        for _ in 0..3 {
+            world = world.after_crash(false);
+            cursor = world.cursor(limited(max_attempts));
+            while let [(queue, offset, attempt)] = poll(&cursor, 99)[..]
+                && (queue, offset) != (0, 3)
+            {
+                assert_eq!(attempt, max_attempts);
+                ack(&cursor, queue, offset).unwrap();
+                done += 1;
+            }
+        }
+        let letter = format!("{max_attempts} worker ended");
+        assert_eq!((done, dead_letters(&world)), (19, vec![letter]));
+    }
+}
+
+#[test]
+fn jobs_of_a_batch_whose_lease_expires_get_their_last_attempt_again() {
+    let world = World::new();
+    world.append(0, 2);
+    let cursor = world.cursor(limited(1));
+    assert_eq!(poll(&cursor, 9).len(), 2);
+    world.clock.advance(1000);
+    assert_eq!(poll(&cursor, 9), [(0, 0, 1)]);
+    assert_eq!(poll(&cursor, 9), [(0, 1, 1)]);
+    ack(&cursor, 0, 1).unwrap();
+    world.clock.advance(1000);
+    assert_eq!(poll(&cursor, 9), []);
+    assert_eq!(dead_letters(&world), ["1 lease expired"]);
+}
+
+#[test]
 fn dead_letters_have_their_reason_even_after_a_crash() {
     let world = World::new();
     world.append(0, 4);

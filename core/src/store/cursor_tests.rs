@@ -1040,7 +1040,8 @@ fn dead_letters_are_moved_once() {
     let once = quick().max_attempts(1);
     let one = world.cursor(once.clone());
     let two = world.cursor(once);
-    poll(&one, 2);
+    poll(&one, 1);
+    poll(&one, 1);
     world.clock.advance(1000);
     let exhausted = member(&one).collect(ReadLimits::new()).exhausted;
     world.clock.advance(60_000);
@@ -1078,7 +1079,9 @@ fn poll_without_messages_ends_after_its_timeout() {
     let world = World::new();
     world.append(0, 3);
     let cursor = world.cursor(quick().max_attempts(1));
-    assert_eq!(poll(&cursor, 3).len(), 3);
+    for _ in 0..3 {
+        assert_eq!(poll(&cursor, 1).len(), 1);
+    }
     world.clock.advance(1000);
     let one = ReadLimits::new().max_messages(1);
     assert!(cursor.poll(one, Duration::from_nanos(1)).unwrap().is_empty());

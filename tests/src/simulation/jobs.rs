@@ -23,6 +23,7 @@ struct Job {
     /// The number of its message in the model.
     number: usize,
     lease: Lease,
+    attempt: u32,
 }
 
 /// Takes jobs in a random process, finishes some of them, and may flush.
@@ -128,11 +129,14 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         let message = &mut world.model.messages[number];
         let is_open = message.ack < Ack::Saved || message.is_abandoned;
         ensure!(Jobs, is_open, "job {number} is delivered after its acknowledgement");
-        message.attempts = message.attempts.saturating_add(1);
-        message.lease = Some(stored.lease());
         let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);
+        // In a batch, the job may never run. Only a rejection then uses up its last attempt.
+        if delivery.len() == 1 || message.attempts < most - 1 {
+            message.attempts = message.attempts.saturating_add(1);
+        }
+        message.lease = Some(stored.lease());
         ensure!(Jobs, stored.attempt() <= most, "job {number} exceeds {most} attempts");
-        let job = Job { number, lease: stored.lease() };
+        let job = Job { number, lease: stored.lease(), attempt: stored.attempt() };
         worker(world, process).taken.push(job);
     }
     Ok(!delivery.is_empty() || !delivery.missed().is_empty())
@@ -155,6 +159,8 @@ fn finish(
 
 fn reject(world: &mut World, process: usize, job: Job) -> Checked {
     world.note(format!("  reject {}", job.number));
+    let message = &mut world.model.messages[job.number];
+    message.attempts = message.attempts.max(job.attempt);
     let delay = Duration::from_secs([0, 20, 1000][world.rng.usize(..3)]);
     let outcome = worker(world, process).cursor.nack(job.lease, delay, Some("failed"));
     check_lease(world, job, outcome, world.model.messages[job.number].ack).map(drop)

@@ -127,6 +127,7 @@ table::operations! {
     /// assert_eq!(store.cancel("reminders", "order-7")?, 1);
     /// # Ok::<(), spanlog::Error>(())
     /// ```
+    #[sharing(once)]
     #[bindings(blocking, result = count)]
     fn cancel(topic: &str, key: &str) -> usize;
 
@@ -159,6 +160,7 @@ table::operations! {
     ///   too long. In a shared store, the owner needs the option.
     /// - Any error of [`Store::append`], if delayed messages cannot be delivered. The clock has
     ///   advanced nevertheless.
+    #[sharing(once)]
     fn advance_clock(time: Duration) -> ();
 
     // Cursors
@@ -186,6 +188,7 @@ table::operations! {
     /// - `Corrupt`: the journal is corrupt.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
+    #[sharing(once)]
     #[bindings(blocking)]
     fn delete_cursor(topic: &str, name: &str) -> ();
 
@@ -205,6 +208,7 @@ table::operations! {
     /// `Invalid` if `from` does not exist, if `to` exists or is not a valid name, or if the store
     /// was opened read-only; `Corrupt` if the journal is corrupt; `Io` or `Full` if `to` cannot be
     /// saved; `Closed` if the store was closed.
+    #[sharing(once)]
     #[bindings(rust_only)]
     fn copy_cursor(topic: &str, from: &str, to: &str) -> ();
 
@@ -299,7 +303,7 @@ table::operations! {
     ///   read-only.
     /// - Any error of [`Store::cancel`] or [`Store::job_counts`]. Some of the jobs may have been
     ///   discarded.
-    #[sharing(long)]
+    #[sharing(long, once)]
     #[bindings(blocking, result = count)]
     fn purge(topic: &str, name: &str, state: JobState) -> u64;
 
@@ -321,7 +325,7 @@ table::operations! {
     /// # Errors
     /// - `Invalid`: the cursor does not exist, or the store was opened read-only.
     /// - Any error of [`Store::append`] or [`Store::read`]. Call again to send the others.
-    #[sharing(long)]
+    #[sharing(long, once)]
     #[bindings(blocking, result = count)]
     fn redrive(topic: &str, name: &str, #[named] max_messages: Option<u32> = None) -> u64;
 
@@ -496,7 +500,7 @@ table::operations! {
     /// assert_eq!(store.disks()?.len(), 2);
     /// # Ok::<(), spanlog::Error>(())
     /// ```
-    #[sharing(affects_thresholds)]
+    #[sharing(affects_thresholds, once)]
     #[bindings(by_hand(c, python, node))]
     fn add_directory(options: &DirectoryOptions) -> ();
 
@@ -541,7 +545,7 @@ table::operations! {
     ///   directory still contains segments: drain it first.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
-    #[sharing(long, affects_thresholds)]
+    #[sharing(long, affects_thresholds, once)]
     #[bindings(blocking)]
     fn remove_directory(path: impl AsRef<Path> as &Path) -> ();
 
@@ -717,6 +721,7 @@ table::operations! {
     /// - `Io`, `Full`, `Poisoned`: the change cannot be saved. Either all messages are deleted or
     ///   none; call again to finish.
     /// - `Closed`: the store was closed.
+    #[sharing(once)]
     #[bindings(blocking)]
     fn delete_topic(topic: &str, #[named] force: bool = false) -> ();
 

@@ -19,6 +19,8 @@ const ABANDONED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
 /// In a cancellation, the unique id of the canceled message.
 pub const CANCELS: &str = "TIMER_DEL_UNIQKEY";
+/// In the end marker of a rollback, the id of the transaction.
+pub const ROLLS_BACK: &str = "__ROLLS_BACK";
 /// Properties of which a moved message has at least one. A broker adds the last two.
 const MOVED: [&str; 3] = [MOVES, "TRANSACTION_CHECK_TIMES", "TRAN_PREPARED_QUEUE_OFFSET"];
 

@@ -13,7 +13,8 @@ use spanlog_engine::read::{KeyQuery, query_in};
 use spanlog_engine::record::{Message, MessageView, sys_flag};
 
 use crate::delay::record::{
-    CANCELS, DELIVER_MS, REAL_QUEUE, REAL_TOPIC, SLOT_MS, TIMER_TOPIC, destination, parked_ms,
+    CANCELS, DELIVER_MS, REAL_QUEUE, REAL_TOPIC, ROLLS_BACK, SLOT_MS, TIMER_TOPIC, destination,
+    parked_ms,
 };
 use crate::delay::replay::read_parked;
 use crate::delay::set::{HALF, TIMER, queue_of};
@@ -111,7 +112,7 @@ impl ParkingState {
             return Err(not_open(id));
         }
         // The transaction is committed. The background step retries a marker that fails here.
-        if let Err(error) = self.refresh().and_then(|()| self.mark(offset)) {
+        if let Err(error) = self.refresh().and_then(|()| self.mark(offset, &[])) {
             log::warn!("cannot append the end marker of a transaction yet: {error}");
         }
         Ok(())
@@ -120,7 +121,7 @@ impl ParkingState {
     /// See [`Store::rollback`](crate::Store::rollback).
     pub fn rollback(&mut self, id: &str) -> Result<()> {
         let offset = self.find_transaction(id)?;
-        self.mark(offset)
+        self.mark(offset, &[(ROLLS_BACK, id)])
     }
 
     /// Returns the receipt of the open transaction with this topic and id.

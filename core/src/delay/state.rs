@@ -252,9 +252,9 @@ impl ParkingState {
     }
 
     /// Appends the end marker of a transaction, in the form that all releases of RocketMQ read.
-    pub(super) fn mark(&mut self, offset: u64) -> Result<()> {
+    pub(super) fn mark(&mut self, offset: u64, properties: &[(&str, &str)]) -> Result<()> {
         let body = offset.to_string();
-        let marker = Message::new(END_TOPIC, 0, body.as_bytes()).tags("d");
+        let marker = Message::new(END_TOPIC, 0, body.as_bytes()).tags("d").properties(properties);
         // Markers are short, and moving the oldest messages needs them too.
         self.engine.write_ending(&marker, Position::ZERO, false)?;
         self.changed_to = self.engine.log.appended();
@@ -265,7 +265,7 @@ impl ParkingState {
     /// Appends the end markers that are missing. Only a broker needs them.
     pub(super) fn mark_ended(&mut self) -> Result<()> {
         let unmarked: Vec<_> = self.set.ids(UNMARKED..=UNMARKED).collect();
-        unmarked.into_iter().try_for_each(|(_, offset)| self.mark(offset))
+        unmarked.into_iter().try_for_each(|(_, offset)| self.mark(offset, &[]))
     }
 }
 

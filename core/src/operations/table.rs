@@ -100,18 +100,25 @@ pub(super) use operations;
 pub struct Operation {
     name: &'static str,
     is_long: bool,
+    is_once: bool,
     asks_owner: bool,
     affects_thresholds: bool,
 }
 
 impl Operation {
     pub fn new(name: &'static str) -> Self {
-        Self { name, is_long: false, asks_owner: false, affects_thresholds: false }
+        Self { name, is_long: false, is_once: false, asks_owner: false, affects_thresholds: false }
     }
 
     /// The owner may work on it for longer than `owner_timeout`.
     pub fn long(self) -> Self {
         Self { is_long: true, ..self }
+    }
+
+    /// A second execution would have another result or effect, so a client does not repeat it if
+    /// the owner dies.
+    pub fn once(self) -> Self {
+        Self { is_once: true, ..self }
     }
 
     /// A store opened with `read_only` and `shared` sends it to the owner, if there is one.
@@ -135,7 +142,9 @@ impl Operation {
     ) -> Result<T> {
         match store.backend()? {
             Backend::Remote(remote) => {
-                let response = self.send(&arguments()?, |request| remote.call(request))?;
+                let response = self.send(&arguments()?, |request| {
+                    if self.is_once { remote.call_once(request) } else { remote.call(request) }
+                })?;
                 if self.affects_thresholds {
                     remote.log_threshold_warning();
                 }

@@ -26,7 +26,9 @@ use crate::encoding::{decode, encode};
 use crate::sharing::connections::Connections;
 use crate::sharing::server::{Server, Service, Session};
 use crate::sharing::socket::Socket;
-use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, HELLO, OPEN, ROOT, VERSION, WaitTime};
+use crate::sharing::wire::{
+    CALL, CLOSE, DECLINED, EVENT, Frame, HELLO, OPEN, ROOT, VERSION, WaitTime,
+};
 use crate::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
 
 /// How long a store may be locked without having an owner. A killed owner releases its locks one by
@@ -272,8 +274,11 @@ impl Client {
             if none_if_ended(&self.root, frame.send(&socket, &keep_waiting))?.is_none() {
                 continue;
             }
-            is_repeated = true;
             let response = wait_for_result(&socket, &self.disk, &self.root, self.noun, timer);
+            if response.as_ref().is_ok_and(|response| response.kind == DECLINED) {
+                continue;
+            }
+            is_repeated = true;
             if let Some(response) = none_if_ended(&self.root, response)? {
                 let mut idle = self.idle.lock();
                 idle.push(socket);
@@ -507,7 +512,8 @@ pub fn ask_owner<T: DeserializeOwned>(
     };
     let sent = Frame::new(CALL, ROOT, encode(request)?).send(&socket, &keep_waiting);
     let response = sent.and_then(|()| wait_for_result(&socket, disk, root, noun, &timer));
-    let Some(response) = none_if_ended(root, response)? else {
+    let response = none_if_ended(root, response)?;
+    let Some(response) = response.filter(|response| response.kind != DECLINED) else {
         timer.check()?;
         return Ok(None);
     };

@@ -21,7 +21,7 @@ use spanlog_engine::layout::{private_dir, socket_path};
 use crate::sharing::server::{Server, Session};
 use crate::sharing::socket::{KeepWaiting, Listener, Socket};
 use crate::sharing::trust::Trust;
-use crate::sharing::wire::{CLOSE, Frame, Incoming};
+use crate::sharing::wire::{CLOSE, DECLINED, Frame, Incoming, ROOT};
 
 /// Limit on the connections of all clients, unless the process has few descriptors.
 const MAX_CONNECTIONS: usize = 4096;
@@ -194,8 +194,9 @@ impl Connections {
         if !is_awaited && request.kind != CLOSE {
             return Ok(false);
         }
-        // Without a response, the client repeats the request with the next owner.
         let Some(response) = self.server.respond(session, trust, &mut request) else {
+            // Without this, the client would have to assume that it may have been executed.
+            self.send(socket, &Frame::new(DECLINED, ROOT, Vec::new()))?;
             return Ok(false);
         };
         if let Err(error) = self.send(socket, &response) {

@@ -14,7 +14,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Deadline, Disk, random_number};
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::socket_path;
 use spanlog_engine::options::OptionScope;
 use spanlog_engine::read::{KeyQuery, ReadLimits};
@@ -261,6 +261,16 @@ impl RemoteStore {
         self.client.call(&request)
     }
 
+    /// Like [`RemoteStore::call`], for a request that a second execution would answer falsely, or
+    /// that would do more than was asked. It fails if the owner dies before it answers.
+    pub fn call_once<T: DeserializeOwned>(&self, request: Request<'_>) -> Result<T> {
+        // An owner that is suspended, and then killed, gets only this request, which is repeated.
+        self.call::<Position>(Request::End)?;
+        self.client.call_with(&|is_repeated| {
+            if is_repeated { Err(unknown_outcome()) } else { encode(&request) }
+        })
+    }
+
     /// Logs the owner's warning about the thresholds in this process too, after a call that may
     /// have changed them. That call has succeeded, so an error must not become its result.
     pub fn log_threshold_warning(&self) {
@@ -328,7 +338,8 @@ impl RemoteStore {
 
     /// Commits a transaction, or rolls it back.
     pub fn decide(&self, id: &str, commits: bool) -> Result<()> {
-        let before = self.recent_end()?;
+        // Not a recent end, after which an earlier call may have decided it.
+        let before = self.call(Request::End)?;
         self.write(&|is_repeated| {
             encode(&Request::Decide { id, commits, repeated: is_repeated.then_some(before) })
         })
@@ -383,6 +394,12 @@ impl Drop for RemoteStore {
             log::warn!("the store was not closed cleanly: {error}");
         }
     }
+}
+
+/// Returns the error for a call whose outcome the next owner cannot determine.
+pub(super) fn unknown_outcome() -> Error {
+    let text = "the owner ended during the call, which may have been executed";
+    Error::new(ErrorKind::Unresponsive, text)
 }
 
 fn open_as_owner(

@@ -8,13 +8,15 @@ use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::Origin;
+use spanlog_engine::record::MessageView;
 
+use crate::delay::record::{END_TOPIC, ROLLS_BACK};
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
 use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 use crate::sharing::space::serve_space;
-use crate::sharing::store::{Description, Request, SentMessage};
+use crate::sharing::store::{Description, Request, SentMessage, unknown_outcome};
 use crate::sharing::trust::Trust;
 use crate::sharing::wire::client_limits;
 use crate::store::LocalStore;
@@ -174,17 +176,39 @@ impl LocalStore {
         outcome
     }
 
-    /// Decides a transaction. Also succeeds if an earlier owner has made the same decision.
+    /// Decides a transaction, unless an earlier owner has made the same decision after the position
+    /// `repeated`.
     fn decide_once(&self, id: &str, commits: bool, repeated: Option<Position>) -> Result<()> {
-        let outcome = if commits { self.commit(id) } else { self.rollback(id) };
-        let is_unknown = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Invalid);
-        let Some(from) = repeated.filter(|_| is_unknown) else { return outcome };
+        let is_decision = |view: &MessageView<'_>| {
+            if commits {
+                view.is_commit() && view.unique_id() == Some(id)
+            } else {
+                view.topic() == END_TOPIC && view.property(ROLLS_BACK) == Some(id)
+            }
+        };
         let log = &self.engine.log;
-        let mut is_committed = false;
-        log.walk(from..log.visible().end(), &mut |view| {
-            is_committed |= view.is_commit() && view.unique_id() == Some(id);
-        })?;
-        if is_committed == commits { self.secure_earlier_records() } else { outcome }
+        let mut is_certain = true;
+        if let Some(from) = repeated {
+            // Records that are not acknowledged cannot be searched.
+            if log.requires_acks() {
+                self.secure_earlier_records()?;
+            }
+            let mut is_decided = false;
+            let skipped = log.walk(from..log.visible().end(), &mut |view| {
+                is_decided |= is_decision(view);
+            })?;
+            if is_decided {
+                return self.secure_earlier_records();
+            }
+            is_certain = skipped.is_empty();
+        }
+        match if commits { self.commit(id) } else { self.rollback(id) } {
+            // The decision may be among the records that cannot be read.
+            Err(error) if error.kind() == ErrorKind::Invalid && !is_certain => {
+                Err(unknown_outcome())
+            }
+            outcome => outcome,
+        }
     }
 }
 

@@ -36,6 +36,8 @@ pub const VALUE: u8 = 5;
 pub const ERROR: u8 = 6;
 /// Response: the handle is not open, because the owner has changed.
 pub const UNKNOWN: u8 = 7;
+/// Response: the owner is closing, and has not executed the request. The connection ends.
+pub const DECLINED: u8 = 8;
 
 /// Id of the store or queue itself.
 pub const ROOT: u64 = 0;

@@ -275,3 +275,110 @@ fn a_record_that_was_not_received_is_delivered_again() {
     assert_eq!(queue::pop_all(&open()), ["first", "second"]);
     assert!(was_lost.load(Ordering::Relaxed));
 }
+
+/// Makes `call` in a client whose owner ends when it gets a request that contains `text`. It has
+/// executed that request if `is_executed`.
+fn with_ending_owner<T>(
+    dir: &Path,
+    owner: Store,
+    text: &str,
+    is_executed: bool,
+    call: impl FnOnce(&Store) -> T,
+) -> T {
+    let real = dir.join("real");
+    fs::rename(dir.join(SOCKET), &real).unwrap();
+    let proxy = UnixListener::bind(dir.join(SOCKET)).unwrap();
+    let text = text.as_bytes().to_vec();
+    thread::spawn(move || {
+        for client in proxy.incoming() {
+            let Ok(server) = UnixStream::connect(&real) else { return };
+            let owner = owner.clone();
+            let text = text.clone();
+            thread::spawn(move || {
+                if forward_until(client.as_ref().unwrap(), &server, &text, is_executed) {
+                    owner.close().unwrap();
+                }
+            });
+        }
+    });
+    call(&open(dir))
+}
+
+/// Returns true after a request that contains `text`, whose response the client does not get.
+fn forward_until(
+    mut client: &UnixStream,
+    mut owner: &UnixStream,
+    text: &[u8],
+    is_executed: bool,
+) -> bool {
+    let mut bytes = [0; 4096];
+    while let Ok(len @ 1..) = client.read(&mut bytes) {
+        let is_last = bytes[..len].windows(text.len()).any(|part| part == text);
+        if is_last && !is_executed {
+            return true;
+        }
+        let response = owner.write_all(&bytes[..len]).and_then(|()| owner.read(&mut bytes));
+        let Ok(len @ 1..) = response else { break };
+        if is_last {
+            return true;
+        }
+        client.write_all(&bytes[..len]).unwrap();
+    }
+    false
+}
+
+#[test]
+fn a_decision_has_the_same_result_if_the_owner_ends_during_the_call() {
+    const ID: &str = "transaction 17";
+    let decisions: [fn(&Store, &str) -> Result<()>; 2] = [Store::commit, Store::rollback];
+    for earlier in [None, Some(decisions[0]), Some(decisions[1])] {
+        for decide in decisions {
+            for is_executed in [false, true] {
+                let dir = tempdir().unwrap();
+                let owner = open(&dir);
+                owner.prepare(&Message::new("jobs", 0, b"paid").id(ID)).unwrap();
+                if let Some(earlier) = earlier {
+                    earlier(&owner, ID).unwrap();
+                }
+                let call = |client: &Store| decide(client, ID).err().map(|error| error.kind());
+                let error = with_ending_owner(dir.path(), owner, ID, is_executed, call);
+                assert_eq!(error, earlier.map(|_| ErrorKind::Invalid));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_cancellation_whose_owner_ends_does_not_report_that_it_found_nothing() {
+    let dir = tempdir().unwrap();
+    let owner = open(&dir);
+    owner.append(&Message::new("jobs", 0, b"pay").id("reminder").delay(LONG)).unwrap();
+    let cancel = |client: &Store| kind(client.cancel("jobs", "reminder"));
+    let error = with_ending_owner(dir.path(), owner, "reminder", true, cancel);
+    assert_eq!(error, ErrorKind::Unresponsive);
+}
+
+#[test]
+fn no_call_fails_because_the_owner_closes_the_store() {
+    for _ in 0..10 {
+        let dir = tempdir().unwrap();
+        let owner = open(&dir);
+        let client = open(&dir);
+        let is_closed = AtomicBool::new(false);
+        let (started, has_started) = std::sync::mpsc::channel();
+        thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    while !is_closed.load(Ordering::Relaxed) {
+                        assert_eq!(client.cancel("jobs", "reminder").unwrap(), 0);
+                        started.send(()).unwrap();
+                    }
+                });
+            }
+            assert_eq!(has_started.iter().take(20).count(), 20);
+            let outcome = owner.close();
+            is_closed.store(true, Ordering::Relaxed);
+            outcome.unwrap();
+        });
+    }
+}

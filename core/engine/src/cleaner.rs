@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{NextOffsets, Position};
 use crate::base::report::path_text;
 use crate::base::sync::Mutex;
@@ -41,6 +42,12 @@ pub use state::Grant;
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
+
+/// A smaller change of the clock is not a step yet, in milliseconds.
+const MIN_STEP_MS: u64 = 100;
+
+/// A smaller step is not logged, in milliseconds.
+const LOGGED_STEP_MS: u64 = 60_000;
 
 /// A segment that cleaning deleted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -117,6 +124,8 @@ pub struct Cleaner {
     /// The deleted segments, newest last. Limited in number.
     deleted: Mutex<Vec<DeletedSegment>>,
     exchange: Mutex<Exchange>,
+    /// When the machine has started, by the clock as it was set at the last step.
+    boot_ms: Mutex<i64>,
 }
 
 impl Cleaner {
@@ -133,12 +142,37 @@ impl Cleaner {
             to_remove: Mutex::default(),
             deleted: Mutex::default(),
             exchange: Mutex::default(),
+            boot_ms: Mutex::new(engine.clock.now_and_boot_ms().1),
         }
     }
 
     /// See [`Hold::check_leading`].
     pub fn check_leading(&self) -> Result<()> {
         self.holds.iter().try_for_each(|hold| hold.check_leading())
+    }
+
+    /// Remembers it if the clock was set since the last call. The next checkpoint saves that.
+    /// Returns the time of day, without skipped time.
+    pub fn note_clock_step(&self) -> i64 {
+        let engine = &self.engine;
+        let mut known_ms = self.boot_ms.lock();
+        let (now_ms, boot_ms) = engine.clock.now_and_boot_ms();
+        let size_ms = boot_ms.abs_diff(*known_ms);
+        if size_ms >= MIN_STEP_MS {
+            if boot_ms < *known_ms {
+                engine.queues.times().clock_steps.undo(size_ms);
+            } else {
+                if size_ms >= LOGGED_STEP_MS {
+                    let seconds = size_ms / 1000;
+                    log::warn!("the clock was set ahead by {seconds} s, which retention ignores");
+                }
+                let step = ClockStep { position: engine.log.appended(), time_ms: now_ms, size_ms };
+                engine.queues.times().clock_steps.add(step);
+            }
+            *known_ms = boot_ms;
+        }
+        engine.queues.times().clock_steps.limit_to(now_ms);
+        now_ms
     }
 
     /// Returns the segments that were deleted, oldest first. Only the last ones are kept.
@@ -360,6 +394,8 @@ impl Cleaner {
         let engine = &self.engine;
         // Time that was skipped must never cost data.
         let now_ms = now_ms - engine.clock.skipped_ms();
+        // The clock may have been set back since the caller has read it.
+        let now_ms = now_ms.min(self.note_clock_step());
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
         let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
@@ -423,6 +459,8 @@ impl Cleaner {
                 last_store_ms.is_some_and(|last_ms| !is_jump(last_ms, high_ms, options))
             };
             let last_store_ms = last_store_ms.max(before.filter(applies));
+            let last_store_ms =
+                last_store_ms.map(|last_ms| times.clock_steps.correct(segment.base(), last_ms));
             let is_young = |time| time <= now_ms && now_ms.abs_diff(time) < retention_ms;
             young += u32::from(last_store_ms.is_some_and(is_young));
             infos.push(SegmentInfo {

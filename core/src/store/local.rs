@@ -202,7 +202,14 @@ impl LocalStore {
                 })
             }
             Task::Index => index_step(engine),
-            Task::Checkpoint => checkpoint_step(engine),
+            Task::Checkpoint => {
+                let cleaner = Arc::clone(&self.cleaner);
+                let mut checkpoint = checkpoint_step(engine);
+                Box::new(move |now_ms| {
+                    cleaner.note_clock_step();
+                    checkpoint(now_ms)
+                })
+            }
             Task::Probe => probe_step(engine),
             Task::Clean => self.with_expiry(clean_step(Arc::clone(&self.cleaner))),
             Task::Prepare => prepare_step(engine),
@@ -250,6 +257,7 @@ impl LocalStore {
         }
         self.mover.close();
         self.cleaner.wait_for_deletion();
+        self.cleaner.note_clock_step();
         self.cursors.save_clock_step();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.

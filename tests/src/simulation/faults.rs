@@ -186,7 +186,12 @@ fn step_clock(world: &mut World, fault: Fault) {
     let true_ms = world.clock.now_ms() - world.skew_ms;
     let most_ms = [2000, 100_000, HOUR_MS, 90 * HOUR_MS][world.rng.usize(..4)];
     let step_ms = world.rng.i64(-most_ms..most_ms);
-    if fault == Fault::ClockStep {
+    // A store does not notice two steps that cancel each other between two of its tasks.
+    let earlier_ms = world.ahead_ms.replace(0);
+    world.drift_ms += earlier_ms.unwrap_or(0);
+    if fault == Fault::ClockStep && step_ms > 0 && earlier_ms.is_none() {
+        world.ahead_ms = Some(step_ms);
+    } else if fault == Fault::ClockStep {
         world.drift_ms += step_ms.abs();
     }
     world.set_skew(match fault {

@@ -55,8 +55,11 @@ pub struct World {
     pub scheduler: Arc<Scheduler>,
     /// How far the clock is ahead of the true time.
     pub skew_ms: i64,
-    /// How much older a message may seem because of steps of the clock that were plausible.
+    /// How much older a message may seem because of steps of the clock that a store cannot notice.
     pub drift_ms: i64,
+    /// Set by the first fault of the clock: how far it has stepped ahead. That is added to
+    /// `drift_ms` only when the store is reopened, or the clock has another fault.
+    pub ahead_ms: Option<i64>,
     /// True once a segment was deleted while its ids could not be read or saved.
     pub may_lack_ids: bool,
     pub root: PathBuf,
@@ -126,6 +129,7 @@ impl World {
             clock,
             skew_ms: 0,
             drift_ms: 0,
+            ahead_ms: None,
             may_lack_ids: false,
             root,
             dirs: (0..rng.usize(1..=4)).map(dir_path).collect(),
@@ -368,6 +372,7 @@ impl World {
 
     /// Checks a store that has a new owner.
     pub fn check_opened(&mut self) -> Checked {
+        self.drift_ms += self.ahead_ms.as_mut().map_or(0, std::mem::take);
         let watermarks = self.owner().watermarks()?;
         let end = watermarks.appended.get();
         self.note(format!("  opened: {}..{end}", watermarks.start));

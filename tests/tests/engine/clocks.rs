@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
+use spanlog::embedding::Task;
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, Position, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, open_at, options};
@@ -113,4 +114,65 @@ fn messages_from_1970_are_not_as_old_as_the_ones_before_them() {
     write(&disk, NOW_MS + 4 * DAY_MS, 60..61);
     assert!(!deletes_at(&disk, NOW_MS + 4 * DAY_MS));
     assert!(deletes_at(&disk, NOW_MS + 8 * DAY_MS));
+}
+
+/// Opens a new store with the messages 0 to 59, which are two days old.
+fn running() -> (Arc<MemDisk>, Arc<Clock>, Store) {
+    let disk = Arc::new(MemDisk::new());
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options()).unwrap();
+    append(&store, 0..60);
+    clock.advance(2 * DAY_MS);
+    (disk, clock, store)
+}
+
+#[test]
+fn a_step_of_the_clock_neither_ages_nor_renews_messages() {
+    let hour_ms = DAY_MS / 24;
+    let plans: [&[i64]; 5] = [
+        &[30 * DAY_MS],
+        &[3000 * DAY_MS],
+        &[hour_ms; 40],
+        &[30 * DAY_MS, -1000],
+        &[30 * DAY_MS, -30 * DAY_MS],
+    ];
+    for steps in plans {
+        let (_, clock, store) = running();
+        for step_ms in steps {
+            clock.set(clock.now_ms() + step_ms);
+            assert!(!deletes(&store), "{steps:?}");
+        }
+        clock.advance(DAY_MS - 1);
+        assert!(!deletes(&store), "{steps:?}");
+        clock.advance(1);
+        assert!(deletes(&store), "{steps:?}");
+    }
+}
+
+#[test]
+fn a_step_of_the_clock_is_no_age_after_a_restart_either() {
+    for is_closed in [true, false] {
+        let (disk, clock, store) = running();
+        clock.set(NOW_MS + 32 * DAY_MS);
+        if is_closed {
+            store.close().unwrap();
+        } else {
+            store.run(Task::Checkpoint).unwrap();
+        }
+        let deletes_on = |day| deletes_at(&Arc::new(disk.kill()), NOW_MS + day * DAY_MS);
+        assert_eq!([32, 33].map(deletes_on), [false, true]);
+        // The clock was corrected while the store was closed.
+        assert!(!deletes_on(2));
+    }
+}
+
+#[test]
+fn messages_after_a_step_of_the_clock_expire_on_time() {
+    let (_, clock, store) = running();
+    clock.set(NOW_MS + 32 * DAY_MS);
+    assert!(!deletes(&store));
+    append(&store, 60..120);
+    clock.advance(3 * DAY_MS);
+    store.clean(None).unwrap();
+    assert_eq!(store.segments().unwrap().len(), 1);
 }

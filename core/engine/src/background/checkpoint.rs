@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::background::{Next, Step};
+use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::checkpoint::{OffsetTable, RocketmqCheckpoint, encode_catalogue};
 use crate::consume_queue::IndexEntry;
@@ -287,15 +288,18 @@ struct Progress {
     indexed: Position,
     keys: Position,
     jump: Option<ClockJump>,
+    clock_step: Option<ClockStep>,
 }
 
 impl Progress {
     fn of(engine: &Engine) -> Self {
+        let times = engine.queues.times().saved();
         Self {
             start: engine.log.start(),
             indexed: engine.indexed(),
             keys: engine.keys.indexed(),
-            jump: engine.queues.times().jump,
+            jump: times.jump,
+            clock_step: times.clock_steps.0.last().copied(),
         }
     }
 }
@@ -312,7 +316,10 @@ fn are_entries_due(engine: &Engine, seconds: u64) -> bool {
 }
 
 fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool {
-    if now.start != written.start || now.jump != written.jump {
+    if now.start != written.start
+        || now.jump != written.jump
+        || now.clock_step != written.clock_step
+    {
         return true;
     }
     let growth = now.indexed.since(written.indexed).max(now.keys.since(written.keys));

@@ -2,6 +2,7 @@
 //! files or records.
 
 pub mod bytes;
+pub mod clock_steps;
 pub mod counters;
 pub mod crc;
 pub mod hash;

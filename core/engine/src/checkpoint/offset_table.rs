@@ -4,12 +4,16 @@
 use std::collections::BTreeMap;
 
 use crate::base::bytes;
+use crate::base::clock_steps::ClockStep;
 use crate::base::crc::checksum;
 use crate::base::offsets::{ClockJump, NextOffsets, Position, QueueOffset};
 use crate::consume_queue::{Bounds, TimeRun, Times, is_valid_queue};
 
 /// First bytes of the file; the last one is the version.
 const MAGIC: &[u8; 8] = b"SPANQUE\x01";
+
+/// Replaces it in a table that has steps of the clock.
+const MAGIC_WITH_STEPS: &[u8; 8] = b"SPANQUE\x02";
 
 /// The offsets of all queues after the records below `position` were applied. All of these records
 /// are durable.
@@ -53,7 +57,8 @@ impl OffsetTable {
     /// Encodes the table (`FORMAT.md`, section 9).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = MAGIC.to_vec();
+        let has_steps = !self.times.clock_steps.0.is_empty();
+        let mut out = if has_steps { MAGIC_WITH_STEPS } else { MAGIC }.to_vec();
         out.extend_from_slice(&self.position.get().to_be_bytes());
         let (begin, time) = self.last.map_or((u64::MAX, 0), |(begin, time)| (begin.get(), time));
         out.extend_from_slice(&begin.to_be_bytes());
@@ -87,6 +92,15 @@ impl OffsetTable {
             out.extend_from_slice(&run.low_ms.to_be_bytes());
             out.extend_from_slice(&run.high_ms.to_be_bytes());
         }
+        let steps = &self.times.clock_steps.0;
+        if !steps.is_empty() {
+            out.push(u8::try_from(steps.len()).expect("a few steps at most"));
+        }
+        for step in steps {
+            out.extend_from_slice(&step.position.get().to_be_bytes());
+            out.extend_from_slice(&step.time_ms.to_be_bytes());
+            out.extend_from_slice(&step.size_ms.to_be_bytes());
+        }
         if let Some(jump) = self.times.jump {
             out.extend_from_slice(&jump.position.get().to_be_bytes());
             out.extend_from_slice(&jump.time_ms.to_be_bytes());
@@ -100,7 +114,7 @@ impl OffsetTable {
         if bytes::array(stored, 0).map(u32::from_be_bytes)? != checksum(content) {
             return None;
         }
-        let rest = &mut content.strip_prefix(MAGIC)?;
+        let rest = &mut content.strip_prefix(MAGIC).or(content.strip_prefix(MAGIC_WITH_STEPS))?;
         let position = Position::new(number(rest)?);
         if position > Position::MAX_STORED {
             return None;
@@ -114,6 +128,12 @@ impl OffsetTable {
         let count = u32::from_be_bytes(array(rest)?);
         let runs = (0..count).map(|_| run(rest)).collect::<Option<_>>()?;
         let mut times = Times::new(position, high_ms, runs);
+        if content.starts_with(MAGIC_WITH_STEPS) {
+            let [count] = array(rest)?;
+            for _ in 0..count {
+                times.clock_steps.add(clock_step(rest)?);
+            }
+        }
         times.jump = jump(rest);
         let start = Position::new(number(rest).unwrap_or(0));
         Some(Self { position, start, last, queues, times })
@@ -135,6 +155,12 @@ fn run(from: &mut &[u8]) -> Option<TimeRun> {
     let low_ms = i64::from_be_bytes(array(from)?);
     let high_ms = i64::from_be_bytes(array(from)?);
     Some(TimeRun { start, end, low_ms, high_ms })
+}
+
+fn clock_step(from: &mut &[u8]) -> Option<ClockStep> {
+    let position = Position::new(number(from)?);
+    let time_ms = i64::from_be_bytes(array(from)?);
+    Some(ClockStep { position, time_ms, size_ms: number(from)? })
 }
 
 fn jump(from: &mut &[u8]) -> Option<ClockJump> {
@@ -174,6 +200,9 @@ mod tests {
         assert_eq!(OffsetTable::decode(&offset_table().encode()), Some(offset_table()));
         let mut jumped = offset_table();
         jumped.times.jump = Some(ClockJump { position: Position::new(9), time_ms: 5 });
+        assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped.clone()));
+        let step = ClockStep { position: Position::new(8), time_ms: 4, size_ms: 3 };
+        jumped.times.clock_steps.add(step);
         assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped));
         let none = OffsetTable::of_bounds(Position::ZERO, BTreeMap::new());
         assert_eq!(OffsetTable::decode(&none.encode()), Some(none));

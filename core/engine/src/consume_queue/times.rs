@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use crate::base::clock_steps::ClockSteps;
 use crate::base::offsets::{ClockJump, Position};
 
 /// Maximum number of runs. Beyond it, the two closest ones are merged.
@@ -39,6 +40,8 @@ pub struct Times {
     pub runs: Vec<TimeRun>,
     /// The last jump of the clock that cleaning has noticed.
     pub(crate) jump: Option<ClockJump>,
+    /// The steps of the clock that the monotonic clock has contradicted.
+    pub(crate) clock_steps: ClockSteps,
     /// Positions at which the latest store time increased, in log order, each with that time. A
     /// lookup by time searches between two of them.
     ///
@@ -59,13 +62,19 @@ impl Times {
     /// Restores saved store times.
     #[must_use]
     pub(crate) fn new(end: Position, high_ms: i64, runs: Vec<TimeRun>) -> Self {
-        Self { end, high_ms, runs, jump: None, steps: Vec::new(), min_distance: 0 }
+        let clock_steps = ClockSteps::default();
+        Self { end, high_ms, runs, jump: None, clock_steps, steps: Vec::new(), min_distance: 0 }
     }
 
     /// Returns a copy of the part that is saved.
     #[must_use]
     pub(crate) fn saved(&self) -> Self {
-        Self { jump: self.jump, ..Self::new(self.end, self.high_ms, self.runs.clone()) }
+        let clock_steps = self.clock_steps.clone();
+        Self {
+            jump: self.jump,
+            clock_steps,
+            ..Self::new(self.end, self.high_ms, self.runs.clone())
+        }
     }
 
     /// Adds records in log order: start, end and store time of each. Those below [`Times::end`] are
@@ -142,6 +151,7 @@ impl Times {
     /// Removes runs and steps below `start`, the start of the log.
     pub(crate) fn remove_before(&mut self, start: Position) {
         self.runs.retain(|run| run.end > start);
+        self.clock_steps.remove_before(start);
         self.steps.retain(|(position, _)| *position >= start);
     }
 

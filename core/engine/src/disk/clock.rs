@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::os::{local_hour, steady_ms, wall_ms};
+use super::os::{local_hour, steady_ms, uptime_ms, wall_ms};
 use crate::error::{Error, ErrorKind, Result};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -149,6 +149,23 @@ impl Clock {
         let advanced_ms = self.advanced_ms.load(Ordering::Relaxed);
         let source_ms = if self.is_manual() { advanced_ms } else { steady_ms() + 1 };
         source_ms.saturating_add(self.skipped_ms())
+    }
+
+    /// Returns the time of day without skipped time, and the time of day at which the machine has
+    /// started. The second one changes only if the clock is set.
+    pub(crate) fn now_and_boot_ms(&self) -> (i64, i64) {
+        if let Some(time) = &self.manual_ms {
+            let now_ms = time.load(Ordering::Relaxed);
+            return (now_ms, now_ms.saturating_sub(self.advanced_ms.load(Ordering::Relaxed)));
+        }
+        // A thread that is preempted between the two clocks would otherwise see a step.
+        loop {
+            let before_ms = uptime_ms();
+            let now_ms = wall_ms();
+            if uptime_ms() - before_ms <= 10 {
+                return (now_ms, now_ms - before_ms);
+            }
+        }
     }
 
     /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.

@@ -17,7 +17,7 @@ use rustix::process::{Resource, geteuid, getrlimit};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use super::fork::without_forks;
-use super::system::{COARSE_STEADY_CLOCK, fill_random};
+use super::system::{COARSE_STEADY_CLOCK, UPTIME_CLOCK, fill_random};
 
 /// The extended attribute that contains a directory's label.
 const LABEL: &CStr = c"user.spanlog";
@@ -202,6 +202,12 @@ pub fn coarse_steady_ms() -> i64 {
 /// Returns the milliseconds of the monotonic clock.
 pub fn steady_ms() -> i64 {
     let now = clock_gettime(ClockId::Monotonic);
+    now.tv_sec * 1000 + now.tv_nsec / 1_000_000
+}
+
+/// Like [`steady_ms`], but includes the time for which the machine was suspended.
+pub fn uptime_ms() -> i64 {
+    let now = clock_gettime(UPTIME_CLOCK);
     now.tv_sec * 1000 + now.tv_nsec / 1_000_000
 }
 

@@ -16,6 +16,9 @@ use rustix::time::ClockId;
 
 use crate::disk::Access;
 
+/// On macOS, it continues while the machine sleeps.
+pub const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
+
 pub const COARSE_STEADY_CLOCK: ClockId = ClockId::Monotonic;
 pub const OPEN_NO_ACCESS_TIME: c_int = 0;
 pub const OPEN_INERT: OFlags = OFlags::RDONLY;

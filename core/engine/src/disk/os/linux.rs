@@ -25,6 +25,9 @@ use rustix::time::ClockId;
 use super::fork::CloseOnFork;
 use crate::disk::Access;
 
+/// The monotonic clock that continues while the machine is suspended.
+pub const UPTIME_CLOCK: ClockId = ClockId::Boottime;
+
 /// The cheapest monotonic clock.
 pub const COARSE_STEADY_CLOCK: ClockId = ClockId::MonotonicCoarse;
 

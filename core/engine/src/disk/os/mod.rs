@@ -46,6 +46,6 @@ pub(crate) use fork::{ForkDelay, UnmapOnFork};
 pub(crate) use paths::UNNAMED_PREFIX;
 pub(crate) use resources::{check_room_for_thread, ok_unless_exhausted};
 
-pub(super) use calls::{coarse_steady_ms, local_hour, steady_ms, wall_ms};
+pub(super) use calls::{coarse_steady_ms, local_hour, steady_ms, uptime_ms, wall_ms};
 pub(super) use pages::{release_pages, unmap};
 pub(super) use system::{find_cached, populate, prefer_huge_pages, request_pages};

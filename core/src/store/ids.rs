@@ -23,9 +23,6 @@ use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC};
 use crate::store::deleted_ids::DeletedIds;
 use crate::store::id_records::{Entry, Key, Written, id_of, is_deleted, key, read_ids};
 
-/// Number of ids that a store with a key index keeps in memory. They take about 40 MB.
-const MAX_RECENT: usize = if cfg!(test) { 100 } else { 250_000 };
-
 /// The ids of an open store. Thread-safe.
 #[derive(Debug)]
 pub struct Ids {
@@ -125,6 +122,8 @@ fn joined(receipts: impl Iterator<Item = Receipt>) -> Receipt {
 #[derive(Debug)]
 struct Window {
     len_ms: u64,
+    /// See [`Limits::recent_ids`](spanlog_engine::disk::Limits::recent_ids).
+    max_recent: usize,
     /// The time of day minus the steady time, when the window was loaded.
     epoch_ms: i64,
     /// The version of the store's losses. A lost message may be stored again.
@@ -150,6 +149,7 @@ impl Window {
         let mut window = Self {
             epoch_ms: now_ms.saturating_sub(engine.clock.steady_ms()),
             len_ms: millis(engine.policy().id_window),
+            max_recent: engine.disk.limits().recent_ids,
             losses: engine.losses.version(),
             recent: BTreeMap::new(),
             order: VecDeque::new(),
@@ -226,7 +226,7 @@ impl Window {
                     if entry.record.receipt.store_ms <= start_ms {
                         self.earlier.start = self.earlier.start.max(position);
                     }
-                } else if engine.options.key_index && self.order.len() > MAX_RECENT {
+                } else if engine.options.key_index && self.order.len() > self.max_recent {
                     self.earlier.end = self.earlier.end.max(entry.record.receipt.end);
                     self.earlier_ms = self.earlier_ms.max(entry.time_ms);
                 } else {

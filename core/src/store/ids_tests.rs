@@ -7,7 +7,7 @@ use std::time::Duration;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
 use spanlog_engine::error::ErrorKind;
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;
@@ -25,6 +25,11 @@ struct Machine {
     clock: Arc<Clock>,
     options: Options,
     store: Store,
+}
+
+/// Returns a disk whose stores leave most ids to the key index.
+fn new_disk() -> MemDisk {
+    MemDisk::with_limits(Limits { recent_ids: 100, ..Limits::DEFAULT })
 }
 
 impl Machine {
@@ -61,7 +66,7 @@ impl Machine {
 fn machines() -> [Machine; 2] {
     let options = Options::new().segment_size(4096).queue_file_size(400).background(false);
     [true, false].map(|has_index| {
-        Machine::boot(MemDisk::new(), 1_700_000_000_000, options.clone().key_index(has_index))
+        Machine::boot(new_disk(), 1_700_000_000_000, options.clone().key_index(has_index))
     })
 }
 
@@ -278,7 +283,7 @@ fn an_expired_job_becomes_a_dead_letter_without_a_time_to_live() {
 fn deleting_a_topic_frees_the_id_of_a_delayed_message_that_was_delivered() {
     for key_index in [true, false] {
         let options = Options::new().segment_size(1 << 20).background(false).key_index(key_index);
-        let machine = Machine::boot(MemDisk::new(), 1_800_000_000_000, options);
+        let machine = Machine::boot(new_disk(), 1_800_000_000_000, options);
         let delayed = job("reminder").delay(MINUTE);
         machine.store.append(&delayed).unwrap();
         machine.wait(2);

@@ -1,10 +1,11 @@
 //! Ids and times to live, and producers that send a message again with its id.
 
+use std::time::Duration;
+
 use spanlog::Message;
 
 use super::Guarantee::Survival;
-use super::faults::Fault;
-use super::guarantees::{Checked, ensure};
+use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, Model, Sent, State};
 use super::world::World;
 
@@ -39,9 +40,6 @@ pub fn repeat(world: &mut World) -> Checked {
     let numbers = messages.filter(|(_, sent)| may_repeat(world, sent)).map(|(number, _)| number);
     let numbers: Vec<_> = numbers.collect();
     let Some(number) = world.rng.choice(numbers) else { return Ok(()) };
-    if may_be_unreadable(world)? && world.model.messages[number].state() != State::Absent {
-        return Ok(());
-    }
     let sent = world.model.messages[number].clone();
     world.note(format!("  message {number}, which is {:?}", sent.state()));
     if sent.state() == State::Absent {
@@ -50,10 +48,20 @@ pub fn repeat(world: &mut World) -> Checked {
     let id = number.to_string();
     let properties = [("UNIQ_KEY", id.as_str())];
     let message = message(&world.model, &sent, &properties);
+    let excuse = why_unknown(world, &sent)?;
+    // Even a call that fails may store a second copy then.
+    world.model.messages[number].is_abandoned |= excuse.is_some();
     if sent.kind == Kind::Prepared {
-        return Ok(world.any_store().prepare(&message).map(drop)?);
+        world.any_store().prepare(&message)?;
+        let open = world.owner().transactions(Duration::ZERO, usize::MAX)?;
+        let count = open.iter().filter(|parked| parked.id == id).count();
+        let is_stored_again = count > usize::from(sent.state() == State::Parked);
+        return check_duplicate(world, number, is_stored_again, excuse);
     }
     let receipt = world.any_store().append_durable(&message)?;
+    if sent.state() != State::Absent {
+        check_duplicate(world, number, !receipt.is_duplicate, excuse)?;
+    }
     world.model.durable = world.model.durable.max(receipt.end.get());
     world.check_guarantees()?;
     if sent.kind == Kind::Plain && receipt.position.get() >= world.model.start {
@@ -64,21 +72,37 @@ pub fn repeat(world: &mut World) -> Checked {
     Ok(())
 }
 
-/// Returns true if a deletion may be unable to save the ids of its segment.
-pub fn may_be_unsaved(world: &World) -> bool {
-    let faults = Fault::FailingCall..=Fault::ReadOnlyDisk;
-    let mut faults = world.past_faults.range(faults);
-    faults.any(|fault| fault.fails_calls())
+/// Checks that a message was not stored again, unless a known fault explains that.
+fn check_duplicate(
+    world: &mut World,
+    number: usize,
+    is_stored_again: bool,
+    excuse: Option<&'static str>,
+) -> Checked {
+    if is_stored_again && let Some(name) = excuse {
+        return Err(Stop::KnownFault(name));
+    }
+    ensure!(Survival, !is_stored_again, "message {number} is stored again");
+    world.model.messages[number].is_abandoned = false;
+    Ok(())
 }
 
-/// Returns true if ids may be unknown because their directory is offline and cannot be read.
-fn may_be_unreadable(world: &World) -> Checked<bool> {
-    let faults = [Fault::FailingCall, Fault::FailingDisk, Fault::UnmountedDisk];
-    if !faults.iter().any(|fault| world.past_faults.contains(fault)) {
-        return Ok(false);
+/// Returns the known fault for which the store may not find the id of a stored message.
+fn why_unknown(world: &World, sent: &Sent) -> Checked<Option<&'static str>> {
+    if sent.state() == State::Absent {
+        return Ok(None);
+    }
+    let is_deleted = sent.place(0).is_some() && sent.place(world.model.start).is_none();
+    if is_deleted && world.may_lack_ids {
+        return Ok(Some("deletion-under-faults-forgets-ids"));
+    }
+    if !world.may_fail() {
+        return Ok(None);
     }
     let is_offline = world.owner().disks()?.iter().any(|disk| disk.offline.is_some());
-    Ok(is_offline || world.has(Fault::FailingDisk) || world.has(Fault::UnmountedDisk))
+    // The call itself may take a directory offline.
+    let may_go_offline = world.faults.iter().any(|fault| fault.fails_calls());
+    Ok((is_offline || may_go_offline).then_some("offline-disk-hides-ids"))
 }
 
 /// Returns true if the store must know the id of a message, or has never stored it.
@@ -90,8 +114,7 @@ fn may_repeat(world: &World, sent: &Sent) -> bool {
     let is_recent = has_true_time && age_ms < world.options.id_window.as_millis() * 9 / 10;
     let is_certain = match sent.state() {
         State::Absent => sent.kind == Kind::Plain && sent.attempts == 0 && !sent.may_expire,
-        State::Stored(place) if place.position < world.model.start && world.may_lack_ids => false,
         state => sent.allowed == [state],
     };
-    is_recent && is_certain && !world.model.has_lost_records
+    is_recent && is_certain && !sent.is_abandoned && !sent.has_met_loss
 }

@@ -9,7 +9,7 @@ use spanlog::embedding::Task;
 
 use super::Guarantee::{Health, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, JOBS, Kind, State};
+use super::model::{Ack, JOBS, Kind, Sent, State};
 use super::world::{HOUR_MS, World};
 use super::{health, jobs, maintenance, operations, space};
 
@@ -110,7 +110,9 @@ fn check_jobs(world: &mut World) -> Checked {
     ensure!(Liveness, lag == 0, "{lag} jobs are never delivered");
     let start = world.model.start;
     let mut jobs = world.model.of_topic(JOBS).filter(|job| job.place(start).is_some());
-    let skipped = jobs.find(|job| job.ack == Ack::No && !job.is_abandoned).map(|job| job.state());
+    let is_skipped =
+        |job: &&mut Sent| job.ack == Ack::No && !job.is_abandoned && !job.may_lack_letter;
+    let skipped = jobs.find(is_skipped).map(|job| job.state());
     ensure!(super::Guarantee::Jobs, skipped.is_none(), "the job {skipped:?} was skipped");
     Ok(())
 }

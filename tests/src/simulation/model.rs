@@ -105,6 +105,10 @@ pub struct Sent {
     pub may_expire: bool,
     /// True if it was parked in a log of which a part was destroyed, so its state is unknown.
     pub is_abandoned: bool,
+    /// True if its record, or the record of the journal with its id, may have been destroyed.
+    pub has_met_loss: bool,
+    /// True once it had used its attempts in a store that lacked the space for a dead letter.
+    pub may_lack_letter: bool,
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.
     pub attempts: u32,
@@ -240,6 +244,8 @@ impl Model {
             was_due: false,
             may_expire: false,
             is_abandoned: false,
+            has_met_loss: false,
+            may_lack_letter: false,
             ack: Ack::No,
             attempts: 0,
             lease: None,
@@ -377,6 +383,7 @@ impl Model {
             if message.place(0).is_some_and(is_lost) {
                 message.allow(State::Absent);
                 message.may_expire = true;
+                message.has_met_loss = true;
             }
         }
     }

@@ -505,6 +505,9 @@ fn random_limits(rng: &mut Rng) -> Limits {
         limits.unlisted_queues = rng.usize(..4);
     }
     if rng.bool() {
+        limits.recent_ids = rng.usize(..10);
+    }
+    if rng.bool() {
         limits.step_bytes = rng.u64(1..10_000);
     }
     limits

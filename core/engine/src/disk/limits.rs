@@ -12,6 +12,8 @@ pub struct Limits {
     pub flushed_queues: usize,
     /// If a topic has more queues, it lists those that have grown for waiters and cursors.
     pub unlisted_queues: usize,
+    /// Number of ids that a store with a key index keeps in memory.
+    pub recent_ids: usize,
     /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
     pub step_bytes: u64,
 }
@@ -26,6 +28,8 @@ impl Limits {
         flushed_queues: 64,
         // Visiting all of them is cheaper than the list.
         unlisted_queues: 16,
+        // They take about 40 MB.
+        recent_ids: 250_000,
         step_bytes: 8 << 20,
     };
 }

@@ -441,6 +441,7 @@ impl FaultDisk {
             barrier.wait();
         }
         let Some(failure) = due else { return Ok(()) };
+        log::debug!("{operation:?} fails: {}", path.display());
         if let Some(code) = failure.raw_os_error() {
             return Err(Error::io(
                 "run an operation (injected fault)",
@@ -658,8 +659,12 @@ impl File for FaultFile {
     }
 
     /// An injected fault leaves the first half of the bytes written, like a disk that becomes full.
+    /// A failing disk accepts none.
     fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()> {
         if let Err(error) = self.enter(Operation::WriteAt) {
+            if self.disk.plan().conditions.is_failing(&self.path) {
+                return Err(error);
+            }
             let is_killed = self.disk.is_killed();
             // The kernel notices that a process was killed only between two pages.
             let middle = at + bytes.len() as u64 / 2;

@@ -19,7 +19,7 @@ use spanlog_engine::disk::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
-use spanlog_engine::log::{Poison, rewrite};
+use spanlog_engine::log::{Poison, may_hide_failed_flush, rewrite};
 use spanlog_engine::options::millis;
 use spanlog_engine::options::{OptionScope, Setting, Table};
 use spanlog_engine::read::retry_reading;
@@ -394,10 +394,11 @@ impl RecordQueue {
         let ring = &self.ring;
         let meta = self.meta.lock();
         let tail = ring.number_of(end.position);
-        if meta.poisoned {
-            let numbers = ring.number_of(durable.position)..=tail;
-            let changed: Vec<_> = numbers.filter_map(|number| ring.get(number)).collect();
-            rewrite(&changed, durable.position..end.position)?;
+        let numbers = ring.number_of(durable.position)..=tail;
+        let changed: Vec<_> = numbers.filter_map(|number| ring.get(number)).collect();
+        let unflushed = durable.position..end.position;
+        if meta.poisoned || may_hide_failed_flush(&changed, unflushed.clone()) {
+            rewrite(&changed, unflushed)?;
         }
         if !meta.clean || durable < end {
             ring.remove_from(tail + 1)?;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use spanlog_tests::queue_world::simulate_queue;
-use spanlog_tests::simulation::{Run, Summary, Violation, simulate};
+use spanlog_tests::simulation::{Run, Summary, TRACE, Violation, simulate};
 
 const USAGE: &str = "usage: cargo xtask simulate [--first SEED] [--seeds N | --minutes M]";
 
@@ -59,15 +59,34 @@ fn simulate_both(seed: u64) -> Run {
     if run.violation.is_none()
         && let Err(report) = simulate_queue(seed, None)
     {
-        run.trace = report.lines().map(str::to_owned).collect();
-        let text = run.trace.remove(0);
+        log::info!(target: TRACE, "record queue, {report}");
+        let text = report.lines().next().unwrap_or_default().to_owned();
         run.violation = Some(Violation { subject: "record queue".into(), text });
     }
     run
 }
 
+/// Prints the steps as they happen, with the messages that the store logs in between.
 fn print_trace(seed: u64) -> Run {
-    let run = simulate_both(seed);
-    println!("{}", run.trace.join("\n"));
-    run
+    log::set_logger(&Printer).expect("only one seed is traced");
+    log::set_max_level(log::LevelFilter::Debug);
+    simulate_both(seed)
+}
+
+struct Printer;
+
+impl log::Log for Printer {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if record.target() == TRACE {
+            println!("{}", record.args());
+        } else {
+            println!("      {}: {}", record.level(), record.args());
+        }
+    }
+
+    fn flush(&self) {}
 }

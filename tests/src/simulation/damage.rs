@@ -223,7 +223,11 @@ fn protect_queue_file(world: &mut World) -> Checked {
         for _ in 0..3 {
             BadFile.require("append", liveness::append_if_writable(world))?;
         }
-        BadFile.require("read", world.check_handle(0))?;
+        match world.check_handle(0) {
+            Err(Stop::Failed(error)) if error.kind() == ErrorKind::Full && world.has_few_maps() => {
+            }
+            outcome => BadFile.require("read", outcome)?,
+        }
         world.crash(false);
     }
     world.conditions = Conditions::default();

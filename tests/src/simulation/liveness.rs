@@ -10,8 +10,9 @@ use spanlog::embedding::Task;
 use super::Guarantee::{Health, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, Kind, Sent, State};
+use super::view::read_state;
 use super::world::{HOUR_MS, World};
-use super::{health, jobs, maintenance, operations, space};
+use super::{Fault, health, jobs, maintenance, operations, space};
 
 /// Ends the faults, and checks that a durable append succeeds.
 pub fn check_appends_resume(world: &mut World) -> Checked {
@@ -66,6 +67,12 @@ pub fn check_recovery(world: &mut World) -> Checked {
     // Appends continue after a failed flush of a consume queue, but cleaning does not.
     if world.owner().inspect()?.poisoned.is_some() {
         ensure!(Liveness, world.may_fail(), "no fault explains why the store is poisoned");
+        world.close()?;
+        world.open()?;
+    }
+    if let Err(error) = read_state(world.owner()) {
+        ensure!(Liveness, world.past_faults.contains(&Fault::BadSector), "no state: {error:?}");
+        world.excuse("unreadable-journal-needs-reopening");
         world.close()?;
         world.open()?;
     }

@@ -14,6 +14,7 @@ use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, ensure};
 use super::maintenance::{BACKUP_ROOT, back_up, verify};
 use super::model::{JOBS, State};
+use super::overlap::Other;
 use super::view::{LIMITS, View};
 use super::world::{World, describe};
 use super::{operations, overlap};
@@ -112,10 +113,9 @@ fn restore(world: &mut World) -> Checked {
         world.spawn(world.options.clone())?;
     }
     let store = world.owner().clone();
-    let is_busy = world.rng.bool();
-    let mut other = |world: &mut World| if is_busy { append_and_run(world) } else { Ok(()) };
+    let other: Option<Other<'_>> = if world.rng.bool() { Some(&mut append_and_run) } else { None };
     let work = || store.restore(BACKUP_ROOT);
-    let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), &mut other, work)??;
+    let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
     // The caller checks that every message is back.
     if !restored.missing.is_empty() && world.model.has_unused_offsets() {
         world.excuse("restore-misses-unused-offsets");

@@ -11,6 +11,7 @@ use spanlog::{Error, ErrorKind, Options, Store};
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, State};
+use super::overlap::Other;
 use super::policy::giving;
 use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
@@ -169,11 +170,12 @@ pub fn back_up_while_busy(world: &mut World) -> Checked {
     }
     let before = read_files(world)?;
     let mut states = vec![before.state.clone()];
-    update_backup(world, &mut |world| {
+    let mut other = |world: &mut World| {
         overlap::any_operation(world)?;
         states.push(read_files(world)?.state);
         Ok(())
-    })?;
+    };
+    update_backup(world, Some(&mut other))?;
     let copied = read_backup(world)?;
     let after = read_files(world)?;
     for (number, state) in before.messages.iter().enumerate() {
@@ -189,7 +191,7 @@ pub fn back_up_while_busy(world: &mut World) -> Checked {
 
 /// Creates or updates the backup, and compares it with the store.
 pub fn back_up(world: &mut World) -> Checked {
-    update_backup(world, &mut |_| Ok(()))?;
+    update_backup(world, None)?;
     check_copy(world, &read_files(world)?, &read_backup(world)?)?;
     let backup = world.backup.as_mut().expect("a backup was made");
     let queues = 0..world.model.queues.len();
@@ -199,7 +201,7 @@ pub fn back_up(world: &mut World) -> Checked {
 }
 
 /// Copies the store in a process that reads it. `other` runs in between.
-fn update_backup(world: &mut World, other: &mut dyn FnMut(&mut World) -> Checked) -> Checked {
+fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
@@ -315,7 +317,7 @@ pub fn verify(disk: &FaultDisk, root: &Path, options: Option<&Options>) -> Check
 
 /// Checks that no fault of a running store has damaged its files.
 pub fn verify_while_open(world: &mut World) -> Checked {
-    verify_beside(world, &mut |_| Ok(()))
+    verify_beside(world, None)
 }
 
 /// Likewise, in half of the cases while other operations run.
@@ -323,10 +325,10 @@ pub fn verify_while_busy(world: &mut World) -> Checked {
     if world.rng.bool() {
         return verify_while_open(world);
     }
-    verify_beside(world, &mut overlap::any_operation)
+    verify_beside(world, Some(&mut overlap::any_operation))
 }
 
-fn verify_beside(world: &mut World, other: &mut dyn FnMut(&mut World) -> Checked) -> Checked {
+fn verify_beside(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let disk = world.new_disk();
     let root = world.root.clone();
     let options = world.options.clone();

@@ -48,7 +48,7 @@ pub use guarantees::Guarantee;
 pub use operations::Operation;
 pub use run::{Run, Violation, simulate};
 pub use summary::Summary;
-pub use world::describe;
+pub use world::{TRACE, describe};
 
 /// Declares an enum without fields, and the list `ALL` of its variants.
 macro_rules! listed {

@@ -17,14 +17,18 @@ use crate::scheduler::before_each_call;
 /// The most operations that interrupt one other.
 const MAX_INTERRUPTIONS: u32 = 6;
 
-/// Runs `work`, and `other` before some of its calls for files below `dir`. Requires: `work` holds
-/// no lock of the store's owner during these calls.
+/// What happens in the middle of a long operation.
+pub type Other<'a> = &'a mut dyn FnMut(&mut World) -> Checked;
+
+/// Runs `work`, and `other`, if given, before some of its calls for files below `dir`. Requires:
+/// `work` holds no lock of the store's owner during these calls.
 pub fn interrupting<T: Send>(
     world: &mut World,
     dir: &Path,
-    other: &mut dyn FnMut(&mut World) -> Checked,
+    other: Option<Other<'_>>,
     work: impl FnOnce() -> T + Send,
 ) -> Checked<T> {
+    let Some(other) = other else { return Ok(work()) };
     let mut rng = world.rng.fork();
     let period = 1 << rng.u32(2..8);
     let dir = PathBuf::from(dir);
@@ -44,11 +48,8 @@ pub fn interrupting<T: Send>(
         let mut checked = Ok(());
         for path in stopped {
             if checked.is_ok() {
-                let noted = world.trace.len();
+                world.note(format!("  before a call for {}:", path.display()));
                 checked = other(world);
-                if world.trace.len() > noted {
-                    world.trace.insert(noted, format!("  before a call for {}:", path.display()));
-                }
             }
             resume.send(()).expect("the thread waits");
         }

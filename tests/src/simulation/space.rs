@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use spanlog::config::Thresholds;
 use spanlog::disk::Disk;
+use spanlog::embedding::{Next, Task};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
@@ -140,7 +141,7 @@ fn delete_everything(world: &mut World) -> Checked {
     for _ in 0..2 {
         let end = store.watermarks()?.appended.get().next_multiple_of(world.options.segment_size);
         while store.append(&Message::new(FILLER, 0, &[0; 3000]))?.position.get() < end {}
-        store.wait_indexed()?;
+        while store.run(Task::Index)? == Next::Again {}
         store.trim(store.watermarks()?.appended)?;
     }
     Ok(())

@@ -24,6 +24,9 @@ use super::{Coverage, Fault, Operation};
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
 use crate::scheduler::Scheduler;
 
+/// The target with which the lines of a trace are logged.
+pub const TRACE: &str = "simulation";
+
 /// Capacity of a disk that never becomes full.
 pub const UNLIMITED_BYTES: u64 = 1 << 40;
 
@@ -174,7 +177,9 @@ impl World {
 
     /// Adds a line to the trace.
     pub fn note(&mut self, what: impl Into<String>) {
-        self.trace.push(what.into());
+        let line = what.into();
+        log::info!(target: TRACE, "{line}");
+        self.trace.push(line);
     }
 
     /// Returns the mount points.

@@ -49,6 +49,8 @@ impl Log {
             && let Err(error) = self.save_watermarks(false)
         {
             log::warn!("cannot record the failed flush in the saved watermarks: {error}");
+            // The next flush tries again, at the latest when the store is closed.
+            self.saved.lock().poisoned = false;
         }
     }
 

@@ -92,7 +92,9 @@ impl Engine {
         let is_indexed = |&(position, hash): &(Position, u32)| {
             self.keys.contains(hash, position).unwrap_or(false)
         };
+        // The key index may also have entries for messages of deleted topics, which do not return.
         let has_keys = changes.iter().all(|change| !change.is_changed)
+            && self.queues.deletions().is_empty()
             && restored.keys.iter().flatten().all(is_indexed);
         let last = restored.draft.last;
         let segment = restored.draft.finish()?;

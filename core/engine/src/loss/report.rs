@@ -78,6 +78,8 @@ impl Engine {
         let path = offline.first().filter(|_| is_certain).map(|only| &only.path);
         let end = self.log.appended().max(self.log.saved.lock().flushed);
         let gaps = without(&snapshot.gaps_in(self.log.start()..end), lost);
+        // A read-only store does not continue after an abandoned range without a later segment.
+        let gaps = without(&gaps, &self.directories.registry().lost_positions());
         ranges.extend(gaps.into_iter().map(|gap| (path.cloned(), gap)));
         ranges.sort_by_key(|(_, range)| range.start);
         ranges

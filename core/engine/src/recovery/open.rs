@@ -24,7 +24,9 @@ use crate::key_index::KeyIndex;
 use crate::layout::{
     ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
 };
-use crate::log::{Log, Scan, Stuck, WritePath, salvage, truncate_where_possible};
+use crate::log::{
+    Log, Scan, Stuck, WritePath, may_hide_failed_flush, salvage, truncate_where_possible,
+};
 use crate::losses::Losses;
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
@@ -310,7 +312,7 @@ impl Survey {
         };
         // After a crash, records of the earlier process may not be durable: flush them again.
         let flushed = if is_whole { report.end } else { self.flushed().max(start) };
-        let suspect_tail = !self.options.read_only && self.has_untrusted_pages();
+        let suspect_tail = !self.options.read_only && self.has_untrusted_pages(flushed..report.end);
         Log::new(Arc::clone(&self.directories), self.snapshot.clone(), report.end, path)
             .with_start(start)
             .with_flushed(flushed)
@@ -318,15 +320,16 @@ impl Survey {
             .with_lost_gaps(report.offline.is_empty())
     }
 
-    /// Returns true if unflushed pages may look written and not be durable: a flush of their file
-    /// failed, and no copy has replaced the file.
-    fn has_untrusted_pages(&self) -> bool {
+    /// Returns true if pages of `unflushed` may look written and not be durable: a flush of their
+    /// file may have failed, and no copy has replaced the file.
+    fn has_untrusted_pages(&self, unflushed: Range<Position>) -> bool {
         let segments = self.snapshot.segments();
-        self.watermarks.as_ref().is_some_and(|saved| {
+        let is_recorded = self.watermarks.as_ref().is_some_and(|saved| {
             let is_failed =
                 |segment: &Arc<Segment>| saved.has_failed(segment.directory(), segment.base());
             saved.poisoned || segments.iter().any(is_failed)
-        })
+        });
+        is_recorded || may_hide_failed_flush(segments, unflushed)
     }
 
     /// Opens the files of the watermarks and of the offset floors. A read-only store has none. If

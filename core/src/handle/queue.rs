@@ -231,6 +231,7 @@ impl Queue {
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed. Close and reopen the queue.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
+    /// * Any error of [`Queue::flush`]: the last flush failed, and repeating it failed too.
     ///
     /// ```
     /// # use spanlog::*;
@@ -388,9 +389,10 @@ impl Queue {
     /// Makes all records pushed and all acknowledgements made before the call durable.
     ///
     /// # Errors
-    /// * [`ErrorKind::Io`], [`ErrorKind::Full`]: the flush failed. Pushes and flushes then fail
-    ///   with [`ErrorKind::Poisoned`] until the queue is reopened, unless the process only lacked a
-    ///   resource such as a file descriptor.
+    /// * [`ErrorKind::Io`], [`ErrorKind::Full`]: the flush failed. If written bytes may be lost,
+    ///   pushes and flushes then fail with [`ErrorKind::Poisoned`] until the queue is reopened.
+    ///   Otherwise each push first repeats the flush, until that succeeds.
+    /// * [`ErrorKind::Offline`]: a disk is not mounted. Each push first repeats the flush.
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn flush(&self) -> Result<()> {

@@ -1,6 +1,9 @@
 //! Flushing: `flushed` follows `appended`. Each flush reads the end of the queue, makes the
 //! segments durable up to there, and then publishes that position. The meta page is flushed
 //! separately.
+//!
+//! A failure that may have lost written bytes poisons the queue. After any other one the flush can
+//! be repeated, and each push does so first: see [`RecordQueue::repeat_failed_flush`].
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -57,11 +60,43 @@ impl RecordQueue {
         self.check_writable()?;
         let end = self.end_boundary().position;
         self.poison.check()?;
-        self.sync_meta_if_needed()?;
-        self.wait_flushed(end)?;
+        let outcome = self.persist_before(end);
+        self.has_failed_flush.store(outcome.is_err(), Ordering::Relaxed);
+        outcome
+    }
+
+    fn persist_before(&self, end: Position) -> Result<()> {
+        // The records are flushed even if the meta page fails, because their disks may be healthy.
+        let saved = self.sync_meta_if_needed();
+        let flushed = self.wait_flushed(end);
+        saved?;
+        flushed?;
         // If this fails, the older page is still correct: recovery continues reading from its
         // position.
         self.write_meta(&mut self.meta.lock(), false)
+    }
+
+    /// Flushes the queue if its last flush has failed. Each push begins with this, so a queue
+    /// accepts no records that it cannot make durable, and resumes as soon as it can. Requires: no
+    /// lock is held.
+    ///
+    /// # Errors
+    /// Same as [`RecordQueue::persist`].
+    #[inline]
+    pub fn repeat_failed_flush(&self) -> Result<()> {
+        if self.has_failed_flush.load(Ordering::Relaxed) { self.repeat_flush() } else { Ok(()) }
+    }
+
+    #[cold]
+    fn repeat_flush(&self) -> Result<()> {
+        self.poison.check()?;
+        self.check_open()?;
+        self.persist().map_err(|error| error.with_advice("pushes fail until a flush succeeds"))
+    }
+
+    /// Records a failure of one part of a flush. Only a whole flush can revoke that.
+    fn note_failed_flush(&self) {
+        self.has_failed_flush.store(true, Ordering::Relaxed);
     }
 
     /// Blocks until all records before `position` are durable. If no other thread is flushing, this
@@ -89,11 +124,12 @@ impl RecordQueue {
         self.throttle.begin_flush(boundary.position.since(from));
         let outcome = self.flush_locked(from, boundary);
         self.throttle.end_flush(self.appended.load().since(self.first_unflushed()));
-        if let Err(error) = &outcome
-            && !is_out_of_resources(error)
-            && error.kind() != ErrorKind::Offline
-        {
-            self.fail(&format!("flush failed: {error}"));
+        if let Err(error) = &outcome {
+            if is_out_of_resources(error) || error.kind() == ErrorKind::Offline {
+                self.note_failed_flush();
+            } else {
+                self.fail(&format!("flush failed: {error}"));
+            }
         }
         outcome
     }
@@ -201,7 +237,9 @@ impl RecordQueue {
         let is_throttled = self.live.has_interval() && self.throttle.is_active();
         if is_due || is_throttled || end.saturating_sub(self.flushed_boundary().number) >= records {
             match self.live.durability() {
-                QueueDurability::None => self.sync_meta_if_needed()?,
+                QueueDurability::None => {
+                    self.sync_meta_if_needed().inspect_err(|_| self.note_failed_flush())?;
+                }
                 _ => self.persist()?,
             }
             self.schedule_flush(now_ms);

@@ -246,6 +246,7 @@ impl RecordQueue {
             seed: frame_seed(identity),
             directories,
             poison: Poison::default(),
+            has_failed_flush: false.into(),
             appended: Watermark::default(),
             flushed: Watermark::default(),
             gauge: WriteGauge::default(),

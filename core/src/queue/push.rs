@@ -42,6 +42,8 @@ impl RecordQueue {
         self.check_writable()?;
         let Some(first) = bodies.first() else { return Ok(self.appended.load()) };
         self.check_lengths(bodies)?;
+        // Not in `try_push`: waiting for readers or dropping records does not help a flush.
+        self.repeat_failed_flush()?;
         let first_checksum = checksum(first);
         let (start, pushed) = match self.try_push(bodies, first_checksum) {
             Err(error) if error.kind() == ErrorKind::Full => {

@@ -44,8 +44,10 @@ pub struct RecordQueue {
     pub directories: Arc<Directories>,
     /// When the directories were last checked.
     pub probed_ms: AtomicI64,
-    /// Set after a failed flush.
+    /// Set after a failed flush that must not be repeated.
     pub poison: Poison,
+    /// True from a failed flush until the next successful one.
+    pub has_failed_flush: AtomicBool,
     /// Records before this position are written and can be read.
     pub appended: Watermark,
     /// Records before this position are durable.

@@ -23,6 +23,7 @@ mod offsets;
 mod parked;
 mod policy;
 mod queue_corruption;
+mod queue_disks;
 mod queue_simulation;
 mod races;
 mod recovery;

@@ -1,6 +1,7 @@
 //! The simulated world of a record queue: an in-memory disk with planned faults, a queue, and the
 //! model of its expected contents. A seed determines everything that happens.
 
+mod faults;
 mod steps;
 
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use spanlog::config::{OnFull, Placement, QueueDurability};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::{Error, Position, Queue, QueueBatch, QueueOptions, QueueReader};
 
-use crate::fault_disk::{FaultDisk, SilentFault};
+use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
 use crate::simulation::describe;
 
 /// The result of a check; the error describes the difference.
@@ -30,6 +31,8 @@ use ensure;
 
 const ROOT: &str = "/queue";
 const NO_WAIT: Duration = Duration::ZERO;
+const UNLIMITED_BYTES: u64 = 1 << 40;
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A record that was pushed.
 #[derive(Clone, Debug)]
@@ -69,7 +72,13 @@ pub struct QueueWorld {
     durable: usize,
     readers: [Progress; 2],
     held: Vec<(QueueBatch, Vec<Vec<u8>>)>,
+    /// True if calls of the disk may have failed since the queue was opened.
     faulted: bool,
+    /// The mount points. Either all directories have their own disks, or none has.
+    mounts: Vec<PathBuf>,
+    conditions: Conditions,
+    /// The end of the queue at the last flush that was requested or due, even if that failed.
+    due: Position,
     silent_fault: Option<SilentFault>,
     trace: Vec<String>,
 }
@@ -106,6 +115,14 @@ impl QueueWorld {
         let mem = Arc::new(MemDisk::new());
         let dirs: Vec<_> = (0..rng.usize(1..=3)).map(|n| format!("/d{n}").into()).collect();
         let options = options(&mut rng, &dirs);
+        let mut mounts = vec![PathBuf::from("/")];
+        if rng.bool() {
+            mounts = dirs.clone();
+            mounts.push(ROOT.into());
+        }
+        for mount in &mounts {
+            mem.set_capacity(mount, UNLIMITED_BYTES);
+        }
         let disk = wrap_disk(&mem, silent_fault);
         disk.set_sparse(rng.u8(..) < 25);
         Self {
@@ -122,6 +139,9 @@ impl QueueWorld {
             readers: [Progress::default(); 2],
             held: Vec::new(),
             faulted: false,
+            mounts,
+            conditions: Conditions::default(),
+            due: Position::ZERO,
             silent_fault,
             trace: Vec::new(),
         }
@@ -167,7 +187,7 @@ impl QueueWorld {
         let queue = self.queue.take().expect("the queue is open");
         let outcome = queue.close();
         self.note(format!("close: {}", describe(&outcome)));
-        self.disk.heal();
+        self.end_faults();
         if let Err(error) = outcome {
             ensure!(self.note_faults(), "close: {error}");
             self.queue = Some(queue);
@@ -200,7 +220,7 @@ impl QueueWorld {
     fn crash(&mut self, power: bool) {
         self.note(if power { "power failure" } else { "kill" });
         self.note_faults();
-        self.disk.heal();
+        self.end_faults();
         let queue = self.queue.take();
         if let Some(queue) = &queue {
             let flushed = queue.stat().unwrap().flushed;
@@ -234,6 +254,7 @@ impl QueueWorld {
         self.queue = Some(queue);
         self.check_recovered(power)?;
         self.faulted = false;
+        self.due = Position::ZERO;
         Ok(())
     }
 
@@ -305,6 +326,8 @@ impl QueueWorld {
         let capacity = self.options.capacity / self.options.segment_size;
         ensure!(count <= capacity, "{count} segment files, the capacity is {capacity}");
         ensure!(stat.start <= stat.end && stat.flushed <= stat.end.max(stat.start), "{stat:?}");
+        let below = self.disk.below_mount_point();
+        ensure!(below.is_none(), "a file was created below an empty mount point: {below:?}");
         Ok(())
     }
 
@@ -335,7 +358,7 @@ fn options(rng: &mut Rng, dirs: &[PathBuf]) -> QueueOptions {
         0 => QueueDurability::None,
         1 => QueueDurability::Group,
         2 => QueueDurability::Each,
-        _ => QueueDurability::Async { interval: Duration::from_secs(1), records: rng.u64(1..20) },
+        _ => QueueDurability::Async { interval: FLUSH_INTERVAL, records: rng.u64(1..20) },
     };
     let on_full = if rng.u8(..) < 80 { OnFull::DropOldest } else { OnFull::Refuse };
     let segment_size = 4096 * rng.u64(1..=3);

@@ -3,14 +3,14 @@
 use spanlog::config::QueueDurability;
 use spanlog::{Error, ErrorKind, Position, QueueBatch};
 
-use super::{Checked, Entry, NO_WAIT, Progress, QueueWorld, READERS, ensure};
+use super::{Checked, Entry, FLUSH_INTERVAL, NO_WAIT, Progress, QueueWorld, READERS, ensure};
 use crate::fault_disk::Operation;
 use crate::simulation::{describe, random_call_failure};
 
 impl QueueWorld {
     pub(super) fn step(&mut self) -> Checked {
         let at = self.rng.usize(..READERS.len());
-        match self.rng.u8(..100) {
+        match self.rng.u8(..106) {
             0..35 => self.push(),
             35..43 => self.push_many(),
             43..60 => self.pop(at),
@@ -22,6 +22,8 @@ impl QueueWorld {
             88..90 => self.release(),
             90..93 => self.fault(),
             93..95 => self.close(),
+            95..98 => self.begin_lasting_fault(),
+            98..101 => self.check_resumes(),
             _ => {
                 let power = self.rng.bool();
                 self.crash(power);
@@ -59,7 +61,11 @@ impl QueueWorld {
         self.record_push(bodies, outcome)
     }
 
-    fn record_push(&mut self, bodies: Vec<Vec<u8>>, outcome: Result<Position, Error>) -> Checked {
+    pub(super) fn record_push(
+        &mut self,
+        bodies: Vec<Vec<u8>>,
+        outcome: Result<Position, Error>,
+    ) -> Checked {
         let count = bodies.len();
         let entries = bodies.into_iter().enumerate().map(|(at, body)| Entry {
             body,
@@ -73,11 +79,21 @@ impl QueueWorld {
                 if matches!(self.options.durability, QueueDurability::Group | QueueDurability::Each)
                 {
                     self.durable = self.entries.len();
+                    self.due = end;
                 }
-                Ok(())
+                self.check_flushes_keep_up()
             }
             Err(error) => self.check_push_error(&error, entries.collect()),
         }
+    }
+
+    /// Checks, after a successful push, that no write succeeds long after the last successful
+    /// flush.
+    fn check_flushes_keep_up(&self) -> Checked {
+        let flushed = self.queue().stat().unwrap().flushed;
+        let due = self.due;
+        ensure!(flushed >= due, "a push succeeded, but the queue is flushed to {flushed} of {due}");
+        Ok(())
     }
 
     /// Checks the error of a push. The push had no effect, unless the flush after it failed.
@@ -253,6 +269,7 @@ impl QueueWorld {
     }
 
     fn flush(&mut self) -> Checked {
+        self.due = self.queue().stat().unwrap().end;
         let outcome = self.queue().flush();
         self.note(format!("flush: {}", describe(&outcome)));
         match outcome {
@@ -270,7 +287,12 @@ impl QueueWorld {
     }
 
     fn run(&mut self) -> Checked {
-        self.clock.advance(self.rng.i64(-2000..5000));
+        let step_ms = self.rng.i64(-2000..5000);
+        self.clock.advance(step_ms);
+        let is_due = step_ms >= FLUSH_INTERVAL.as_millis() as i64;
+        if is_due && self.options.durability != QueueDurability::None {
+            self.due = self.queue().stat().unwrap().end;
+        }
         let outcome = self.queue().run();
         self.note(format!("run: {}", describe(&outcome)));
         ensure!(outcome.is_ok() || self.note_faults(), "run: {}", describe(&outcome));

@@ -112,7 +112,8 @@ impl QueueWorld {
                 // or erase the data of an earlier failed push, which may then remain.
                 let last = self.disk.fired().last().copied();
                 let has_written = !matches!(last, Some(Operation::Create | Operation::ReadAt));
-                if has_written && error.kind() != ErrorKind::Poisoned {
+                let is_counted = self.queue().stat().unwrap().pushed > self.entries.len() as u64;
+                if (has_written || is_counted) && error.kind() != ErrorKind::Poisoned {
                     self.uncertain = entries;
                 }
             }

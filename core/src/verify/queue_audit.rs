@@ -27,6 +27,9 @@ const BUFFER_ENTRIES: u64 = 256;
 /// Number of queues that begin with a full buffer. The buffers of all others grow with use.
 const BUFFERED_QUEUES: usize = 1024;
 
+/// Number of times that the files of a queue are listed while they change.
+const MAX_LISTINGS: usize = 8;
+
 /// Bytes of an entry that was never written.
 const UNWRITTEN: [u8; 20] = [0; 20];
 
@@ -75,7 +78,7 @@ impl QueueAudit {
         let mut audit = Self { queues: Vec::new(), by_topic, gap_limit, finished: 0 };
         for (topic, id) in queues.on_disk()? {
             let mut scan = QueueScan::new(queues.queue_dir(&topic, id), &topic);
-            match queues.open_files(&topic, id) {
+            match open_files(queues, &topic, id) {
                 Ok(files) => scan.files = Some(files),
                 Err(error) if needs_rebuild(&error) => scan.fail(&error, report),
                 Err(error) => return Err(error),
@@ -142,6 +145,21 @@ impl QueueAudit {
     pub(super) fn progress(&self) -> (u64, u64) {
         (self.finished as u64, self.queues.len() as u64)
     }
+}
+
+/// Opens the files of a queue. A writer may create and delete some while they are listed, so an
+/// error counts only if the next listing has the same one.
+fn open_files(queues: &Queues, topic: &str, id: u32) -> Result<EntryFiles> {
+    let mut previous = None;
+    for _ in 1..MAX_LISTINGS {
+        match queues.open_files(topic, id) {
+            Err(error) if needs_rebuild(&error) && previous != Some(error.to_string()) => {
+                previous = Some(error.to_string());
+            }
+            outcome => return outcome,
+        }
+    }
+    queues.open_files(topic, id)
 }
 
 impl QueueScan {

@@ -20,6 +20,8 @@ pub(super) struct Report {
     pub(super) indexed: Position,
     /// The store was closed, and nothing is in progress.
     pub(super) is_closed: bool,
+    /// Retention has deleted the records below this position, or is doing so.
+    start: Position,
     /// Ranges of the log without readable records, in order.
     unreadable: Vec<Range<Position>>,
     /// The index of the latest finding about each file, among those that [`Report::extend`] added.
@@ -33,7 +35,7 @@ impl Report {
             range: start..start,
             ..VerificationReport::default()
         };
-        Self { result, indexed, is_closed, unreadable: Vec::new(), latest: HashMap::new() }
+        Self { result, indexed, is_closed, start, unreadable: Vec::new(), latest: HashMap::new() }
     }
 
     pub(super) fn add(&mut self, finding: Finding) {
@@ -64,9 +66,14 @@ impl Report {
         self.add(finding);
     }
 
-    /// Returns the start of the log.
+    /// Returns the start of the log. Earlier records need no index entries.
     pub(super) fn start(&self) -> Position {
-        self.result.range.start
+        self.start
+    }
+
+    /// Notes that the writer has moved the start of the log since the segments were listed.
+    pub(super) fn raise_start(&mut self, start: Position) {
+        self.start = self.start.max(start);
     }
 
     /// Adds a range without readable records. Index entries that point there are valid.

@@ -131,9 +131,9 @@ impl Verification {
             check_not_denied(&survey)?;
         }
         let mut first_gaps = None;
-        if !survey.clean && !survey.snapshot.gaps().is_empty() {
-            // A writer may add segments while the directories are listed, so a second listing has
-            // to confirm that segments are missing.
+        if !survey.clean && (survey.partial || !survey.snapshot.gaps().is_empty()) {
+            // A writer may add or move segments and remove directories while they are listed, so a
+            // second listing has to confirm that something is missing.
             first_gaps = Some(survey.snapshot.gaps());
             survey = Survey::read_only(&disk, root, &options.for_engine())?;
         }
@@ -145,10 +145,17 @@ impl Verification {
         report.result.was_closed = survey.clean;
         let mut scan = Scan::new(survey.snapshot.clone(), start);
         scan.set_limit(limit.unwrap_or(Published::all()));
+        let queues = QueueAudit::begin(&survey.queues, &mut report)?;
+        let keys = KeyAudit::begin(&survey, &mut report)?;
+        // Retention saves the start before it deletes an index file. So this one explains each file
+        // that the audits have not found, although its records may still be readable.
+        if !is_closed && let Some(saved) = survey.read_watermarks()? {
+            report.raise_start(saved.start);
+        }
         let mut verification = Self {
             scan,
-            queues: QueueAudit::begin(&survey.queues, &mut report)?,
-            keys: KeyAudit::begin(&survey, &mut report)?,
+            queues,
+            keys,
             report,
             checked_files: 0,
             start,
@@ -294,6 +301,9 @@ impl Verification {
         let step_bytes = self.survey.disk.limits().step_bytes;
         let stopped = self.scan.step(step_bytes, &mut |view| {
             report.result.records += 1;
+            if view.position() < report.start() {
+                return Ok(());
+            }
             self.queues.record(&view, &self.survey.queues, report)?;
             self.keys.record(&view, report)
         });

@@ -40,4 +40,5 @@ mod space;
 mod state_file;
 mod unexpected_files;
 mod verify;
+mod verify_busy;
 mod wake_ups;

@@ -14,7 +14,7 @@ needs() {
         pack) echo node ;;
         bench) echo file-systems git java node python strace valgrind xfs ;;
         bench-brokers) echo cjson java libcrypto node-20 pkg-config protoc python redis ;;
-        stress) needs test chaos interop c-system ;;
+        stress) needs test chaos kernel interop c-system ;;
 
         test) needs rust node python c languages source ;;
         rust | long | fallbacks) echo file-systems git openssl python ;;
@@ -26,7 +26,7 @@ needs() {
 
         test-system)
             needs rocketmq long interop chaos cluster mqtt mosquitto celery c-system counts
-            needs fallbacks lints monitoring hardening bundlers demo
+            needs kernel fallbacks lints monitoring hardening bundlers demo
             ;;
         rocketmq) echo etcd etcdctl go java node-20 openssl protoc python ;;
         interop) echo java python ;;
@@ -35,6 +35,7 @@ needs() {
         mqtt) echo mosquitto-clients node-20 ;;
         mosquitto) echo cjson libcrypto pkg-config python ;;
         celery) echo python ;;
+        kernel) echo file-systems python xfs ;;
         c-system) echo cjson clang cmake pkg-config python rdkafka valgrind ;;
         counts) echo python valgrind ;;
         lint | lints) echo git micromamba protoc python ;;

@@ -2,12 +2,13 @@
 //! without it a test is skipped.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use spanlog::disk::{Disk, OsDisk};
@@ -17,17 +18,23 @@ use spanlog::disk::{Disk, OsDisk};
 pub struct Mount {
     dir: PathBuf,
     mounted: bool,
+    /// The path of a loop device that outlives its mounts, and the file that keeps it attached.
+    device: Option<(String, File)>,
 }
 
 /// A frozen file system, thawed when this is dropped.
 #[derive(Debug)]
-pub struct Frozen<'a>(&'a Mount);
+pub struct Frozen {
+    /// Dropping the sender lets the thread thaw. It returns false if its patience ended first.
+    thawer: Option<(Sender<()>, JoinHandle<bool>)>,
+}
 
-impl Drop for Frozen<'_> {
+impl Drop for Frozen {
     fn drop(&mut self) {
-        if let Err(error) = run("fsfreeze", &["-u", utf8(&self.0.dir)]) {
-            eprintln!("{error}");
-        }
+        let Some((sender, thawer)) = self.thawer.take() else { return };
+        drop(sender);
+        let is_in_time = thawer.join().expect("thawing does not panic");
+        assert!(is_in_time || thread::panicking(), "a call waited for the frozen file system");
     }
 }
 
@@ -40,22 +47,61 @@ pub enum Kind {
     Ext2,
     /// Copy-on-write: overwriting a reserved block allocates a new one.
     Btrfs,
+    /// Answers no call once it is shut down, not even from its caches. Needs 300 MiB.
+    Xfs,
 }
 
-/// How long to wait for another process to close its files.
+/// How long to wait for another process to close its files, and for a test to thaw its disk.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Runs a program and waits for it. An error contains its standard error output.
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
+    output_of(program, arguments).map(drop)
+}
+
+/// Like [`run`], but returns the standard output.
+fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
-    // `remount` compares the messages, so they must not be translated.
+    // `run_when_idle` compares the messages, so they must not be translated.
     let output =
         Command::new(program).args(arguments).env("PATH", path).env("LC_ALL", "C").output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     if !output.status.success() {
         return Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim()));
     }
-    Ok(())
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Like [`run`], but waits while the file system is busy. A child process of another test may hold
+/// this test's files until it calls exec, and a closed store may have left a slow call behind.
+fn run_when_idle(program: &str, arguments: &[&str]) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        match run(program, arguments) {
+            Err(error) if error.contains("busy") && began.elapsed() < PATIENCE => {
+                thread::sleep(Duration::from_millis(50));
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Creates the directory `dir` and an empty image next to it, whose path it returns.
+fn create_image(dir: &Path, bytes: u64) -> Result<PathBuf, String> {
+    fs::create_dir_all(dir).map_err(|error| error.to_string())?;
+    let image = dir.with_extension("image");
+    let file = File::create(&image).map_err(|error| error.to_string())?;
+    file.set_len(bytes).map_err(|error| error.to_string())?;
+    Ok(image)
+}
+
+fn make_file_system(kind: Kind, device: &str) -> Result<(), String> {
+    match kind {
+        Kind::Ext4 => run("mkfs.ext4", &["-q", "-F", "-m", "0", device]),
+        Kind::Ext2 => run("mkfs.ext2", &["-q", "-F", "-m", "0", device]),
+        Kind::Btrfs => run("mkfs.btrfs", &["-q", device]),
+        Kind::Xfs => run("mkfs.xfs", &["-q", device]),
+    }
 }
 
 fn utf8(path: &Path) -> &str {
@@ -67,49 +113,104 @@ impl Mount {
     pub fn tmpfs(dir: &Path, bytes: u64) -> Result<Self, String> {
         fs::create_dir_all(dir).map_err(|error| error.to_string())?;
         run("mount", &["-t", "tmpfs", "-o", &format!("size={bytes}"), "spanlog-test", utf8(dir)])?;
-        Ok(Self { dir: dir.to_owned(), mounted: true })
+        Ok(Self { dir: dir.to_owned(), mounted: true, device: None })
     }
 
     /// Creates the directory `dir` and mounts an image of `bytes` bytes there. The image is next to
     /// `dir`.
     pub fn image(dir: &Path, kind: Kind, bytes: u64) -> Result<Self, String> {
-        fs::create_dir_all(dir).map_err(|error| error.to_string())?;
-        let image = dir.with_extension("image");
-        let file = File::create(&image).map_err(|error| error.to_string())?;
-        file.set_len(bytes).map_err(|error| error.to_string())?;
-        match kind {
-            Kind::Ext4 => run("mkfs.ext4", &["-q", "-F", "-m", "0", utf8(&image)])?,
-            Kind::Ext2 => run("mkfs.ext2", &["-q", "-F", "-m", "0", utf8(&image)])?,
-            Kind::Btrfs => run("mkfs.btrfs", &["-q", utf8(&image)])?,
-        }
+        let image = create_image(dir, bytes)?;
+        make_file_system(kind, utf8(&image))?;
         run("mount", &["-o", "loop", utf8(&image), utf8(dir)])?;
-        Ok(Self { dir: dir.to_owned(), mounted: true })
+        Ok(Self { dir: dir.to_owned(), mounted: true, device: None })
+    }
+
+    /// Like [`Mount::image`], with sectors of 4 KiB and without a cache below the device. So an
+    /// unreadable block of the image is exactly one bad sector.
+    pub fn uncached_image(dir: &Path, kind: Kind, bytes: u64) -> Result<Self, String> {
+        let image = create_image(dir, bytes)?;
+        let attach = ["--find", "--show", "--sector-size=4096", "--direct-io=on", utf8(&image)];
+        let device = output_of("losetup", &attach)?;
+        let file = File::open(&device).map_err(|error| error.to_string());
+        // This takes effect when the file is closed, even if the test is killed.
+        run("losetup", &["--detach", &device])?;
+        let file = file?;
+        make_file_system(kind, &device)?;
+        run("mount", &[&device, utf8(dir)])?;
+        Ok(Self { dir: dir.to_owned(), mounted: true, device: Some((device, file)) })
     }
 
     /// Creates the directory `dir` and mounts this file system there too.
     pub fn bind(&self, dir: &Path) -> Result<Self, String> {
         fs::create_dir_all(dir).map_err(|error| error.to_string())?;
         run("mount", &["--bind", utf8(&self.dir), utf8(dir)])?;
-        Ok(Self { dir: dir.to_owned(), mounted: true })
+        Ok(Self { dir: dir.to_owned(), mounted: true, device: None })
     }
 
-    /// Makes all writes to the file system wait until the result is dropped.
+    /// Makes all writes to the file system wait until the result is dropped. If the test itself
+    /// waits, the file system is thawed and the test fails: no signal could end it.
     #[must_use]
-    pub fn freeze(&self) -> Frozen<'_> {
+    pub fn freeze(&self) -> Frozen {
         run("fsfreeze", &["-f", utf8(&self.dir)]).expect("cannot freeze the file system");
-        Frozen(self)
+        let dir = self.dir.clone();
+        let (sender, dropped) = channel();
+        let thawer = thread::spawn(move || {
+            let is_in_time = dropped.recv_timeout(PATIENCE) != Err(RecvTimeoutError::Timeout);
+            if let Err(error) = run("fsfreeze", &["-u", utf8(&dir)]) {
+                eprintln!("{error}");
+            }
+            is_in_time
+        });
+        Frozen { thawer: Some((sender, thawer)) }
     }
 
-    /// Shuts ext4 down without a flush, as if its device had died. Reads fail too from now on.
-    pub fn shut_down(&self) {
-        const EXT4_IOC_SHUTDOWN: u32 = 0x8004_587d;
+    /// Shuts the file system down without a flush, as if its device had died. Reads fail too from
+    /// now on. Only recent kernels can do that with btrfs.
+    pub fn shut_down(&self) -> Result<(), String> {
+        const FS_IOC_SHUTDOWN: u32 = 0x8004_587d;
         const NO_LOG_FLUSH: u32 = 2;
         let dir = File::open(&self.dir).expect("the file system is mounted");
         let flags = NO_LOG_FLUSH;
         // SAFETY: the descriptor is open, and the call only reads the flags.
-        let code =
-            unsafe { libc::ioctl(dir.as_raw_fd(), EXT4_IOC_SHUTDOWN as _, &raw const flags) };
-        assert_eq!(code, 0, "cannot shut the file system down");
+        let code = unsafe { libc::ioctl(dir.as_raw_fd(), FS_IOC_SHUTDOWN as _, &raw const flags) };
+        if code != 0 {
+            return Err(format!("cannot shut down: {}", io::Error::last_os_error()));
+        }
+        Ok(())
+    }
+
+    /// Unmounts an image and mounts it again, as a restart of the machine does. Requires: no file
+    /// is open.
+    pub fn mount_again(&self) {
+        let image = self.dir.with_extension("image");
+        run_when_idle("umount", &[utf8(&self.dir)]).expect("cannot unmount the file system");
+        let outcome = match &self.device {
+            Some((device, _)) => run("mount", &[device, utf8(&self.dir)]),
+            None => run("mount", &["-o", "loop", utf8(&image), utf8(&self.dir)]),
+        };
+        outcome.expect("cannot mount the file system");
+    }
+
+    /// Makes each block of this image that contains `bytes` unreadable until it is overwritten, as
+    /// a bad sector is. Requires: this is a [`Mount::uncached_image`] on `medium`, an image of
+    /// btrfs, and no file is open.
+    ///
+    /// The bytes are changed below btrfs, whose checksum then fails the reads of the loop device.
+    pub fn spoil_sector(&self, medium: &Self, bytes: &[u8]) {
+        // Empties the cache of the files.
+        self.mount_again();
+        run("sync", &["-f", utf8(&medium.dir)]).expect("cannot flush the medium");
+        let path = medium.dir.with_extension("image");
+        let device = File::options().read(true).write(true).open(path).expect("open failed");
+        let mut block = [0; 4096];
+        let mut at = 0;
+        while device.read_exact_at(&mut block, at).is_ok() {
+            // Most blocks are empty, and the comparison is much faster than the search.
+            if block != [0; 4096] && block.windows(bytes.len()).any(|window| window == bytes) {
+                device.write_all_at(&[0; 4096], at).expect("write failed");
+            }
+            at += block.len() as u64;
+        }
     }
 
     /// Copies the device of a mounted image atomically. Requires: the image is on btrfs.
@@ -155,17 +256,7 @@ impl Mount {
     /// Remounts with other options, such as `ro`, or `abort`, which makes ext4 behave as after an
     /// I/O error.
     pub fn remount(&self, options: &str) -> Result<(), String> {
-        let began = Instant::now();
-        let options = format!("remount,{options}");
-        loop {
-            match run("mount", &["-o", &options, utf8(&self.dir)]) {
-                // A child process of another test may hold this test's files until it calls exec.
-                Err(error) if error.contains("busy") && began.elapsed() < PATIENCE => {
-                    thread::sleep(Duration::from_millis(50));
-                }
-                outcome => return outcome,
-            }
-        }
+        run_when_idle("mount", &["-o", &format!("remount,{options}"), utf8(&self.dir)])
     }
 
     /// Waits until at least `bytes` are free. Deleted files occupy space for a moment if another
@@ -175,6 +266,8 @@ impl Mount {
         let began = Instant::now();
         while free() < bytes {
             assert!(began.elapsed() < PATIENCE, "{} bytes are free, expected {bytes}", free());
+            // btrfs frees blocks only with its next commit.
+            run("sync", &["-f", utf8(&self.dir)]).expect("cannot flush the file system");
             thread::sleep(Duration::from_millis(10));
         }
     }
@@ -194,13 +287,19 @@ impl Mount {
     pub fn fill(&self) -> PathBuf {
         let path = self.dir.join("ballast");
         let mut file = File::create(&path).expect("create failed");
-        for size in [64 * 1024, 4096, 512, 1] {
-            let chunk = vec![1; size];
-            while file.write_all(&chunk).is_ok() {}
+        loop {
+            let before = file.metadata().expect("stat failed").len();
+            for size in [64 * 1024, 4096, 512, 1] {
+                let chunk = vec![1; size];
+                while file.write_all(&chunk).is_ok() {}
+            }
+            // With delayed allocation, only fsync reports that no blocks are left. It can also
+            // release blocks that were reserved for the worst case.
+            drop(file.sync_all());
+            if file.metadata().expect("stat failed").len() == before {
+                return path;
+            }
         }
-        // With delayed allocation, only fsync reports that no blocks are left.
-        drop(file.sync_all());
-        path
     }
 }
 

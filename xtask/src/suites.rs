@@ -53,6 +53,7 @@ const SUITES: &[Suite] = &{
         row(System, "mqtt", mqtt, "brokers/mqtt, and the tests of aedes"),
         row(System, "mosquitto", mosquitto, "brokers/mosquitto in Debian's Mosquitto 2.1"),
         row(System, "celery", celery, "kombu's integration suite, and Celery around kills"),
+        row(System, "kernel", kernel, "five faults of ext4, XFS and btrfs; real threads"),
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "counts", counts, "the instructions of an append, a read, a push and a job"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
@@ -72,7 +73,8 @@ const SUITES: &[Suite] = &{
 };
 
 /// The suites that repeat their tests if `SPANLOG_ROUNDS` is set.
-const RANDOMIZED: &[&str] = &["chaos", "rust", "interop", "node", "python", "c", "c-system"];
+const RANDOMIZED: &[&str] =
+    &["chaos", "rust", "kernel", "interop", "node", "python", "c", "c-system"];
 
 /// The number of suites that run at the same time. One of them often waits for other programs.
 const PARALLEL_SUITES: usize = 2;
@@ -282,6 +284,10 @@ fn interop(step: &Step) -> Result<()> {
     tools::maven(step, "tests/interop", "v49")?;
     tools::maven(step, "tests/interop", "v55")?;
     nextest(step, "interop", &[])
+}
+
+fn kernel(step: &Step) -> Result<()> {
+    nextest(step, "kernel", &[])
 }
 
 fn counts(step: &Step) -> Result<()> {

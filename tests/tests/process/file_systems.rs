@@ -191,18 +191,8 @@ fn a_full_tmpfs_is_an_error() {
 }
 
 #[test]
-fn a_full_ext4_is_an_error() {
-    fill_suddenly("a full ext4", |dir| Mount::image(dir, Kind::Ext4, 16 * MIB));
-}
-
-#[test]
 fn a_full_disk_without_reserved_blocks_causes_no_signal() {
     fill_suddenly("a full ext2", |dir| Mount::image(dir, Kind::Ext2, 8 * MIB));
-}
-
-#[test]
-fn a_full_copy_on_write_disk_is_an_error() {
-    fill_suddenly("a full btrfs", |dir| Mount::image(dir, Kind::Btrfs, 128 * MIB));
 }
 
 /// The watermarks, queues and key index are on the full disk too, where overwriting a block needs

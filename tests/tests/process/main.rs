@@ -17,6 +17,8 @@ mod file_systems;
 mod fork;
 mod hosting;
 mod idle;
+#[cfg(target_os = "linux")]
+mod kernel;
 mod memory_limit;
 mod mount_points;
 mod multiprocess;

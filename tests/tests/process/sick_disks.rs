@@ -1,14 +1,13 @@
 //! Real file systems that are frozen, unmounted or read-only under a store. The tests require root,
-//! and are skipped otherwise. A call that waits for a frozen disk makes its test hang.
+//! and are skipped otherwise. `kernel/disk_faults.rs` has more faults and file systems.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::report::DirectoryReport;
-use spanlog::{Durability, Options, Position, Store};
+use spanlog::{Durability, Options, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::{append, bare_options, check};
 
@@ -46,57 +45,6 @@ fn append_past(store: &Store, dir: &Path, first: u32) -> u32 {
     end
 }
 
-#[test]
-fn a_frozen_disk_stops_nothing_and_is_used_again() {
-    let top = tempfile::tempdir().unwrap();
-    let mount = Mount::image(&top.path().join("a"), Kind::Ext4, 32 * MIB);
-    let Some(mount) = mounted("a frozen disk", mount) else { return };
-    let sick = mount.dir().join("log");
-    let store = Store::open(top.path().join("root"), options(top.path(), &sick)).unwrap();
-    let end = append_past(&store, &sick, 0);
-    let frozen = mount.freeze();
-    append(&store, end..600);
-    store.flush().unwrap();
-    assert!(wait_for(&store, |report| report.offline.is_some()).is_readable);
-    store.metrics().unwrap();
-    store.set_role(top.path().join("b"), Role::ReadWrite).unwrap();
-    store.add_directory(&DirectoryOptions::new(top.path().join("d"))).unwrap();
-    check(&store, 0..600);
-
-    drop(frozen);
-    let before = wait_for(&store, |report| report.takes_segments).segments;
-    append(&store, 600..1200);
-    assert!(store.disks().unwrap()[0].segments > before);
-
-    let end = append_past(&store, &sick, 1200);
-    store.flush().unwrap();
-    let frozen = mount.freeze();
-    store.trim(Position::new(1 << 15)).unwrap();
-    append(&store, end..end + 300);
-    store.close().unwrap();
-    drop(frozen);
-}
-
-/// With group durability, no appender touches the disk, so even the active segment can leave. This
-/// needs reserved blocks.
-#[test]
-fn on_linux_durable_appends_leave_a_frozen_disk() {
-    let top = tempfile::tempdir().unwrap();
-    let mount = Mount::image(&top.path().join("a"), Kind::Ext4, 32 * MIB);
-    let Some(mount) = mounted("a frozen active segment", mount) else { return };
-    let sick = mount.dir().join("log");
-    let root = top.path().join("root");
-    let options = options(top.path(), &sick).durability(Durability::Group);
-    let store = Store::open(&root, options.clone()).unwrap();
-    append(&store, 0..3);
-    let frozen = mount.freeze();
-    append(&store, 3..6);
-    assert_ne!(active(&store), sick);
-    store.close().unwrap();
-    drop(frozen);
-    check(&Store::open(&root, options).unwrap(), 0..6);
-}
-
 /// The file can no longer be read, but its pages are still cached. This needs a mapping, and so
 /// reserved blocks.
 #[test]
@@ -112,7 +60,7 @@ fn on_linux_the_active_segment_leaves_a_dead_disk() {
         store.flush().unwrap();
         append(&store, 30..35);
         assert_eq!(active(&store), sick);
-        mount.shut_down();
+        mount.shut_down().unwrap();
         append(&store, 35..40);
         store.flush().unwrap();
         assert_ne!(active(&store), sick);

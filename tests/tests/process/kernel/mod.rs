@@ -1,0 +1,4 @@
+//! The suite `kernel`: what a simulation cannot show, because the kernel decides it.
+
+mod disk_faults;
+mod threads;

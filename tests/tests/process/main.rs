@@ -19,6 +19,7 @@ mod hosting;
 mod idle;
 #[cfg(target_os = "linux")]
 mod kernel;
+mod known_faults;
 mod memory_limit;
 mod mount_points;
 mod multiprocess;

@@ -1,0 +1,120 @@
+//! Tests that show entries of `tests/known-faults.md`. Each is named after the correct behavior,
+//! and moves to the tests of its subject when its fault is fixed.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::config::Role;
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::repair::StoreCopy;
+use spanlog::{CursorOptions, ErrorKind, Options, Position, Result, Store};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
+
+const SEGMENT_BYTES: u64 = 1 << 20;
+
+/// Ends the active segment early, by draining its directory.
+fn end_segment(store: &Store) {
+    let active = store.segments().unwrap().pop().unwrap().path;
+    let dir = active.parent().unwrap();
+    store.drain(dir).unwrap();
+    store.set_role(dir, Role::ReadWrite).unwrap();
+}
+
+#[test]
+fn a_sparse_segment_counts_with_its_bytes() {
+    let options = options().segment_size(SEGMENT_BYTES).capacity(10 * SEGMENT_BYTES).move_rate(0);
+    let store = open(&Arc::new(MemDisk::new()), options).unwrap();
+    for number in 0..12 {
+        append(&store, number..number + 1);
+        end_segment(&store);
+    }
+    let is_kept = store.watermarks().unwrap().start == Position::ZERO;
+    known_fault("sparse-segments-fill-the-capacity", is_kept);
+}
+
+#[test]
+fn a_small_hold_keeps_the_latest_messages() {
+    let options = options().segment_size(SEGMENT_BYTES).move_rate(0).test_clock(true);
+    let store = open(&Arc::new(MemDisk::new()), options).unwrap();
+    let hold = CursorOptions::new().hold_bytes(SEGMENT_BYTES / 10);
+    let _cursor = store.cursor(TOPIC, "workers", hold).unwrap();
+    append(&store, 0..1);
+    end_segment(&store);
+    append(&store, 1..2);
+    store.flush().unwrap();
+    store.advance_clock(Duration::from_secs(1)).unwrap();
+    let deleted = store.clean(Some(Duration::ZERO)).unwrap();
+    known_fault("small-hold-keeps-nothing", deleted.is_empty());
+}
+
+/// Locks an open directory, as any user can. It waits for the child process of another test, which
+/// may hold the lock of a closed store until it calls exec.
+fn lock(dir: &File) {
+    // SAFETY: the descriptor is open.
+    assert_eq!(unsafe { libc::flock(dir.as_raw_fd(), libc::LOCK_EX) }, 0);
+}
+
+#[test]
+fn a_lock_on_a_directory_does_not_stop_an_opening() {
+    let top = tempfile::tempdir().unwrap();
+    let root = top.path().join("root");
+    let log = top.path().join("log");
+    fs::create_dir(&log).unwrap();
+    let stranger = File::open(&log).unwrap();
+    let store = Store::open(&root, bare_options().directory(&log)).unwrap();
+    append(&store, 0..1);
+    store.close().unwrap();
+    lock(&stranger);
+    let outcome = Store::open(&root, bare_options());
+    known_fault("stranger-locks-a-directory", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn a_failed_opening_leaves_nothing() {
+    let mem = Arc::new(MemDisk::new());
+    mem.set_capacity(Path::new("/disk"), 1 << 30);
+    mem.make_dir(Path::new("/disk")).unwrap();
+    mem.set_read_only(Path::new("/disk"), true);
+    open(&mem, bare_options().directory("/first").directory("/disk/second")).unwrap_err();
+    let exists = |path: &str| mem.stat(Path::new(path)).unwrap().is_some();
+    known_fault("failed-opening-leaves-directories", !exists(ROOT) && !exists("/first"));
+}
+
+fn copy(source: &Path, target: &Path) -> Result<()> {
+    let source = Store::open(source, bare_options().read_only(true))?;
+    let target = Store::open(target, bare_options().deliver(false))?;
+    let mut copy = StoreCopy::new(&source, &target)?;
+    while copy.step()?.is_some() {}
+    target.close()
+}
+
+#[test]
+fn a_copy_keeps_the_retention_of_its_target() {
+    let top = tempfile::tempdir().unwrap();
+    let [source, target] = ["source", "target"].map(|name| top.path().join(name));
+    let month = Duration::from_secs(30 * 24 * 3600);
+    append(&Store::open(&source, bare_options()).unwrap(), 0..3);
+    Store::open(&target, bare_options().retention(month)).unwrap().close().unwrap();
+    copy(&source, &target).unwrap();
+    let retention = Store::open(&target, Options::new()).unwrap().options().retention;
+    known_fault("copy-replaces-the-retention", retention == month);
+}
+
+#[test]
+fn a_copy_does_not_roll_back_an_ancestor() {
+    let top = tempfile::tempdir().unwrap();
+    let [root, backup, second] = ["root", "backup", "second"].map(|name| top.path().join(name));
+    append(&Store::open(&root, bare_options()).unwrap(), 0..3);
+    copy(&root, &backup).unwrap();
+    copy(&backup, &second).unwrap();
+    Store::open(&root, bare_options()).unwrap().set_state("key", Some(b"value")).unwrap();
+    // A refusal would be right.
+    drop(copy(&second, &root));
+    let value = Store::open(&root, bare_options()).unwrap().state("key").unwrap();
+    known_fault("copy-rolls-back-an-ancestor", value.is_some());
+}

@@ -74,7 +74,7 @@ impl World {
     }
 
     /// Allows the loss of a range of the log.
-    fn lose(&mut self, range: std::ops::Range<u64>) {
+    pub fn lose(&mut self, range: std::ops::Range<u64>) {
         self.note(format!("  the records in {range:?} are destroyed"));
         self.model.lose(&range, self.unsaved);
         self.backup = None;
@@ -146,6 +146,8 @@ pub fn use_older_copy(world: &mut World) -> Checked {
             world.note("older copies of the segments");
             world.dirs.iter().try_for_each(|dir| world.copy_back(&snapshot, dir))?;
             world.lose(snapshot.end.min(world.model.end)..u64::MAX);
+            // The store returns to the moment at which the log now ends.
+            world.model.allow_older_journal();
         }
     }
     let options = world.options.clone();
@@ -155,15 +157,12 @@ pub fn use_older_copy(world: &mut World) -> Checked {
 fn use_older_root(world: &mut World, snapshot: &Snapshot) -> Checked {
     world.note("older copy of the root");
     world.copy_back(snapshot, &world.root)?;
-    world.model.doubt_acks();
-    let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
-    let reader = Liveness.require("open a root that is older than its segments", reader)?;
-    world.model.states.push(read_state(&reader)?);
+    world.model.allow_older_journal();
     Ok(())
 }
 
 /// Repairs the store, which must succeed, and opens it.
-fn repair_and_open(world: &mut World, options: &Options) -> Checked {
+pub fn repair_and_open(world: &mut World, options: &Options) -> Checked {
     let verification = Liveness.require("repair", repair(world, options))?;
     let findings = verification.findings();
     ensure!(Liveness, verification.is_sound(), "damage remains after a repair: {findings:?}");

@@ -215,6 +215,7 @@ impl World {
         self.note(format!("  the clock is wrong by {skew_ms} ms"));
         self.clock.set(self.clock.now_ms() + skew_ms - self.skew_ms);
         self.skew_ms = skew_ms;
+        self.may_lack_ids |= self.model.start > 0;
         self.update_deadlines();
     }
 

@@ -120,7 +120,8 @@ impl World {
         let view = Survival.require("read the files", View::of(&reader, &self.model))?;
         self.check_options(&reader)?;
         self.model.check(&view)?;
-        self.may_lack_ids |= view.start > self.model.start && self.may_fail();
+        self.may_lack_ids |=
+            view.start > self.model.start && (self.may_fail() || self.skew_ms != 0);
         for name in self.model.learn(&view, self.skew_ms) {
             self.excuse(name);
         }

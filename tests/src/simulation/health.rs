@@ -42,8 +42,10 @@ pub fn keep_running(world: &mut World) -> Checked {
 
 /// Checks that the store raises an alarm if its appends keep failing, and none without a fault.
 pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
-    let inspection = world.owner().inspect()?;
-    let alarm = alarm(&inspection);
+    let mut alarm = alarm(&world.owner().inspect()?);
+    if alarm.is_none() && world.may_be_full() && world.owner().metrics()?.is_full {
+        alarm = Some("no directory has space for a segment".into());
+    }
     world.note(format!("  alarm: {alarm:?}"));
     // No check of a store could make the same call as the append, and find that only it fails.
     let has_sick_disk = !world.has(Fault::FailingCall) && !world.is_owner_ending();

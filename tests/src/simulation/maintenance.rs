@@ -9,6 +9,7 @@ use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Options, Store};
 
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking};
+use super::damage::repair_and_open;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, State};
 use super::overlap::Other;
@@ -43,7 +44,7 @@ pub fn change_directories(world: &mut World) -> Checked {
     world.snapshot = None;
     let (what, outcome) = match world.rng.u32(..3) {
         0 => (format!("add {new:?}"), world.any_store().add_directory(&DirectoryOptions::new(new))),
-        1 => (format!("remove {dir:?}"), world.any_store().remove_directory(dir)),
+        1 => (format!("remove {dir:?}"), remove_directory(world, &dir)?),
         _ => (format!("{dir:?} becomes {role}"), world.any_store().set_role(dir, role)),
     };
     world.note(format!("  {what}: {}", describe(&outcome)));
@@ -56,6 +57,37 @@ pub fn change_directories(world: &mut World) -> Checked {
         Err(error) if error.kind() == ErrorKind::Invalid => Ok(()),
         outcome => Ok(outcome?),
     }
+}
+
+/// Returns the outcome of the removal. If it has abandoned segments, repairs the store.
+fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>> {
+    if world.is_overlapping && world.may_fail() {
+        // The repair would close the store in the middle of the other operation.
+        return Ok(Ok(()));
+    }
+    let before = world.owner().segments()?;
+    let outcome = world.any_store().remove_directory(dir);
+    if world.owner().disks()?.iter().any(|disk| disk.path == dir) {
+        return Ok(outcome);
+    }
+    let after = world.owner().segments()?;
+    let start = world.owner().watermarks()?.start;
+    let mut lost = before;
+    lost.retain(|old| old.base >= start && after.iter().all(|new| new.base != old.base));
+    if lost.is_empty() {
+        return Ok(outcome);
+    }
+    ensure!(Guarantee::Survival, world.may_fail(), "removing a healthy disk has lost {lost:?}");
+    world.unsaved = u64::MAX;
+    for segment in lost {
+        world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
+    }
+    world.end_faults();
+    world.close()?;
+    world.checkpoint = None;
+    world.model.allow_older_journal();
+    repair_and_open(world, &world.options.clone())?;
+    Ok(outcome)
 }
 
 /// Restarts a program that gives an outdated list of directories, on a copy of the disks.

@@ -197,6 +197,8 @@ pub struct Model {
     pub offsets: Vec<BTreeMap<u64, Assigned>>,
     /// What the host's state may be: its versions since the last durable update.
     pub states: Vec<HostState>,
+    /// All versions of the state that any update has tried to set.
+    pub all_states: Vec<HostState>,
     /// The start of the log when it was last read.
     pub start: u64,
     /// Its end at that time.
@@ -215,6 +217,7 @@ impl Model {
             offsets: vec![BTreeMap::new(); queues.len()],
             queues,
             states: vec![HostState::new()],
+            all_states: vec![HostState::new()],
             ..Self::default()
         }
     }
@@ -435,6 +438,12 @@ impl Model {
         for message in &mut self.messages {
             message.ack = message.ack.min(Ack::Maybe);
         }
+    }
+
+    /// Allows the cursors and the state to be those of an earlier moment.
+    pub fn allow_older_journal(&mut self) {
+        self.doubt_acks();
+        self.states.extend(self.all_states.clone());
     }
 
     /// Records that all saved acknowledgements are durable.

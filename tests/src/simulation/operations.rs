@@ -1,7 +1,10 @@
 //! What programs do with a store. Each operation first tells the model what a failed call may
 //! change, and after the call what must have changed.
 
+use std::path::Path;
+
 use spanlog::config::Role;
+use spanlog::disk::{Access, Disk};
 use spanlog::embedding::{Next, Task};
 use spanlog::{Durability, Error, ErrorKind, Message, Position, Receipt, Store};
 
@@ -197,14 +200,18 @@ fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let waited_ms = world.scheduler.waited_ms();
+    let active = world.owner().segments()?.pop().map(|last| last.path);
     let is_needed = needs_frozen_disk(world)?;
+    let is_active_frozen = active.is_some_and(|path| world.scheduler.is_frozen(&path));
     let outcome = send(world, queue, count, Kind::Plain, |store, messages| {
         if is_durable { store.append_many_durable(messages) } else { store.append_many(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
     let waited_ms = world.scheduler.waited_ms() - waited_ms;
-    let is_stalled = waited_ms > MAX_STALL_MS && !is_needed;
-    ensure!(FailingDisk, !is_stalled, "an append waited {waited_ms} ms for a frozen disk");
+    if waited_ms > MAX_STALL_MS && !is_needed {
+        ensure!(FailingDisk, is_active_frozen, "an append waited {waited_ms} ms for a frozen disk");
+        world.excuse("frozen-active-disk-stops-appends");
+    }
     match outcome {
         Ok(receipt) => check_receipt(world, first, &receipt, flushes),
         Err(Stop::Failed(error)) => {
@@ -215,8 +222,8 @@ fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
     }
 }
 
-/// Returns true if an append may have to wait for a disk: it has the root or the end of the log, or
-/// no other one can take segments.
+/// Returns true if an append may have to wait for a disk: it has the root, or no other one can
+/// take segments.
 fn needs_frozen_disk(world: &World) -> Checked<bool> {
     let is_frozen = |path| world.scheduler.is_frozen(path);
     let is_alone = !world.may_be_full() && !world.has_capacity;
@@ -225,10 +232,6 @@ fn needs_frozen_disk(world: &World) -> Checked<bool> {
         || !is_alone
         || is_frozen(&world.root)
     {
-        return Ok(true);
-    }
-    let segments = world.owner().segments()?;
-    if segments.last().is_some_and(|last| is_frozen(&last.path)) {
         return Ok(true);
     }
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
@@ -271,9 +274,9 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
     if only(Fault::FullDisk) || only(Fault::FilledByOthers) {
         ensure!(FullDisk, error.kind() == ErrorKind::Full, "a lack of space caused {error}");
     }
-    // A poisoned store failed earlier. Without reserved blocks, an append is a call of the disk.
+    // A poisoned store failed earlier.
     let is_sick = [Fault::FailingDisk, Fault::DeadDisk, Fault::UnmountedDisk].into_iter().any(only);
-    if is_sick && error.kind() != ErrorKind::Poisoned && !world.is_sparse {
+    if is_sick && error.kind() != ErrorKind::Poisoned {
         check_no_directory_is_left(world, error)?;
     }
     Ok(())
@@ -282,10 +285,18 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
 fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     let disks = world.owner().disks()?;
     let is_healthy =
-        |path| !world.conditions.is_failing(path) && !world.conditions.is_unmounted(path);
+        |path: &Path| !world.conditions.is_failing(path) && !world.conditions.is_unmounted(path);
     let mut writable = disks.iter().filter(|directory| directory.takes_segments);
     let has_room = is_healthy(&world.root) && writable.any(|directory| is_healthy(&directory.path));
-    ensure!(FailingDisk, !has_room, "another directory has space, but: {error}");
+    if !has_room {
+        return Ok(());
+    }
+    // Without reserved blocks, each append is a call of the disk.
+    let active = world.owner().segments()?.pop().filter(|last| !is_healthy(&last.path));
+    let file = active.and_then(|last| world.mem.open(&last.path, Access::Read).ok());
+    let has_written = file.is_some_and(|file| !file.is_reserved());
+    ensure!(FailingDisk, has_written, "another directory has space, but: {error}");
+    world.excuse("dead-active-disk-stops-appends");
     Ok(())
 }
 

@@ -63,5 +63,8 @@ pub fn any_operation(world: &mut World) -> Checked {
     let operations = world.operations.iter().copied();
     let operations: Vec<_> = operations.filter(|operation| operation.may_overlap()).collect();
     let operation = world.rng.choice(operations).unwrap_or(Operation::Append);
-    run_and_check(world, operation)
+    world.is_overlapping = true;
+    let outcome = run_and_check(world, operation);
+    world.is_overlapping = false;
+    outcome
 }

@@ -38,6 +38,7 @@ fn change_values(world: &mut World) -> Checked {
     }
     if is_expected {
         world.model.states.push(after.clone());
+        world.model.all_states.push(after.clone());
     } else {
         update = update.expect(STATE_KEYS[0], Some(&[0]));
     }

@@ -102,6 +102,8 @@ pub struct World {
     pub coverage: Coverage,
     pub known_faults: BTreeSet<&'static str>,
     pub trace: Vec<String>,
+    /// True while operations run in the middle of another one.
+    pub is_overlapping: bool,
     /// True if the power failed since the store was last opened.
     lost_power: bool,
     silent_fault: Option<SilentFault>,
@@ -157,6 +159,7 @@ impl World {
             coverage: Coverage::default(),
             known_faults: BTreeSet::new(),
             trace: Vec::new(),
+            is_overlapping: false,
             lost_power: false,
             silent_fault,
             _real_root: real_root,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use spanlog::disk::{Disk, MemDisk};
 use spanlog::report::SegmentReport;
-use spanlog::{ErrorKind, Options};
+use spanlog::{Error, ErrorKind, Options};
 
 use super::Guarantee::{BadFile, Damage, Liveness};
 use super::guarantees::{Checked, Stop, ensure};
@@ -216,8 +216,11 @@ fn protect_queue_file(world: &mut World) -> Checked {
     let paths = files(world.mem.as_ref(), &world.root.join("consumequeue"));
     let Some((path, _)) = world.rng.choice(paths) else { return world.open() };
     world.note(format!("{} is not writable", path.display()));
-    world.conditions = Conditions { protected: Some(path), ..Conditions::default() };
+    let inode_of = |world: &World| Ok::<_, Error>(world.mem.stat(&path)?.map(|stat| stat.inode));
+    let protected = inode_of(world)?;
     for _ in 0..2 {
+        // The store may have replaced the file by one of its own.
+        world.conditions.protected = (inode_of(world)? == protected).then(|| path.clone());
         BadFile.require("open the store", world.spawn(world.options.clone()))?;
         for _ in 0..3 {
             BadFile.require("append", liveness::append_if_writable(world))?;

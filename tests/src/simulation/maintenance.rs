@@ -387,6 +387,8 @@ pub fn stop_and_repair(world: &mut World) -> Checked {
         world.crash(false);
     }
     world.checkpoint = None;
+    // That is damage, which a repair removes.
+    world.conditions.bad_sector = None;
     let disk = world.new_disk();
     let verified = verify(&disk, &world.root, Some(&world.options));
     match verified.and_then(|verification| Ok(RepairPlan::of(&verification)?.apply()?)) {

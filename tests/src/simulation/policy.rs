@@ -117,6 +117,7 @@ impl World {
         self.first_options = None;
         let safe = Options::new().retention(Duration::MAX).forced_clean(false);
         self.options = with_values(&self.options, &safe);
+        self.options.id_window = safe.id_window;
         self.other_options.clear();
     }
 }

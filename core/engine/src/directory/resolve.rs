@@ -189,7 +189,16 @@ fn resolve_requested(
             return Err(Error::new(ErrorKind::Invalid, text).at(&requested.path));
         }
     };
-    let id = labeled_id(registry, label.as_deref(), &stat.canonical)?;
+    let mut id = labeled_id(registry, label.as_deref(), &stat.canonical)?;
+    let namesake = registry.zip(id).and_then(|(registry, id)| registry.find(id));
+    if known.is_none()
+        && let Some(namesake) = namesake
+        && inspect(disk, &namesake.path)?.is_ok_and(|(_, found)| found == label)
+        && !holds_segments(disk, &stat.canonical)?
+    {
+        // An addition has failed after it wrote the label, and a later one got the same id.
+        id = None;
+    }
     let id = id.or(known.map(|entry| entry.id));
     // An unregistered id in a label of this store is left over from a change that a crash or an
     // error interrupted. The directory is new.

@@ -58,8 +58,9 @@ pub fn position_before(engine: &Engine, time_ms: i64) -> Position {
     let times = engine.queues.times().saved();
     for (at, segment) in snapshot.segments().iter().enumerate().rev().skip(1) {
         // If the clock was set back, earlier records have later times. `last_ms` may be that of the
-        // first record of the next segment.
-        let high_ms = times.high_before(segment.base()..segment.end() + 1, i64::MAX);
+        // first record of the next segment, which may follow a gap.
+        let next = snapshot.segments()[at + 1].base();
+        let high_ms = times.high_before(segment.base()..next + 1, i64::MAX);
         let last_ms = last_store_ms(&snapshot, at, engine.indexed());
         if last_ms.is_some_and(|last_ms| last_ms < time_ms) && high_ms < Some(time_ms) {
             return segment.end();

@@ -216,7 +216,9 @@ fn check_turn(is_current: bool) -> Result<()> {
 fn status(node: &Node) -> Result<Status> {
     let log = &node.engine.log;
     node.check_log()?;
-    let gaps = log.snapshot().gaps_in(log.start()..log.appended());
+    // The end is read first: an older list would lack a segment that was added since.
+    let appended = log.appended();
+    let gaps = log.snapshot().gaps_in(log.start()..appended);
     let start = gaps.last().map_or(log.start(), |gap| gap.end);
     let state = node.state.lock();
     check_leads(&state)?;

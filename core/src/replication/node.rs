@@ -383,7 +383,9 @@ impl Node {
         let engine = &self.engine;
         let log = &engine.log;
         let is_full = engine.is_full();
-        let has_gaps = !log.snapshot().gaps_in(log.start()..log.flushed()).is_empty();
+        // The end is read first: an older list would lack a segment that was added since.
+        let flushed = log.flushed();
+        let has_gaps = !log.snapshot().gaps_in(log.start()..flushed).is_empty();
         let has_disk = !log.has_offline_segment();
         // Recovery refuses such a log, but does not look at what a read-only store hides.
         let is_short = engine.options.read_only && log.found_end < log.saved.lock().flushed;

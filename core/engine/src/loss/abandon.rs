@@ -328,7 +328,7 @@ impl Engine {
     /// Saves the lost messages, and reserves their offsets: a rebuild of the queues finds neither.
     /// Requires: the lock of the report is held.
     pub(super) fn record_losses(&self) -> Result<()> {
-        let ranges = self.lost_ranges(&self.lost_gaps(&self.log.snapshot()))?;
+        let ranges = self.lost_ranges(&self.lost_gaps())?;
         self.extend_queues(&ranges)?;
         self.save_losses(&ranges)?;
         let mut ends = NextOffsets::new();
@@ -345,7 +345,7 @@ impl Engine {
         let _reporting = self.losses.report.lock();
         let saved = self.read_losses()?.into_iter().filter(|range| !range.is_partial());
         let saved: Vec<_> = saved.map(|range| range.positions).collect();
-        let unsaved = without(&self.lost_gaps(&self.log.snapshot()), &saved);
+        let unsaved = without(&self.lost_gaps(), &saved);
         if unsaved.is_empty() { Ok(()) } else { self.record_losses() }
     }
 

@@ -11,7 +11,6 @@ use crate::consume_queue::ConsumeQueue;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::layout::{LOSSES, is_unreadable, private_dir, rebuilding_bad_files};
-use crate::segment::SegmentList;
 
 /// A set of offsets of several queues: the end of each run, by queue and start.
 #[derive(Debug, Default)]
@@ -65,13 +64,14 @@ pub(super) fn without(
 
 impl Engine {
     /// Returns the ranges of the log without a segment that were abandoned.
-    pub(super) fn lost_gaps(&self, snapshot: &SegmentList) -> Vec<Range<Position>> {
+    pub(super) fn lost_gaps(&self) -> Vec<Range<Position>> {
         let mut end = self.log.appended();
         if self.needs_reopening() {
             // The log may end within a lost segment, all of which is lost.
             end = Position::new(end.get().next_multiple_of(self.directories.segment_len()));
         }
-        let gaps = snapshot.gaps_in(self.log.start()..end);
+        // After the end was read: an older list would lack a segment that was added since.
+        let gaps = self.log.snapshot().gaps_in(self.log.start()..end);
         if self.log.gaps_are_lost() {
             return gaps;
         }
@@ -82,7 +82,7 @@ impl Engine {
     /// Returns true if the log has a lost range.
     #[must_use]
     pub(super) fn has_lost_ranges(&self) -> bool {
-        !self.lost_gaps(&self.log.snapshot()).is_empty()
+        !self.lost_gaps().is_empty()
     }
 
     /// Returns the messages that the consume queues have in each of the `gaps`, which are in order.
@@ -179,7 +179,7 @@ impl Engine {
     pub(crate) fn load_losses(&self) -> Result<bool> {
         let _reporting = self.losses.report.lock();
         *self.losses.ranges.lock() = None;
-        let ranges = self.lost_ranges(&self.lost_gaps(&self.log.snapshot()))?;
+        let ranges = self.lost_ranges(&self.lost_gaps())?;
         self.extend_queues(&ranges)?;
         self.losses.count_change();
         Ok(!ranges.is_empty())

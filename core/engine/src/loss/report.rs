@@ -12,7 +12,6 @@ use crate::error::Result;
 use crate::loss::ranges::{OffsetSet, without};
 use crate::losses::{Loss, LostMessages, ReportKey};
 use crate::record::MessageView;
-use crate::segment::SegmentList;
 
 /// Number of ranges of one kind above which neighbors are combined.
 const MAX_LOSSES: usize = 100;
@@ -29,9 +28,8 @@ impl Engine {
     pub fn losses(&self) -> Result<Vec<Loss>> {
         let mut cached = self.losses.report.lock();
         let changes = self.losses.changes.load(Ordering::Acquire);
-        let snapshot = self.log.snapshot();
-        let lost = self.lost_gaps(&snapshot);
-        let offline = self.offline_ranges(&snapshot, &lost);
+        let lost = self.lost_gaps();
+        let offline = self.offline_ranges(&lost);
         let ends = lost.iter().chain(offline.iter().map(|(_, range)| range)).map(|range| range.end);
         let indexed = self.indexed().min(ends.max().map_or(Position::ZERO, |end| end + 1));
         let deletions = self.queues.deletions();
@@ -47,17 +45,15 @@ impl Engine {
     /// Returns the ranges of the log that are offline, in order.
     #[must_use]
     pub fn offline_positions(&self) -> Vec<Range<Position>> {
-        let snapshot = self.log.snapshot();
-        let ranges = self.offline_ranges(&snapshot, &self.lost_gaps(&snapshot)).into_iter();
+        let ranges = self.offline_ranges(&self.lost_gaps()).into_iter();
         ranges.map(|(_, range)| range).collect()
     }
 
     /// Returns the offline ranges in order, each with its directory if that is known.
-    fn offline_ranges(
-        &self,
-        snapshot: &SegmentList,
-        lost: &[Range<Position>],
-    ) -> Vec<(Option<PathBuf>, Range<Position>)> {
+    fn offline_ranges(&self, lost: &[Range<Position>]) -> Vec<(Option<PathBuf>, Range<Position>)> {
+        // The end is read first: an older list would lack a segment that was added since.
+        let end = self.log.appended().max(self.log.saved.lock().flushed);
+        let snapshot = self.log.snapshot();
         let mut offline = self.directories.registry().directories;
         // A disk that is only read-only or frozen still serves its messages.
         offline.retain(|directory| directory.is_missing());
@@ -76,7 +72,6 @@ impl Engine {
         offline.retain(|one| ranges.iter().all(|(path, _)| path.as_ref() != Some(&one.path)));
         let is_certain = offline.len() == 1 && self.directories.registry().doubtful.is_empty();
         let path = offline.first().filter(|_| is_certain).map(|only| &only.path);
-        let end = self.log.appended().max(self.log.saved.lock().flushed);
         let gaps = without(&snapshot.gaps_in(self.log.start()..end), lost);
         // A read-only store does not continue after an abandoned range without a later segment.
         let gaps = without(&gaps, &self.directories.registry().lost_positions());

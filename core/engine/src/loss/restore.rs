@@ -98,7 +98,7 @@ impl<'a> Restore<'a> {
     fn new(engine: &'a Engine) -> Result<Self> {
         let reporting = engine.losses.report.lock();
         let snapshot = engine.log.snapshot();
-        let gaps = engine.lost_gaps(&snapshot);
+        let gaps = engine.lost_gaps();
         let lost = engine.lost_ranges(&gaps)?;
         drop(reporting);
         let registry = engine.directories.registry();
@@ -308,7 +308,7 @@ impl<'a> Restore<'a> {
             return Ok(());
         }
         let len = engine.options.segment_size;
-        for gap in engine.lost_gaps(&engine.log.snapshot()) {
+        for gap in engine.lost_gaps() {
             let loss = losses.iter().find(|loss| loss.positions.contains(&gap.start));
             let time_ms = loss.and_then(|loss| loss.from_ms.or(loss.to_ms));
             for base in (gap.start.get()..gap.end.get()).step_by(len as usize).map(Position::new) {

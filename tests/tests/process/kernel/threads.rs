@@ -232,8 +232,11 @@ impl Run {
     fn report(&self) {
         self.store.metrics().unwrap();
         self.store.inspect().unwrap();
-        assert_eq!(self.store.losses().unwrap(), []);
         self.workers.flush().unwrap();
+    }
+
+    fn find_no_losses(&self) {
+        assert_eq!(self.store.losses().unwrap(), []);
     }
 
     fn verify(&self) {
@@ -244,7 +247,7 @@ impl Run {
     }
 
     fn round(&self) {
-        let actors: [Actor; 10] = [
+        let actors: [Actor; 11] = [
             (Self::append, 3, 100),
             (Self::read, 2, 100),
             (Self::put, 2, 30),
@@ -254,6 +257,7 @@ impl Run {
             (Self::drain, 1, 2),
             (Self::add_and_remove, 1, 1),
             (Self::report, 1, 3),
+            (Self::find_no_losses, 1, 2000),
             (Self::verify, 1, 3),
         ];
         thread::scope(|scope| {

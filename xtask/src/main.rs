@@ -43,6 +43,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   exec -- COMMAND...    runs a command in the environment of the tests
 
 --profile applies to the command and the packages; Rust tests always use dev.
+`simulate --profile dev` compiles faster, and runs slower.
 The arguments after -- are passed to the runner of a suite, or to a benchmark:
   cargo xtask test python -- -k cursors
 
@@ -111,7 +112,7 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
             return suites::stress(&invocation.session("release", packages::WITH_TOOLS), &names);
         }
         ("simulate", _) => {
-            return simulate(&invocation.session("dev", packages::WITH_TOOLS), &names);
+            return simulate(&invocation.session("simulation", packages::WITH_TOOLS), &names);
         }
         ("gen", [] | ["--check"]) => generate(&testing(), &names)?,
         ("docs", []) => testing().step("docs", |step| {

@@ -157,3 +157,26 @@ fn ids_of_deleted_messages_do_not_fill_a_capacity() {
     assert!(put(&store, &ids[deleted - 3800]).is_duplicate);
     assert!(!put(&store, &ids[0]).is_duplicate);
 }
+
+/// A segment is dated by the first record after it, which here follows a lost range.
+#[test]
+fn an_id_is_known_before_a_lost_range_and_a_clock_that_was_set_back() {
+    let disk = Arc::new(MemDisk::new());
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options()).unwrap();
+    let fill_until = |count| {
+        while store.segments().unwrap().len() < count {
+            append(&store, 0..1);
+        }
+    };
+    put(&store, "a");
+    fill_until(2);
+    clock.set(60_000);
+    fill_until(4);
+    let lost = store.segments().unwrap()[1].path.parent().unwrap().to_owned();
+    store.close().unwrap();
+    disk.lose(&lost);
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    assert!(put(&store, "a").is_duplicate);
+}

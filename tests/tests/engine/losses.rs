@@ -623,3 +623,33 @@ fn a_directory_that_is_back_is_not_abandoned() {
     store.close().unwrap();
     check(&open(&disk, bare_options()).unwrap(), 0..MESSAGES);
 }
+
+#[test]
+fn a_restore_leaves_no_keys_of_a_deleted_topic() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    store.append(&Message::new("brief", 0, b"one").keys(&["k"])).unwrap();
+    append(&store, 3..MESSAGES);
+    store.delete_topic("brief", false).unwrap();
+    back_up(&disk, &store, "/backup");
+    store.close().unwrap();
+    let store = abandon(&disk, DIRS[0]);
+    store.restore("/backup").unwrap();
+    store.close().unwrap();
+    let mut verification = Verification::on(disk, ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.is_sound(), "{:?}", verification.findings());
+}
+
+#[test]
+fn a_reader_does_not_take_an_abandoned_log_for_an_offline_one() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options().directory(DIRS[0]).directory(DIRS[1])).unwrap();
+    store.set_role(DIRS[1], Role::ReadOnly).unwrap();
+    append(&store, 0..MESSAGES);
+    store.close().unwrap();
+    abandon(&disk, DIRS[0]).close().unwrap();
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    assert_eq!(reader.inspect().unwrap().offline, []);
+}

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::config::Role;
+use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
 use spanlog::internal::Pool;
@@ -384,4 +384,41 @@ fn a_drain_waits_for_a_segment_that_is_being_created() {
     });
     store.remove_directory(DIRS[0]).unwrap();
     check(&store, 0..1);
+}
+
+/// The system shows the pages of a failed flush as written, and the failure may not be on record.
+#[test]
+fn a_failed_flush_before_a_kill_loses_no_later_message() {
+    let machine = Machine::new();
+    let options = small_store::bare_options().directory(DIRS[0]);
+    let store = machine.open(options.clone());
+    append(&store, 0..5);
+    machine.disk.kill_disk(Path::new("/"));
+    store.flush().unwrap_err();
+    let killed = Arc::new(machine.mem.kill());
+    let store = open(&killed, options.clone()).unwrap();
+    append(&store, 5..6);
+    store.flush().unwrap();
+    check(&open(&Arc::new(killed.crash(&mut || false)), options).unwrap(), 0..6);
+}
+
+#[test]
+fn a_directory_can_be_added_after_a_failed_attempt_and_another_one() {
+    for nth in 1..100 {
+        let machine = Machine::new();
+        let options = small_store::bare_options().directory(DIRS[0]);
+        let store = machine.open(options.clone());
+        machine.disk.fail_from(nth);
+        let is_added = store.add_directory(&DirectoryOptions::new(DIRS[1])).is_ok();
+        let store = open(&Arc::new(machine.mem.kill()), options).unwrap();
+        store.add_directory(&DirectoryOptions::new(DIRS[2])).unwrap();
+        if store.disks().unwrap().len() < DIRS.len() {
+            store.add_directory(&DirectoryOptions::new(DIRS[1])).unwrap();
+        }
+        assert_eq!(store.disks().unwrap().len(), DIRS.len());
+        if is_added {
+            return;
+        }
+    }
+    panic!("the addition never succeeds");
 }

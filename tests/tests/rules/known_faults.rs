@@ -1,12 +1,13 @@
-//! Checks that each entry of `tests/known-faults.md` has a test or a check that shows it.
+//! Checks that each entry of `tests/known-faults.md` has a test that shows it.
 
 use spanlog_tests::known_faults::names;
 
 use crate::source::texts;
 
-/// Returns those of `names` that no test of the repository mentions.
+/// Returns those of `names` that no test mentions. The simulation does not count: no fixed seed
+/// is certain to reach a fault.
 fn without_test<'a>(names: &[&'a str]) -> Vec<&'a str> {
-    let files = texts(&["tests/src", "tests/tests/engine", "tests/tests/process", "cli/tests"]);
+    let files = texts(&["tests/tests/engine", "tests/tests/process"]);
     let is_used = |name: &str| files.iter().any(|(_, text)| text.contains(&format!("\"{name}\"")));
     names.iter().copied().filter(|name| !is_used(name)).collect()
 }

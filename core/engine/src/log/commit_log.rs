@@ -137,8 +137,8 @@ impl Log {
         self
     }
 
-    /// Sets whether bytes past `flushed` may be in the page cache but not on disk. The next flush
-    /// then rewrites them, before anything is appended.
+    /// Sets whether bytes past `flushed` may be in the page cache but not on disk. They are
+    /// then written again before anything is appended.
     #[must_use]
     pub(crate) fn suspect_tail(self, suspect_tail: bool) -> Self {
         let suspect_tail = suspect_tail && self.flushed() < self.appended();
@@ -166,7 +166,7 @@ impl Log {
         self
     }
 
-    /// Returns true until a flush has rewritten the bytes described at [`Log::suspect_tail`].
+    /// Returns true until the bytes described at [`Log::suspect_tail`] were written again.
     #[must_use]
     pub(crate) fn has_suspect_tail(&self) -> bool {
         self.suspect_tail.load(Ordering::Relaxed)

@@ -171,6 +171,18 @@ impl Log {
         Ok(())
     }
 
+    /// Writes the bytes of [`Log::suspect_tail`] again, so that any later flush saves them. After
+    /// an error they remain suspect. Requires: nothing was appended yet.
+    pub(crate) fn rewrite_suspect_tail(&self) -> Result<()> {
+        let end = self.appended();
+        for segment in self.unflushed_segments(end) {
+            let range = self.flushed().max(segment.base())..end.min(segment.end());
+            rewrite_records(&segment, &range)?;
+        }
+        self.suspect_tail.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Returns the end of the log, and the bytes below it that are not written to a file yet.
     fn take_staged(&self) -> (Position, Vec<(Position, Vec<u8>)>) {
         let mut tail = self.tail.lock();
@@ -265,8 +277,8 @@ fn flush_segment(
     staged: &Staged,
     is_suspect: bool,
 ) -> Result<()> {
-    if is_suspect && segment.is_writable() {
-        rewrite(slice::from_ref(segment), range.start..written_end(segment, &range)?)?;
+    if is_suspect {
+        rewrite_records(segment, &range)?;
     }
     for (at, bytes) in staged.iter().filter(|(at, _)| segment.covers(*at)) {
         let file = segment.file()?;
@@ -291,6 +303,14 @@ fn flush_job(
         flush_segment(&segment, range, &staged, is_suspect)?;
         Ok(unreachable(&segment))
     }
+}
+
+/// Writes the records in `range` again, unless the segment is read-only.
+fn rewrite_records(segment: &Arc<Segment>, range: &Range<Position>) -> Result<()> {
+    if !segment.is_writable() {
+        return Ok(());
+    }
+    rewrite(slice::from_ref(segment), range.start..written_end(segment, range)?)
 }
 
 /// Returns the end of `range`, or of the head of a padding in it. The rest of a padding may be a

@@ -218,16 +218,21 @@ impl Log {
         let mut segments = self.segments.write();
         let is_listed = segments.find(old.base()).is_some_and(|listed| Arc::ptr_eq(listed, old));
         let is_replaced = is_listed && segments.replace(&new);
-        drop(segments);
         if is_replaced {
-            old.set_moved(&new);
+            // Before retention can delete the new file, which readers of the old one must notice.
+            old.forward_to(&new);
+            drop(segments);
+            old.release_file();
             return Some(new);
         }
+        drop(segments);
         // Otherwise the range was abandoned, and this may be the only file that is left of it.
-        if old.end() <= self.start()
-            && let Err(error) =
-                self.save_watermarks(false).and_then(|()| self.directories.remove_file(&new))
-        {
+        if old.end() > self.start() {
+            return None;
+        }
+        old.set_deleted();
+        let removed = self.save_watermarks(false).and_then(|()| self.directories.remove_file(&new));
+        if let Err(error) = removed {
             log::warn!("cannot remove the copy of a deleted segment until the next open: {error}");
         }
         None

@@ -453,6 +453,12 @@ fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
     if !engine.options.read_only && engine.log.no_appends().is_none() {
         engine.log.open_last_file();
     }
+    if engine.log.has_suspect_tail()
+        && let Err(error) = engine.log.rewrite_suspect_tail()
+    {
+        // The flush moves the segment if its disk fails.
+        log::debug!("cannot write the end of the log again: {error}");
+    }
     let is_staged = engine.log.write_path() == WritePath::Staged;
     if engine.log.has_suspect_tail() || is_staged || engine.log.requires_acks() {
         engine.log.flush_to(engine.log.appended())?;

@@ -129,8 +129,18 @@ impl Segment {
     /// # Panics
     /// If the segment was already replaced, or if `copy` covers a different range.
     pub(crate) fn set_moved(&self, copy: &Arc<Self>) {
+        self.forward_to(copy);
+        self.release_file();
+    }
+
+    /// The first half of [`Segment::set_moved`], which takes no lock.
+    pub(crate) fn forward_to(&self, copy: &Arc<Self>) {
         assert_eq!((self.base, self.len), (copy.base, copy.len), "the copy covers another range");
         assert!(self.moved_to.set(Arc::clone(copy)).is_ok(), "the segment was already replaced");
+    }
+
+    /// The second half of [`Segment::set_moved`].
+    pub(crate) fn release_file(&self) {
         self.close_file();
         // The old disk gets its space back, and can be unmounted, once the last reader is done.
         self.release_map();

@@ -186,6 +186,11 @@ impl Journal {
         self.state.lock().is_ok()
     }
 
+    /// Returns true if the log has only the first parts of a group of changes.
+    pub fn is_partly_logged(&self) -> bool {
+        self.state.lock().as_ref().is_ok_and(|state| state.outgoing.is_begun())
+    }
+
     /// Returns true if another process or node makes the changes.
     pub fn is_followed(&self) -> bool {
         self.engine.options.read_only || self.check_leading().is_err()

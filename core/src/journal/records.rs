@@ -62,6 +62,11 @@ impl Outgoing {
         }
     }
 
+    /// Returns true if the log has some parts of the group, and lacks others.
+    pub fn is_begun(&self) -> bool {
+        self.written > 0
+    }
+
     /// Forgets the group. Readers ignore its parts, unless the last one was written.
     pub fn clear(&mut self) {
         self.bytes.clear();

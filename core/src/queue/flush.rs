@@ -60,9 +60,12 @@ impl RecordQueue {
         self.check_writable()?;
         let end = self.end_boundary().position;
         self.poison.check()?;
-        let outcome = self.persist_before(end);
-        self.has_failed_flush.store(outcome.is_err(), Ordering::Relaxed);
-        outcome
+        let failures = self.failed_flushes.load(Ordering::Relaxed);
+        self.persist_before(end).inspect_err(|_| self.note_failed_flush())?;
+        // This flush says nothing about one of another thread that has failed meanwhile.
+        let order = Ordering::Relaxed;
+        let _ = self.failed_flushes.compare_exchange(failures, 0, order, order);
+        Ok(())
     }
 
     fn persist_before(&self, end: Position) -> Result<()> {
@@ -84,7 +87,7 @@ impl RecordQueue {
     /// Same as [`RecordQueue::persist`].
     #[inline]
     pub fn repeat_failed_flush(&self) -> Result<()> {
-        if self.has_failed_flush.load(Ordering::Relaxed) { self.repeat_flush() } else { Ok(()) }
+        if self.failed_flushes.load(Ordering::Relaxed) > 0 { self.repeat_flush() } else { Ok(()) }
     }
 
     #[cold]
@@ -96,7 +99,7 @@ impl RecordQueue {
 
     /// Records a failure of one part of a flush. Only a whole flush can revoke that.
     fn note_failed_flush(&self) {
-        self.has_failed_flush.store(true, Ordering::Relaxed);
+        self.failed_flushes.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Blocks until all records before `position` are durable. If no other thread is flushing, this

@@ -19,7 +19,7 @@ use spanlog_engine::disk::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
-use spanlog_engine::log::{Poison, may_hide_failed_flush, rewrite};
+use spanlog_engine::log::{Poison, as_precaution, rewrite};
 use spanlog_engine::options::millis;
 use spanlog_engine::options::{OptionScope, Setting, Table};
 use spanlog_engine::read::retry_reading;
@@ -246,7 +246,7 @@ impl RecordQueue {
             seed: frame_seed(identity),
             directories,
             poison: Poison::default(),
-            has_failed_flush: false.into(),
+            failed_flushes: 0.into(),
             appended: Watermark::default(),
             flushed: Watermark::default(),
             gauge: WriteGauge::default(),
@@ -397,9 +397,11 @@ impl RecordQueue {
         let tail = ring.number_of(end.position);
         let numbers = ring.number_of(durable.position)..=tail;
         let changed: Vec<_> = numbers.filter_map(|number| ring.get(number)).collect();
-        let unflushed = durable.position..end.position;
-        if meta.poisoned || may_hide_failed_flush(&changed, unflushed.clone()) {
-            rewrite(&changed, unflushed)?;
+        let rewritten = rewrite(&changed, durable.position..end.position);
+        if meta.poisoned {
+            rewritten?;
+        } else {
+            as_precaution(rewritten)?;
         }
         if !meta.clean || durable < end {
             ring.remove_from(tail + 1)?;

@@ -46,8 +46,8 @@ pub struct RecordQueue {
     pub probed_ms: AtomicI64,
     /// Set after a failed flush that must not be repeated.
     pub poison: Poison,
-    /// True from a failed flush until the next successful one.
-    pub has_failed_flush: AtomicBool,
+    /// Number of failed flushes that no successful one has followed.
+    pub failed_flushes: AtomicU64,
     /// Records before this position are written and can be read.
     pub appended: Watermark,
     /// Records before this position are durable.

@@ -14,7 +14,8 @@ use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::disk::Clock;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
 use spanlog_engine::retention::Holder;
@@ -32,6 +33,25 @@ const CAPACITY_PER_ID: u64 = 1024;
 /// Maximum number of ids in a block.
 const BLOCK_IDS: usize = 256;
 
+/// A smaller change of the clock is no step, in milliseconds.
+const MIN_STEP_MS: i64 = 100;
+
+/// How the clock was set at some moment.
+#[derive(Debug)]
+struct ClockSetting {
+    /// The time of day minus the steady time.
+    epoch_ms: i64,
+    /// The steady time of that moment.
+    seen_ms: i64,
+}
+
+impl ClockSetting {
+    fn of(clock: &Clock) -> Self {
+        let seen_ms = clock.steady_ms();
+        Self { epoch_ms: clock.now_ms().saturating_sub(seen_ms), seen_ms }
+    }
+}
+
 /// The ids of the deleted messages of an open store. Thread-safe.
 #[derive(Debug)]
 pub struct DeletedIds {
@@ -41,6 +61,9 @@ pub struct DeletedIds {
     ids_end: AtomicU64,
     /// `None` until the journal was read.
     blocks: Mutex<Option<Blocks>>,
+    /// Held until the journal has the ids that were added. Taken before `blocks`.
+    collecting: Mutex<()>,
+    setting: Mutex<ClockSetting>,
 }
 
 impl DeletedIds {
@@ -51,11 +74,14 @@ impl DeletedIds {
             journal: Arc::clone(journal),
             ids_end: AtomicU64::new(engine.log.appended().get()),
             blocks: Mutex::default(),
+            collecting: Mutex::default(),
+            setting: Mutex::new(ClockSetting::of(&engine.clock)),
         }
     }
 
     /// Discards the state in memory, after the log or the journal got the data of another store.
     pub fn reset(&self) {
+        let _collecting = self.collecting.lock();
         *self.blocks.lock() = None;
         self.ids_end.fetch_max(self.engine.log.appended().get(), Ordering::SeqCst);
     }
@@ -89,9 +115,18 @@ impl DeletedIds {
         visit(self.blocks.lock().get_or_insert_with(load))
     }
 
-    /// Returns the latest time that is not in the window.
+    /// Returns the latest time that is not in the window. A step of the clock into the future
+    /// counts only one window later, when all ids from before it have left the window anyway.
     fn start_ms(&self) -> i64 {
-        self.engine.clock.now_ms().saturating_sub_unsigned(millis(self.engine.policy().id_window))
+        let window_ms = millis(self.engine.policy().id_window);
+        let mut setting = self.setting.lock();
+        let now = ClockSetting::of(&self.engine.clock);
+        let steady_ms = now.seen_ms;
+        let is_ahead = now.epoch_ms.saturating_sub(setting.epoch_ms) >= MIN_STEP_MS;
+        if !is_ahead || steady_ms.abs_diff(setting.seen_ms) > window_ms {
+            *setting = now;
+        }
+        setting.epoch_ms.saturating_add(steady_ms).saturating_sub_unsigned(window_ms)
     }
 
     /// Returns true if this store changes its journal. A follower gets the ids from its leader.
@@ -124,14 +159,18 @@ impl DeletedIds {
         Ok(())
     }
 
-    /// Removes the blocks that have left the window, and makes the others durable.
-    fn save(&self) -> Result<()> {
+    /// Adds the ids before `end`, removes the blocks that have left the window, and makes the
+    /// others durable.
+    fn save(&self, end: Position) -> Result<()> {
+        let collecting = self.collecting.lock();
+        self.collect(end)?;
         let start_ms = self.start_ms();
         let needs_flush = self.with(|blocks| {
             blocks.expire(start_ms);
             blocks.write(&self.journal)?;
             Ok(blocks.needs_flush)
         })?;
+        drop(collecting);
         if needs_flush {
             // Outside the lock, so that appends continue. Only cleaning sets the flag.
             self.journal.flush_and_publish()?;
@@ -148,7 +187,7 @@ impl Hold for DeletedIds {
 
     fn catch_up(&self) {
         if self.is_writer()
-            && let Err(error) = self.save()
+            && let Err(error) = self.save(Position::ZERO)
         {
             log::debug!("cannot save the ids of deleted messages yet: {error}");
         }
@@ -158,7 +197,7 @@ impl Hold for DeletedIds {
         if !self.is_writer() {
             return Ok(());
         }
-        let Err(error) = self.collect(end).and_then(|()| self.save()) else { return Ok(()) };
+        let Err(error) = self.save(end) else { return Ok(()) };
         let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
         if !lacks_room && !self.engine.directories.shortage.is_short() {
             return Err(error);
@@ -266,6 +305,10 @@ impl Blocks {
     fn write(&mut self, journal: &Journal) -> Result<()> {
         if self.changed.is_empty() {
             return Ok(());
+        }
+        if journal.is_partly_logged() {
+            // A change would start that copy again, and so use up the room that cleaning makes.
+            return Err(Error::new(ErrorKind::Full, "earlier changes wait for room in the log"));
         }
         let mut changes = Vec::new();
         for number in &self.changed {

@@ -69,6 +69,10 @@ pub fn read_ids(
     let mut offline = Vec::new();
     for segment in engine.log.snapshot().segments() {
         let part = range.start.max(segment.base())..range.end.min(segment.end());
+        if !part.is_empty() && directories.hangs(segment.directory()) {
+            offline.push(part);
+            continue;
+        }
         let Err(error) = engine.log.walk(part.clone(), &mut visit_record) else { continue };
         if directories.is_ready(segment.directory()) {
             // This may be the first sign of the failure.

@@ -264,6 +264,11 @@ impl Model {
         if message.is_abandoned || allowed.contains(&seen) {
             return Ok(());
         }
+        if let Some(name) = message.twin_fault
+            && seen != State::Absent
+        {
+            return Err(Stop::KnownFault(name));
+        }
         let may_be_new = allowed.contains(&State::Published)
             || (message.was_due && allowed.contains(&State::Parked));
         match (seen, message.state()) {

@@ -50,7 +50,7 @@ pub fn repeat(world: &mut World) -> Checked {
     let message = message(&world.model, &sent, &properties);
     let excuse = why_unknown(world, &sent)?;
     // Even a call that fails may store a second copy then.
-    world.model.messages[number].is_abandoned |= excuse.is_some();
+    world.model.messages[number].twin_fault = excuse;
     if sent.kind == Kind::Prepared {
         world.any_store().prepare(&message)?;
         let open = world.owner().transactions(Duration::ZERO, usize::MAX)?;
@@ -83,7 +83,7 @@ fn check_duplicate(
         return Err(Stop::KnownFault(name));
     }
     ensure!(Survival, !is_stored_again, "message {number} is stored again");
-    world.model.messages[number].is_abandoned = false;
+    world.model.messages[number].twin_fault = None;
     Ok(())
 }
 
@@ -116,5 +116,5 @@ fn may_repeat(world: &World, sent: &Sent) -> bool {
         State::Absent => sent.kind == Kind::Plain && sent.attempts == 0 && !sent.may_expire,
         state => sent.allowed == [state],
     };
-    is_recent && is_certain && !sent.is_abandoned && !sent.has_met_loss
+    is_recent && is_certain && !sent.is_abandoned && sent.twin_fault.is_none() && !sent.has_met_loss
 }

@@ -105,6 +105,8 @@ pub struct Sent {
     pub may_expire: bool,
     /// True if it was parked in a log of which a part was destroyed, so its state is unknown.
     pub is_abandoned: bool,
+    /// The known fault that may have stored it a second time.
+    pub twin_fault: Option<&'static str>,
     /// True if its record, or the record of the journal with its id, may have been destroyed.
     pub has_met_loss: bool,
     /// True once it had used its attempts in a store that lacked the space for a dead letter.
@@ -247,6 +249,7 @@ impl Model {
             was_due: false,
             may_expire: false,
             is_abandoned: false,
+            twin_fault: None,
             has_met_loss: false,
             may_lack_letter: false,
             ack: Ack::No,

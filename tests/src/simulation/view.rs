@@ -7,7 +7,7 @@ use spanlog::read::{Bounds, ReadStatus};
 use spanlog::{ReadLimits, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
-use super::guarantees::{Checked, ensure};
+use super::guarantees::{Checked, Stop, ensure};
 use super::model::{DEAD_LETTERS, HostState, Model, Place, REDRIVEN, STATE_KEYS, State};
 
 /// Small, because some seeds allow only a few mappings.
@@ -92,6 +92,11 @@ impl View {
     fn set(&mut self, model: &Model, number: usize, state: State) -> Checked {
         let message = &model.messages[number];
         let other = std::mem::replace(&mut self.messages[number], state);
+        if other != State::Absent
+            && let Some(name) = message.twin_fault
+        {
+            return Err(Stop::KnownFault(name));
+        }
         let is_once = other == State::Absent || message.is_abandoned;
         ensure!(message.guarantee(), is_once, "message {number} is {other:?} and {state:?}");
         Ok(())

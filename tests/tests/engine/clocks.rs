@@ -176,3 +176,15 @@ fn messages_after_a_step_of_the_clock_expire_on_time() {
     store.clean(None).unwrap();
     assert_eq!(store.segments().unwrap().len(), 1);
 }
+
+#[test]
+fn a_clock_that_starts_in_1970_does_not_renew_earlier_messages() {
+    let (disk, _, store) = running();
+    store.close().unwrap();
+    let clock = Arc::new(Clock::manual(DAY_MS));
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
+    clock.set(NOW_MS + 2 * DAY_MS);
+    assert!(!deletes(&store));
+    clock.advance(DAY_MS);
+    assert!(deletes(&store));
+}

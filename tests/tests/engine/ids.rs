@@ -130,6 +130,23 @@ fn the_id_of_a_deleted_message_is_known_for_its_window_after_any_restart() {
 }
 
 #[test]
+fn a_step_of_the_clock_does_not_end_the_window_of_a_deleted_message() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    put(&store, "a");
+    turn_over(&store);
+    store.close().unwrap();
+
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
+    clock.set(NOW_MS + 10 * WINDOW_MS);
+    turn_over(&store);
+    assert!(put(&store, "a").is_duplicate);
+    clock.advance(WINDOW_MS + 1);
+    assert!(!put(&store, "a").is_duplicate);
+}
+
+#[test]
 fn a_backup_knows_the_id_of_a_deleted_message() {
     let source = open(&Arc::new(MemDisk::new()), options()).unwrap();
     append(&source, 0..200);

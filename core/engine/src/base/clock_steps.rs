@@ -11,6 +11,8 @@ const MAX_STEPS: usize = 16;
 pub struct ClockStep {
     /// The end of the log when it was noticed.
     pub position: Position,
+    /// The time before it, in milliseconds since 1970.
+    pub before_ms: i64,
     /// The time after it, in milliseconds since 1970.
     pub time_ms: i64,
     /// Its size, in milliseconds.
@@ -33,6 +35,7 @@ impl ClockSteps {
         let distance = |&at: &usize| steps[at].time_ms.abs_diff(steps[at + 1].time_ms);
         let at = (0..steps.len() - 1).min_by_key(distance).expect("there are many steps");
         let earlier = steps.remove(at);
+        steps[at].before_ms = steps[at].before_ms.max(earlier.before_ms);
         steps[at].size_ms = steps[at].size_ms.saturating_add(earlier.size_ms);
     }
 
@@ -64,12 +67,13 @@ impl ClockSteps {
         self.0.retain(|step| step.position > start);
     }
 
-    /// Converts a store time in the segment at `base` to the clock as it is set now. The result is
-    /// too late for a record that was stored between a step and the moment it was noticed.
+    /// Converts a store time in the segment at `base` to the clock as it is set now. A time that
+    /// the clock had not reached before a step is unchanged: a machine without a battery starts in
+    /// 1970, but its older records have true times.
     #[must_use]
     pub fn correct(&self, base: Position, mut store_ms: i64) -> i64 {
         for step in &self.0 {
-            if base < step.position && store_ms < step.time_ms {
+            if base < step.position && store_ms <= step.before_ms {
                 store_ms = store_ms.saturating_add_unsigned(step.size_ms).min(step.time_ms);
             }
         }

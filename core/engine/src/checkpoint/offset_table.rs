@@ -98,6 +98,7 @@ impl OffsetTable {
         }
         for step in steps {
             out.extend_from_slice(&step.position.get().to_be_bytes());
+            out.extend_from_slice(&step.before_ms.to_be_bytes());
             out.extend_from_slice(&step.time_ms.to_be_bytes());
             out.extend_from_slice(&step.size_ms.to_be_bytes());
         }
@@ -159,8 +160,9 @@ fn run(from: &mut &[u8]) -> Option<TimeRun> {
 
 fn clock_step(from: &mut &[u8]) -> Option<ClockStep> {
     let position = Position::new(number(from)?);
+    let before_ms = i64::from_be_bytes(array(from)?);
     let time_ms = i64::from_be_bytes(array(from)?);
-    Some(ClockStep { position, time_ms, size_ms: number(from)? })
+    Some(ClockStep { position, before_ms, time_ms, size_ms: number(from)? })
 }
 
 fn jump(from: &mut &[u8]) -> Option<ClockJump> {
@@ -201,7 +203,7 @@ mod tests {
         let mut jumped = offset_table();
         jumped.times.jump = Some(ClockJump { position: Position::new(9), time_ms: 5 });
         assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped.clone()));
-        let step = ClockStep { position: Position::new(8), time_ms: 4, size_ms: 3 };
+        let step = ClockStep { position: Position::new(8), before_ms: 1, time_ms: 4, size_ms: 3 };
         jumped.times.clock_steps.add(step);
         assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped));
         let none = OffsetTable::of_bounds(Position::ZERO, BTreeMap::new());

@@ -69,6 +69,12 @@ impl Directories {
         self.drive(id).is_some_and(|drive| drive.is_ready())
     }
 
+    /// Returns true if directory `id` is offline because a call has not returned.
+    #[must_use]
+    pub fn hangs(&self, id: u64) -> bool {
+        self.drive(id).is_some_and(|drive| drive.hangs())
+    }
+
     /// Returns true if even reading the metadata of directory `id` would hang.
     pub(super) fn is_unresponsive(&self, id: u64) -> bool {
         self.drive(id).is_some_and(|drive| drive.is_unresponsive())

@@ -177,6 +177,12 @@ impl Indexing {
         if is_writable {
             backlog.push_padding(end, chunk.end);
         }
+        // Only this walk sets the time: any other one may end in the middle of a full segment.
+        if let Some((position, store_ms)) = chunk.last
+            && let Some(segment) = log.snapshot().find(position)
+        {
+            segment.set_last_store_ms(store_ms);
+        }
         Ok(chunk)
     }
 

@@ -14,7 +14,7 @@ use crate::directory::{CALL_LIMIT, Pending};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::{Error, Result};
 use crate::log::evacuate::unreachable;
-use crate::log::salvage::rewrite;
+use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::{Log, Scan, WritePath};
 use crate::record::PADDING_BYTES;
 use crate::segment::{Segment, SegmentList};
@@ -171,16 +171,22 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the bytes of [`Log::suspect_tail`] again, so that any later flush saves them. After
-    /// an error they remain suspect. Requires: nothing was appended yet.
-    pub(crate) fn rewrite_suspect_tail(&self) -> Result<()> {
+    /// Writes the unflushed records after `from` again, so that any later flush saves them. If that
+    /// fails, they become the [`Log::suspect_tail`]. Requires: nothing was appended yet.
+    pub(crate) fn rewrite_unflushed(&self, from: Position) {
+        let from = from.max(self.flushed());
         let end = self.appended();
         for segment in self.unflushed_segments(end) {
-            let range = self.flushed().max(segment.base())..end.min(segment.end());
-            rewrite_records(&segment, &range)?;
+            let range = from.max(segment.base())..end.min(segment.end());
+            if !range.is_empty()
+                && let Err(error) = as_precaution(rewrite_records(&segment, &range))
+            {
+                // The flush moves the segment if its disk fails.
+                log::debug!("cannot write the end of the log again: {error}");
+                self.suspect_tail.store(true, Ordering::Relaxed);
+                return;
+            }
         }
-        self.suspect_tail.store(false, Ordering::Relaxed);
-        Ok(())
     }
 
     /// Returns the end of the log, and the bytes below it that are not written to a file yet.

@@ -34,7 +34,7 @@ pub use poison::Poison;
 pub use raw::not_the_end;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
-pub use salvage::{may_hide_failed_flush, rewrite, written_after};
+pub use salvage::{as_precaution, rewrite, written_after};
 pub use suspects::{Suspect, Suspects};
 pub use tail::erase;
 

@@ -184,29 +184,22 @@ pub fn rewrite(segments: &[Arc<Segment>], range: Range<Position>) -> Result<()> 
             file.write_at(at, &chunk)?;
             at = to;
         }
+        if segment.end() <= range.end {
+            segment.close_file();
+        }
     }
     Ok(())
 }
 
-/// Returns true if `range`, which a process has left without flushing it, needs [`rewrite`] even
-/// though no failure was recorded: the process may have ended before it could record one.
+/// Returns the outcome of a [`rewrite`] that was only a precaution: a process has left the records
+/// without flushing them, and may have ended before it could record a failed flush.
 ///
 /// After a failed flush, ext4 and XFS keep the lost pages as clean ones, while btrfs returns to the
-/// old content (Rebello et al., "Can Applications Recover from fsync Failures?", 2020). Writing
-/// again would also need space there.
-pub fn may_hide_failed_flush(segments: &[Arc<Segment>], range: Range<Position>) -> bool {
-    if range.is_empty() {
-        return false;
+/// old content (Rebello et al., "Can Applications Recover from fsync Failures?", 2020). So a file
+/// system that needs space for the precaution does not need the precaution, and `Full` is no error.
+pub fn as_precaution(rewritten: Result<()>) -> Result<()> {
+    match rewritten {
+        Err(error) if error.kind() == ErrorKind::Full => Ok(()),
+        outcome => outcome,
     }
-    for segment in segments {
-        if segment.end() <= range.start || range.end <= segment.base() {
-            continue;
-        }
-        let is_rewritable = segment.file().is_ok_and(|file| file.overwrites_in_place());
-        segment.close_file();
-        if !is_rewritable {
-            return false;
-        }
-    }
-    true
 }

@@ -54,9 +54,6 @@ impl Log {
                 .span(position, u32::try_from(len).expect("a segment is shorter than 2 GiB"))?;
             let segment = reader.segment(span);
             let chunk = walk_records(reader.bytes(span), position, segment.end(), visit);
-            if let Some((_, store_ms)) = chunk.last {
-                segment.set_last_store_ms(store_ms);
-            }
             if chunk.end > position {
                 return Ok(chunk);
             }

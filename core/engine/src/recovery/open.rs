@@ -24,9 +24,7 @@ use crate::key_index::KeyIndex;
 use crate::layout::{
     ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
 };
-use crate::log::{
-    Log, Scan, Stuck, WritePath, may_hide_failed_flush, salvage, truncate_where_possible,
-};
+use crate::log::{Log, Scan, Stuck, WritePath, salvage, truncate_where_possible};
 use crate::losses::Losses;
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
@@ -210,10 +208,11 @@ impl Survey {
         self.hide_unacknowledged(&log)?;
         let indexer = Indexer::new(log.acknowledged_end(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
+        let unflushed_from = self.was_left_open().then_some(from);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
-        prepare(&engine, stuck)?;
+        prepare(&engine, stuck, unflushed_from)?;
         let loaded = load(&engine)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
     }
@@ -312,7 +311,7 @@ impl Survey {
         };
         // After a crash, records of the earlier process may not be durable: flush them again.
         let flushed = if is_whole { report.end } else { self.flushed().max(start) };
-        let suspect_tail = !self.options.read_only && self.has_untrusted_pages(flushed..report.end);
+        let suspect_tail = !self.options.read_only && self.has_untrusted_pages();
         Log::new(Arc::clone(&self.directories), self.snapshot.clone(), report.end, path)
             .with_start(start)
             .with_flushed(flushed)
@@ -320,16 +319,18 @@ impl Survey {
             .with_lost_gaps(report.offline.is_empty())
     }
 
-    /// Returns true if pages of `unflushed` may look written and not be durable: a flush of their
-    /// file may have failed, and no copy has replaced the file.
-    fn has_untrusted_pages(&self, unflushed: Range<Position>) -> bool {
-        let segments = self.snapshot.segments();
-        let is_recorded = self.watermarks.as_ref().is_some_and(|saved| {
+    /// Returns true if a flush has failed, and no copy has replaced the file.
+    fn has_untrusted_pages(&self) -> bool {
+        self.watermarks.as_ref().is_some_and(|saved| {
             let is_failed =
                 |segment: &Arc<Segment>| saved.has_failed(segment.directory(), segment.base());
-            saved.poisoned || segments.iter().any(is_failed)
-        });
-        is_recorded || may_hide_failed_flush(segments, unflushed)
+            saved.poisoned || self.snapshot.segments().iter().any(is_failed)
+        })
+    }
+
+    /// Returns true if spanlog, and not another program, has left the store without closing it.
+    fn was_left_open(&self) -> bool {
+        self.watermarks.as_ref().is_some_and(|saved| !saved.clean)
     }
 
     /// Opens the files of the watermarks and of the offset floors. A read-only store has none. If
@@ -436,8 +437,8 @@ impl Survey {
 }
 
 /// Measures the disks, makes sure that the log can continue, and flushes records that may not be
-/// durable.
-fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
+/// durable. A flush of those after `unflushed_from` may have failed without a trace.
+fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> Result<()> {
     engine.directories.probe();
     if !engine.options.read_only {
         engine.log.leave_sick_disks(stuck)?;
@@ -453,11 +454,11 @@ fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
     if !engine.options.read_only && engine.log.no_appends().is_none() {
         engine.log.open_last_file();
     }
-    if engine.log.has_suspect_tail()
-        && let Err(error) = engine.log.rewrite_suspect_tail()
+    if let Some(from) = unflushed_from
+        && !engine.options.read_only
+        && !engine.log.has_suspect_tail()
     {
-        // The flush moves the segment if its disk fails.
-        log::debug!("cannot write the end of the log again: {error}");
+        engine.log.rewrite_unflushed(from);
     }
     let is_staged = engine.log.write_path() == WritePath::Staged;
     if engine.log.has_suspect_tail() || is_staged || engine.log.requires_acks() {

@@ -13,10 +13,10 @@ use spanlog::embedding::Task;
 use spanlog::internal::Pool;
 use spanlog::report::DirectoryReport;
 use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::scheduler::{Delay, Scheduler};
 use spanlog_tests::sleeping::spawn_sleeping;
-use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open};
+use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open, try_append};
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
 
@@ -319,6 +319,21 @@ fn a_failover_uses_a_disk_that_has_recovered_since_the_last_probe() {
         machine.mem.set_read_only(&failing, false);
     }
     check(&open(&Arc::new(machine.mem.crash(&mut || false)), two_directories()).unwrap(), 0..2);
+}
+
+/// Each disk then has a copy of the segment, and only the last one gets the later messages.
+#[test]
+fn a_failover_that_fails_on_every_disk_keeps_its_last_copy() {
+    let machine = Machine::new();
+    let store = machine.open(small_store::options());
+    append(&store, 0..1);
+    let operation = Some(Operation::SyncDir);
+    machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Io, persistent: true });
+    let refused = (1..100).find(|&number| try_append(&store, number).is_err()).unwrap();
+    machine.disk.heal();
+    store.close().unwrap();
+    let crashed = Arc::new(machine.mem.crash(&mut || false));
+    check(&open(&crashed, small_store::options()).unwrap(), 0..refused);
 }
 
 /// The disk may thaw at any moment of the checks that a waiting append makes.

@@ -192,7 +192,11 @@ fn directory_and_its_copy_are_rejected() {
     let disk = disk_with(&registry);
     disk.make_dir(Path::new("/copy")).unwrap();
     disk.set_label(Path::new("/copy"), Some(&registry.label(0))).unwrap();
-    check(resolve_paths(disk.as_ref(), &["/a", "/copy"], Some(&registry)), &["invalid /copy"]);
+    let resolve = || resolve_paths(disk.as_ref(), &["/a", "/copy"], Some(&registry));
+    // Without segments, the label is what a failed addition leaves.
+    check(resolve(), &["0 /a", "1 /copy"]);
+    disk.write(&Path::new("/copy").join(segment_name(Position::ZERO)), &[0; 10]);
+    check(resolve(), &["invalid /copy"]);
 }
 
 #[test]

@@ -113,6 +113,16 @@ impl Log {
     /// # Errors
     /// If no other directory can take the segment, with the reason. The log is poisoned then.
     fn replacement(&self, failed: &Segment, used: u64, cause: &Error) -> Result<Arc<Segment>> {
+        let copy = self.create_elsewhere(failed, used, cause);
+        copy.inspect_err(|error| {
+            if !is_out_of_resources(error) {
+                self.forget_failed(failed);
+            }
+        })
+    }
+
+    /// Like [`Log::replacement`], but `failed` stays marked as such after an error.
+    fn create_elsewhere(&self, failed: &Segment, used: u64, cause: &Error) -> Result<Arc<Segment>> {
         let directory = failed.directory();
         // A follower also moves its last segment out of a draining directory, which is healthy.
         let is_sick = cause.kind() != ErrorKind::NotLeader;
@@ -120,20 +130,15 @@ impl Log {
         // Saved before the copy has a name, so that recovery knows which of two files with the same
         // base to use. Also before anything else can fail: until a copy exists, the next open must
         // not rely on the pages of this file.
-        let saved = self.save_failed(failed, was_failing);
+        self.save_failed(failed, was_failing)?;
         // The copy only replaces a file, so a store that is full still needs it.
         let create = || self.directories.create_unnamed(failed.base(), used);
-        let copy = saved.and_then(|()| self.directories.above_refuse(create));
-        let copy = copy.inspect_err(|error| {
-            if !is_out_of_resources(error) {
-                self.forget_failed(failed);
-            }
-        })?;
+        let copy = self.directories.above_refuse(create)?;
         let has_failed_before = self.saved.lock().has_failed(copy.directory(), copy.base());
         if has_failed_before {
             // An earlier file with the same base failed in that directory, so this one would be
-            // ignored.
-            self.replacement(&copy, used, cause)
+            // ignored. That file may still exist, and must keep its mark.
+            self.create_elsewhere(&copy, used, cause)
         } else {
             Ok(copy)
         }

@@ -332,6 +332,8 @@ fn a_failover_that_fails_on_every_disk_keeps_its_last_copy() {
     let refused = (1..100).find(|&number| try_append(&store, number).is_err()).unwrap();
     machine.disk.heal();
     store.close().unwrap();
+    // This opening chooses among the copies, and trusts that its choice was flushed.
+    let _store = machine.open(small_store::options());
     let crashed = Arc::new(machine.mem.crash(&mut || false));
     check(&open(&crashed, small_store::options()).unwrap(), 0..refused);
 }

@@ -14,7 +14,7 @@ use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
-use spanlog_engine::disk::Clock;
+use spanlog_engine::disk::{Clock, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
@@ -148,10 +148,23 @@ impl DeletedIds {
         let now_ms = engine.clock.now_ms();
         let capacity = engine.policy().capacity;
         let most = if capacity == 0 { MAX_IDS } else { MAX_IDS.min(capacity / CAPACITY_PER_ID) };
-        read_ids(engine, from..end, start_ms, &mut |key, entry| {
+        let mut add = |key, entry: Entry| {
             let entry = Entry { time_ms: entry.time_ms.min(now_ms), ..entry };
             self.with(|blocks| blocks.add(key, entry, most as usize));
-        })?;
+        };
+        for segment in engine.log.snapshot().segments() {
+            let part = from.max(segment.base())..end.min(segment.end());
+            if part.is_empty() {
+                continue;
+            }
+            match read_ids(engine, part, start_ms, &mut add) {
+                // Otherwise one bad sector would keep this segment and all later ones for good.
+                Err(error) if error.kind() == ErrorKind::Io && !is_out_of_resources(&error) => {
+                    log::warn!("cannot read all ids of a segment before its deletion: {error}");
+                }
+                outcome => drop(outcome?),
+            }
+        }
         self.with(|blocks| {
             blocks.collected = end;
             blocks.is_last_open = false;

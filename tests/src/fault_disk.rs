@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Barrier, Mutex, MutexGuard};
+use std::sync::{Arc, Barrier, Mutex, MutexGuard, Weak};
 
 use spanlog::disk::{
     Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, MemDisk, Space, Stat,
@@ -181,7 +181,10 @@ pub struct Conditions {
     /// Those of the failing disks whose file systems have shut down. They also refuse to read or
     /// map an open file.
     pub shut_down: Vec<PathBuf>,
-    /// A file, and the offset of a sector in it that cannot be read.
+    /// True if clean pages have left the cache. Existing mappings of a file system that has shut
+    /// down cannot load them.
+    pub is_evicted: bool,
+    /// A file, and the offset of a sector in it that cannot be read, not even through a mapping.
     pub bad_sector: Option<(PathBuf, u64)>,
     /// A mount point that shows an empty directory of another disk. Open files still work.
     pub unmounted: Option<PathBuf>,
@@ -197,6 +200,15 @@ impl Conditions {
     #[must_use]
     pub fn is_failing(&self, path: &Path) -> bool {
         self.failing.iter().any(|dir| path.starts_with(dir))
+    }
+
+    /// Returns the bytes of a file that are neither cached nor readable, unless they are dirty.
+    fn unreadable(&self, path: &Path) -> Option<(PathBuf, Range<u64>)> {
+        if self.is_evicted && self.shut_down.iter().any(|dir| path.starts_with(dir)) {
+            return Some((path.to_owned(), 0..u64::MAX));
+        }
+        let (path, at) = self.bad_sector.clone().filter(|(bad, _)| bad == path)?;
+        Some((path, at..at + SECTOR_BYTES))
     }
 
     /// Returns true if `path` is the empty mount point, or below it.
@@ -226,6 +238,8 @@ struct Plan {
     speed: Option<(Arc<Clock>, u64)>,
     unreadable: Option<PathBuf>,
     conditions: Conditions,
+    /// The mappings to which the conditions apply, each with the path of its file.
+    maps: Vec<(Arc<Mutex<PathBuf>>, Weak<Map>)>,
     scheduler: Option<Arc<Scheduler>>,
     below_mount_point: Option<PathBuf>,
 }
@@ -290,7 +304,8 @@ pub struct FaultDisk {
 struct FaultFile {
     inner: Arc<dyn File>,
     disk: FaultDisk,
-    path: PathBuf,
+    /// The path of the file, or of its directory while it has no name.
+    path: Arc<Mutex<PathBuf>>,
     /// A flush failed, so the file must not be flushed again.
     failed: AtomicBool,
 }
@@ -337,7 +352,14 @@ impl FaultDisk {
 
     /// Replaces the faults that last.
     pub fn set_conditions(&self, conditions: Conditions) {
-        self.plan().conditions = conditions;
+        let plan = &mut *self.plan();
+        plan.maps.retain(|(_, map)| map.strong_count() > 0);
+        for (path, map) in &plan.maps {
+            if let Some(map) = map.upgrade() {
+                MemDisk::set_unreadable(&map, conditions.unreadable(&path.lock().unwrap()));
+            }
+        }
+        plan.conditions = conditions;
     }
 
     /// Lets `scheduler` run the calls of the stores that are opened from now on, and delay all.
@@ -474,7 +496,7 @@ impl FaultDisk {
 
     fn wrap(&self, inner: Arc<dyn File>, path: &Path) -> Arc<dyn File> {
         let disk = self.clone();
-        let path = path.to_owned();
+        let path = Arc::new(Mutex::new(path.to_owned()));
         Arc::new(FaultFile { inner, disk, path, failed: AtomicBool::new(false) })
     }
 }
@@ -608,13 +630,17 @@ impl Disk for FaultDisk {
 }
 
 impl FaultFile {
+    fn path(&self) -> PathBuf {
+        self.path.lock().unwrap().clone()
+    }
+
     fn enter(&self, operation: Operation) -> Result<()> {
-        self.disk.enter(operation, &self.path)
+        self.disk.enter(operation, &self.path())
     }
 
     fn flush(&self, flush: impl FnOnce() -> Result<()>) -> Result<()> {
         if self.failed.load(Ordering::Relaxed) {
-            self.disk.plan().flushed_after_failure = Some(self.path.clone());
+            self.disk.plan().flushed_after_failure = Some(self.path());
         }
         let is_silent = self.disk.has_silent_fault(SilentFault::Sync);
         let outcome =
@@ -650,19 +676,25 @@ impl File for FaultFile {
         if self.disk.is_unmounted(path) {
             return self.disk.enter_path(Operation::Link, path);
         }
-        self.inner.link(path)
+        self.inner.link(path)?;
+        path.clone_into(&mut self.path.lock().unwrap());
+        Ok(())
     }
 
     fn map(&self, access: Access) -> Result<Arc<Map>> {
         self.enter(Operation::Map)?;
-        self.inner.map(access)
+        let map = self.inner.map(access)?;
+        let mut plan = self.disk.plan();
+        MemDisk::set_unreadable(&map, plan.conditions.unreadable(&self.path()));
+        plan.maps.push((Arc::clone(&self.path), Arc::downgrade(&map)));
+        Ok(map)
     }
 
     /// An injected fault leaves the first half of the bytes written, like a disk that becomes full.
     /// A failing disk accepts none.
     fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()> {
         if let Err(error) = self.enter(Operation::WriteAt) {
-            if self.disk.plan().conditions.is_failing(&self.path) {
+            if self.disk.plan().conditions.is_failing(&self.path()) {
                 return Err(error);
             }
             let is_killed = self.disk.is_killed();
@@ -678,7 +710,7 @@ impl File for FaultFile {
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
         self.enter(Operation::ReadAt)?;
         if let Some((path, sector)) = &self.disk.plan().conditions.bad_sector
-            && *path == self.path
+            && *path == self.path()
             && at < sector + SECTOR_BYTES
             && *sector < at + bytes.len() as u64
         {

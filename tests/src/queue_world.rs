@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::{OnFull, Placement, QueueDurability};
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::disk::{Clock, Disk, File, MemDisk};
+use spanlog::internal::Limits;
 use spanlog::{Error, Position, Queue, QueueBatch, QueueOptions, QueueReader};
 
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
+use crate::scheduler::Scheduler;
 use crate::simulation::describe;
 
 /// The result of a check; the error describes the difference.
@@ -63,6 +65,7 @@ pub struct QueueWorld {
     mem: Arc<MemDisk>,
     disk: FaultDisk,
     clock: Arc<Clock>,
+    scheduler: Arc<Scheduler>,
     options: QueueOptions,
     dirs: Vec<PathBuf>,
     queue: Option<Queue>,
@@ -77,6 +80,8 @@ pub struct QueueWorld {
     /// The mount points. Either all directories have their own disks, or none has.
     mounts: Vec<PathBuf>,
     conditions: Conditions,
+    /// The files that another program keeps open.
+    open_files: Vec<Arc<dyn File>>,
     /// The end of the queue at the last flush that was requested or due, even if that failed.
     due: Position,
     silent_fault: Option<SilentFault>,
@@ -112,7 +117,10 @@ pub fn simulate_queue(seed: u64, silent_fault: Option<SilentFault>) -> Result<()
 impl QueueWorld {
     fn new(seed: u64, silent_fault: Option<SilentFault>) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let mem = Arc::new(MemDisk::new());
+        let limits = Limits { throttle_weight: 1 << rng.u32(..12), ..Limits::DEFAULT };
+        let mem = Arc::new(MemDisk::with_limits(limits));
+        let clock = Arc::new(Clock::manual(1_700_000_000_000));
+        let scheduler = Scheduler::new(&clock, rng.fork());
         let dirs: Vec<_> = (0..rng.usize(1..=3)).map(|n| format!("/d{n}").into()).collect();
         let options = options(&mut rng, &dirs);
         let mut mounts = vec![PathBuf::from("/")];
@@ -123,13 +131,14 @@ impl QueueWorld {
         for mount in &mounts {
             mem.set_capacity(mount, UNLIMITED_BYTES);
         }
-        let disk = wrap_disk(&mem, silent_fault);
+        let disk = wrap_disk(&mem, &scheduler, silent_fault);
         disk.set_sparse(rng.u8(..) < 25);
         Self {
             rng,
             mem,
             disk,
-            clock: Arc::new(Clock::manual(1_700_000_000_000)),
+            clock,
+            scheduler,
             options,
             dirs,
             queue: None,
@@ -141,6 +150,7 @@ impl QueueWorld {
             faulted: false,
             mounts,
             conditions: Conditions::default(),
+            open_files: Vec::new(),
             due: Position::ZERO,
             silent_fault,
             trace: Vec::new(),
@@ -233,7 +243,8 @@ impl QueueWorld {
         let mem = if power { self.mem.crash(&mut || rng.u8(..) < odds) } else { self.mem.kill() };
         self.mem = Arc::new(mem);
         let sparse = self.rng.u8(..) < 25;
-        self.disk = wrap_disk(&self.mem, self.silent_fault);
+        self.scheduler = self.scheduler.stop();
+        self.disk = wrap_disk(&self.mem, &self.scheduler, self.silent_fault);
         self.disk.set_sparse(sparse);
         drop(queue);
     }
@@ -347,8 +358,19 @@ impl QueueWorld {
     }
 }
 
-fn wrap_disk(mem: &Arc<MemDisk>, silent_fault: Option<SilentFault>) -> FaultDisk {
+impl Drop for QueueWorld {
+    fn drop(&mut self) {
+        self.scheduler.stop();
+    }
+}
+
+fn wrap_disk(
+    mem: &Arc<MemDisk>,
+    scheduler: &Arc<Scheduler>,
+    silent_fault: Option<SilentFault>,
+) -> FaultDisk {
     let disk = FaultDisk::new(Arc::clone(mem) as Arc<dyn Disk>);
+    disk.set_scheduler(scheduler);
     disk.set_silent_fault(silent_fault);
     disk
 }

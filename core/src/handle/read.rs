@@ -335,7 +335,7 @@ impl Store {
 /// show the status of their batches.
 #[inline]
 fn warn_if_lost(batch: Batch, (topic, queue): (&str, u32), from: QueueOffset) -> Batch {
-    if batch.status() == ReadStatus::Removed {
+    if batch.status() == ReadStatus::Removed && batch.has_met_loss() {
         log::warn!("queue {topic}/{queue}: skipping the lost messages {from}..{}", batch.next());
     }
     batch

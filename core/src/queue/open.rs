@@ -235,7 +235,7 @@ impl RecordQueue {
             _ => 0,
         };
         Ok(Self {
-            throttle: Throttle::new(&clock, interval_ms, options.background),
+            throttle: Throttle::new(&clock, disk.limits(), interval_ms, options.background),
             live: LiveOptions::new(&options),
             ring: Ring::new(&directories, Arc::clone(&budget), options.segment_size),
             root,

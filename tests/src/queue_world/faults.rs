@@ -7,20 +7,34 @@ use spanlog::disk::Disk;
 
 use super::{Checked, QueueWorld, ROOT, UNLIMITED_BYTES, ensure};
 use crate::fault_disk::Conditions;
-use crate::simulation::describe;
+use crate::scheduler::Delay;
+use crate::simulation::{describe, open_all, random_sector};
 
 #[derive(Clone, Copy, Debug)]
 enum LastingFault {
     Full,
     FilledByOthers,
     Failing,
+    ShutDown,
+    BadSector,
+    Frozen,
+    Slow,
     Unmounted,
     ReadOnly,
 }
 
 impl LastingFault {
-    const ALL: [Self; 5] =
-        [Self::Full, Self::FilledByOthers, Self::Failing, Self::Unmounted, Self::ReadOnly];
+    const ALL: [Self; 9] = [
+        Self::Full,
+        Self::FilledByOthers,
+        Self::Failing,
+        Self::ShutDown,
+        Self::BadSector,
+        Self::Frozen,
+        Self::Slow,
+        Self::Unmounted,
+        Self::ReadOnly,
+    ];
 }
 
 impl QueueWorld {
@@ -29,16 +43,29 @@ impl QueueWorld {
         let fault = LastingFault::ALL[self.rng.usize(..LastingFault::ALL.len())];
         let mount = self.mounts[self.rng.usize(..self.mounts.len())].clone();
         self.note(format!("fault {fault:?}, {}", mount.display()));
-        self.faulted = true;
+        self.faulted |= !matches!(fault, LastingFault::Slow);
         match fault {
             LastingFault::Full => {
                 let used = self.mem.space(&mount).map_err(|error| error.to_string())?.used;
                 self.mem.set_capacity(&mount, used + 4096 * self.rng.u64(..8));
+                if self.rng.u32(..3) == 0 {
+                    self.open_files.extend(open_all(&self.mem, &mount));
+                }
             }
             LastingFault::FilledByOthers => {
                 self.conditions.filled = Some((mount, [80, 87, 95][self.rng.usize(..3)]));
             }
             LastingFault::Failing => self.conditions.failing.push(mount),
+            LastingFault::ShutDown => {
+                self.conditions.failing.push(mount.clone());
+                self.conditions.shut_down.push(mount);
+                self.conditions.is_evicted = self.rng.bool();
+            }
+            LastingFault::BadSector => {
+                self.conditions.bad_sector = random_sector(&mut self.rng, &self.mem, &mount);
+            }
+            LastingFault::Frozen => self.scheduler.set_delay(Some(Delay::Frozen(mount))),
+            LastingFault::Slow => self.scheduler.set_delay(Some(Delay::Slow(mount, 600))),
             LastingFault::Unmounted => self.conditions.unmounted = Some(mount),
             LastingFault::ReadOnly => self.mem.set_read_only(&mount, true),
         }
@@ -49,6 +76,8 @@ impl QueueWorld {
     /// Ends all faults, also the planned ones.
     pub(super) fn end_faults(&mut self) {
         self.disk.heal();
+        self.scheduler.set_delay(None);
+        self.open_files.clear();
         self.conditions = Conditions::default();
         self.disk.set_conditions(Conditions::default());
         for mount in &self.mounts {

@@ -9,6 +9,7 @@ use crate::simulation::{describe, random_call_failure};
 
 impl QueueWorld {
     pub(super) fn step(&mut self) -> Checked {
+        self.scheduler.begin_step();
         let at = self.rng.usize(..READERS.len());
         match self.rng.u8(..106) {
             0..35 => self.push(),

@@ -9,14 +9,14 @@ use spanlog::disk::{Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options};
 
-use super::Guarantee::{BadFile, Damage, Liveness};
+use super::Guarantee::{Answers, BadFile, Damage, Liveness};
 use super::guarantees::{Checked, Stop, ensure};
-use super::liveness;
 use super::maintenance::{repair, verify};
 use super::model::{Kind, State};
 use super::policy::giving;
 use super::view::read_state;
 use super::world::{World, describe};
+use super::{health, liveness};
 use crate::fault_disk::Conditions;
 use crate::small_store::files;
 
@@ -176,20 +176,54 @@ pub fn spoil_file(world: &mut World) -> Checked {
         0 => world.shut_down(kills).and_then(|_| delete_derived(world)),
         1 => world.shut_down(kills).and_then(|_| protect_queue_file(world)),
         // After a kill, corrupt bytes can look like a torn write.
-        2 | 3 => world.shut_down(false).and_then(|segments| corrupt_record(world, &segments)),
-        _ => world.shut_down(false).and_then(|_| corrupt_root_file(world)),
+        2 | 3 => corrupt_record(world),
+        _ => corrupt_root_file(world),
     }
 }
 
-fn corrupt_record(world: &mut World, segments: &[SegmentReport]) -> Checked {
+/// Closes the store cleanly. In half of the cases, opens it again, so that it runs during the next
+/// change of a file. Returns its segments.
+fn prepare_corruption(world: &mut World) -> Checked<Vec<SegmentReport>> {
+    let segments = world.shut_down(false)?;
+    if world.rng.bool() {
+        world.open()?;
+    }
+    Ok(segments)
+}
+
+/// Reads everything through the handle of a store that was open while a byte of `path` changed, and
+/// closes it. Each answer must be right, or an error that reports corruption.
+fn read_and_close(world: &mut World, path: &Path) -> Checked {
+    if world.processes.is_empty() {
+        return Ok(());
+    }
+    match world.check_handle(0) {
+        Err(Stop::Failed(error)) if error.kind() == ErrorKind::Corrupt => {
+            world.note(format!("  {error}"));
+            ensure!(Damage, error.path().is_some(), "the error names no file: {error}");
+            if health::alarm(&world.owner().inspect()?).is_none() {
+                world.excuse("damage-seems-healthy");
+            }
+        }
+        Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
+        outcome => Answers.require(&format!("read after {path:?} has changed"), outcome)?,
+    }
+    world.close().map(drop)
+}
+
+fn corrupt_record(world: &mut World) -> Checked {
+    let segments = prepare_corruption(world)?;
     let plain = world.model.messages.iter().filter(|message| message.kind == Kind::Plain);
     let places: Vec<_> = plain.filter_map(|message| message.place(world.model.start)).collect();
-    let Some(place) = world.rng.choice(places) else { return world.open() };
+    let Some(place) = world.rng.choice(places) else {
+        return if world.processes.is_empty() { world.open() } else { Ok(()) };
+    };
     let segment = segments.iter().rfind(|segment| segment.base.get() <= place.position);
     let segment = segment.expect("a stored message is in a segment");
     let at = world.rng.u64(place.position..place.end);
     world.note(format!("byte {at} of the log changes"));
     world.mem.flip(&segment.path, at - segment.base.get(), 0x10)?;
+    read_and_close(world, &segment.path)?;
     world.lose(place.position..place.end);
     let verification =
         Damage.require("verify", verify(&world.healthy_disk(), &world.root, None))?;
@@ -237,6 +271,7 @@ fn protect_queue_file(world: &mut World) -> Checked {
 }
 
 fn corrupt_root_file(world: &mut World) -> Checked {
+    prepare_corruption(world)?;
     let all = files(world.mem.as_ref(), &world.root);
     let is_used = |(path, len): &(PathBuf, u64)| {
         *len > 0 && !path.starts_with(world.root.join(".spanlog/saved"))
@@ -245,7 +280,7 @@ fn corrupt_root_file(world: &mut World) -> Checked {
     all.push((world.root.join(REPLICATION), 0));
     let (path, len) = all.swap_remove(world.rng.usize(..all.len()));
     let at = world.rng.u64(..len.clamp(1, 200));
-    let truncates = world.rng.u32(..4) == 0;
+    let truncates = world.processes.is_empty() && world.rng.bool();
     world.note(format!("{} is corrupt at {at}, truncated {truncates}", path.display()));
     if len == 0 {
         world.mem.write(&path, b"not the file of a node");
@@ -254,6 +289,7 @@ fn corrupt_root_file(world: &mut World) -> Checked {
     } else {
         world.mem.flip(&path, at, 0x10)?;
     }
+    read_and_close(world, &path)?;
     check_bad_file_is_named(world, &path)?;
     recover_from_bad_file(world, &path)
 }

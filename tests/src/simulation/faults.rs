@@ -1,9 +1,10 @@
 //! What happens to a running store.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use fastrand::Rng;
-use spanlog::disk::Disk;
+use spanlog::disk::{Access, Disk, File, MemDisk};
 
 use super::guarantees::Checked;
 use super::world::{HOUR_MS, UNLIMITED_BYTES, World};
@@ -21,13 +22,13 @@ listed! {
         PowerFailure,
         /// A call of the operating system fails, once or from then on.
         FailingCall,
-        /// A disk has almost no space left.
+        /// A disk has almost no space left. Another program may keep its deleted files open.
         FullDisk,
         /// Another program fills disks up to one of the thresholds.
         FilledByOthers,
         /// All calls of a disk fail, except for reads of open files.
         FailingDisk,
-        /// A file system shuts down. Only existing mappings still work.
+        /// A file system shuts down. Existing mappings still work, unless their pages are evicted.
         DeadDisk,
         /// One sector of one file cannot be read.
         BadSector,
@@ -99,10 +100,7 @@ impl Fault {
                 world.note(format!("  {failure:?}"));
                 world.processes[0].disk.fail(failure);
             }
-            Self::FullDisk => {
-                let used = world.mem.space(&mount).map_or(0, |space| space.used);
-                world.mem.set_capacity(&mount, used + 4096 * world.rng.u64(..8));
-            }
+            Self::FullDisk => fill_disk(world, &mount),
             Self::FilledByOthers => {
                 let disks = if world.rng.bool() { mount } else { PathBuf::from("/") };
                 world.conditions.filled = Some((disks, [80, 87, 95][world.rng.usize(..3)]));
@@ -111,8 +109,12 @@ impl Fault {
             Self::DeadDisk => {
                 world.conditions.failing.push(mount.clone());
                 world.conditions.shut_down.push(mount);
+                world.conditions.is_evicted = world.rng.bool();
             }
-            Self::BadSector => choose_bad_sector(world, &mount),
+            Self::BadSector => {
+                world.conditions.bad_sector = random_sector(&mut world.rng, &world.mem, &mount);
+                world.note(format!("  {:?}", world.conditions.bad_sector));
+            }
             Self::FrozenDisk => world.scheduler.set_delay(Some(Delay::Frozen(mount))),
             Self::SlowDisk => {
                 let most_ms = [20, 150, 600][world.rng.usize(..3)];
@@ -148,12 +150,26 @@ pub fn random_call_failure(rng: &mut Rng) -> fault_disk::Fault {
     fault_disk::Fault { operation, nth: rng.u64(1..4), failure, persistent: rng.u8(..) < 40 }
 }
 
-fn choose_bad_sector(world: &mut World, mount: &Path) {
-    let Some((path, len)) = world.rng.choice(files(world.mem.as_ref(), mount)) else { return };
+fn fill_disk(world: &mut World, mount: &Path) {
+    let used = world.mem.space(mount).map_or(0, |space| space.used);
+    world.mem.set_capacity(mount, used + 4096 * world.rng.u64(..8));
+    if world.rng.u32(..3) == 0 {
+        world.note("  deleting its files frees nothing");
+        world.open_files.extend(open_all(&world.mem, mount));
+    }
+}
+
+/// Opens all files below a directory. Their space does not return until they are closed.
+pub fn open_all(disk: &MemDisk, dir: &Path) -> Vec<Arc<dyn File>> {
+    let open = |(path, _): (PathBuf, u64)| disk.open(&path, Access::Read).expect("it was listed");
+    files(disk, dir).into_iter().map(open).collect()
+}
+
+/// Returns a file below a directory, and the offset of one of its sectors.
+pub fn random_sector(rng: &mut Rng, disk: &MemDisk, dir: &Path) -> Option<(PathBuf, u64)> {
+    let (path, len) = rng.choice(files(disk, dir))?;
     // Most files use only their first sectors.
-    let at = world.rng.u64(..len.clamp(1, 8192)) / SECTOR_BYTES * SECTOR_BYTES;
-    world.note(format!("  {} at {at}", path.display()));
-    world.conditions.bad_sector = Some((path, at));
+    Some((path, rng.u64(..len.clamp(1, 8192)) / SECTOR_BYTES * SECTOR_BYTES))
 }
 
 /// Lets the owner lose its disks in the middle of the next operation, in half of the cases.
@@ -230,6 +246,7 @@ impl World {
     pub fn end_faults(&mut self) {
         self.note("the faults end");
         self.faults.clear();
+        self.open_files.clear();
         self.conditions = Conditions::default();
         self.apply_conditions();
         self.processes.iter().for_each(|process| process.disk.heal());

@@ -49,8 +49,10 @@ pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
     world.note(format!("  alarm: {alarm:?}"));
     // No check of a store could make the same call as the append, and find that only it fails.
     let has_sick_disk = !world.has(Fault::FailingCall) && !world.is_owner_ending();
-    if do_appends_fail && has_sick_disk {
-        ensure!(Health, alarm.is_some(), "appends keep failing in a store that seems healthy");
+    if do_appends_fail && has_sick_disk && alarm.is_none() {
+        let is_root_failing = world.conditions.is_failing(&world.root);
+        ensure!(Health, is_root_failing, "appends keep failing in a store that seems healthy");
+        world.excuse("failing-root-seems-healthy");
     }
     let is_sound = !world.may_be_full() && !world.past_faults.contains(&Fault::FrozenDisk);
     ensure!(Health, !is_sound || alarm.is_none(), "a sound store reports {alarm:?}");
@@ -58,7 +60,7 @@ pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
 }
 
 /// Returns a reason for which `spanlog disks` calls a store unhealthy.
-fn alarm(inspection: &Inspection) -> Option<String> {
+pub fn alarm(inspection: &Inspection) -> Option<String> {
     let mut reasons = vec![inspection.poisoned.clone(), inspection.refused.clone()];
     reasons.extend(inspection.directories.iter().map(|directory| directory.offline.clone()));
     reasons.extend(inspection.offline.iter().map(|range| Some(format!("{range:?} is offline"))));

@@ -43,7 +43,7 @@ mod view;
 mod world;
 
 pub use coverage::Coverage;
-pub use faults::{Fault, random_call_failure};
+pub use faults::{Fault, open_all, random_call_failure, random_sector};
 pub use guarantees::Guarantee;
 pub use operations::Operation;
 pub use run::{Run, Violation, simulate};

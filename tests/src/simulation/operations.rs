@@ -291,8 +291,14 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     if !has_room {
         return Ok(());
     }
-    // Without reserved blocks, each append is a call of the disk.
     let active = world.owner().segments()?.pop().filter(|last| !is_healthy(&last.path));
+    // With few mappings, that of the active segment may have been given up.
+    let may_be_uncached = world.conditions.is_evicted || world.has_few_maps();
+    if active.is_some() && world.has(Fault::DeadDisk) && may_be_uncached {
+        world.excuse("uncached-dead-disk-stops-appends");
+        return Ok(());
+    }
+    // Without reserved blocks, each append is a call of the disk.
     let file = active.and_then(|last| world.mem.open(&last.path, Access::Read).ok());
     let has_written = file.is_some_and(|file| !file.is_reserved());
     ensure!(FailingDisk, has_written, "another directory has space, but: {error}");

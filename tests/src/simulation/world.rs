@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Placement, Role};
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::disk::{Clock, Disk, File, MemDisk};
 use spanlog::internal::Limits;
 use spanlog::{Batch, CursorOptions, Durability, Error, ErrorKind, Options, Store};
 use tempfile::TempDir;
@@ -88,6 +88,8 @@ pub struct World {
     /// The faults that were in effect since the store was opened.
     pub past_faults: BTreeSet<Fault>,
     pub conditions: Conditions,
+    /// The files that another program keeps open.
+    pub open_files: Vec<Arc<dyn File>>,
     pub model: Model,
     /// The end of the log when the store was last opened.
     pub opened_end: u64,
@@ -149,6 +151,7 @@ impl World {
             faults: BTreeSet::new(),
             past_faults: BTreeSet::new(),
             conditions: Conditions::default(),
+            open_files: Vec::new(),
             model: Model::new(random_queues(&mut rng)),
             opened_end: 0,
             checkpoint: None,
@@ -517,6 +520,9 @@ fn random_limits(rng: &mut Rng) -> Limits {
     }
     if rng.bool() {
         limits.step_bytes = rng.u64(1..10_000);
+    }
+    if rng.bool() {
+        limits.throttle_weight = 1 << rng.u32(8..13);
     }
     limits
 }

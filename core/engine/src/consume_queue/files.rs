@@ -133,12 +133,13 @@ impl EntryFiles {
         !self.storage.budget.is_exhausted() || segment.is_mapped()
     }
 
-    /// Lists the files. Their directory need not exist.
+    /// Lists the files. Their directory need not exist. The names of the files from offset
+    /// `durable` on may not have been durable: if one is missing, the later ones are discarded.
     ///
     /// # Errors
     /// `Corrupt` if a file has an unexpected length or a file between two others is missing;
     /// `Io` if one is inaccessible. The caller then rebuilds the queue.
-    pub(super) fn load(&self) -> Result<()> {
+    pub(super) fn load(&self, durable: u64) -> Result<()> {
         let Self { storage, dir, .. } = self;
         let mut found = Vec::new();
         if store_dir_exists(storage.disk.as_ref(), dir, CREATED_DEPTH)? {
@@ -150,10 +151,27 @@ impl EntryFiles {
             }
         }
         found.sort_unstable();
+        let is_hole = |pair: &[(Position, u64)]| pair[0].0 + storage.file_len < pair[1].0;
+        if let Some(at) = found.windows(2).position(is_hole)
+            && (found[at].0 + storage.file_len).get() / INDEX_ENTRY_BYTES >= durable
+        {
+            self.remove_unlisted(&found.split_off(at + 1))?;
+        }
         check_contiguous(dir, &found, storage.file_len)?;
         let segments = found.into_iter().map(|(base, _)| self.existing(base));
         *self.segments.write() = SegmentList::new(segments.collect());
         Ok(())
+    }
+
+    /// Durably deletes files that are not in the list, unless the store is read-only.
+    fn remove_unlisted(&self, files: &[(Position, u64)]) -> Result<()> {
+        if self.storage.access == Access::Read {
+            return Ok(());
+        }
+        for &(base, _) in files {
+            self.storage.disk.remove(&self.location(base).path)?;
+        }
+        self.storage.disk.sync_dir(&self.dir)
     }
 
     /// Empties the list of files.

@@ -444,7 +444,7 @@ impl Queues {
     /// `Corrupt` if a file has an unexpected length or a file between two others is missing.
     pub fn open_files(&self, topic: &str, id: u32) -> Result<EntryFiles> {
         let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
-        files.load()?;
+        files.load(u64::MAX)?;
         Ok(files)
     }
 

@@ -177,6 +177,8 @@ impl Directories {
         let finished = finish(&directory);
         let disk = self.disk_of(directory.id);
         let path = directory.path.clone();
+        // A probe would report the missing label as a failure of the disk.
+        let _probing = self.probing.lock();
         // The disk may be removed because it refuses writes.
         if !directory.is_missing()
             && let Err(error) = self.call(directory.id, move || disk.set_label(&path, None))

@@ -16,6 +16,8 @@ pub struct Limits {
     pub recent_ids: usize,
     /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
     pub step_bytes: u64,
+    /// The throttle counts each byte this many times.
+    pub throttle_weight: u64,
 }
 
 impl Limits {
@@ -31,5 +33,6 @@ impl Limits {
         // They take about 40 MB.
         recent_ids: 250_000,
         step_bytes: 8 << 20,
+        throttle_weight: 1,
     };
 }

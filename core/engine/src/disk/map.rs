@@ -87,6 +87,8 @@ pub struct Map {
     path: Option<Arc<Mutex<PathBuf>>>,
     /// Tracks the changes to an in-memory file.
     changes: Option<Arc<Mutex<Changes>>>,
+    /// A simulated fault of an in-memory file: see [`Map::set_unreadable`].
+    unreadable: Mutex<Option<(PathBuf, Range<u64>)>>,
 }
 
 impl Map {
@@ -122,6 +124,7 @@ impl Map {
             memory,
             path: None,
             changes: None,
+            unreadable: Mutex::default(),
         }
     }
 
@@ -287,7 +290,7 @@ impl Map {
     #[inline]
     pub(crate) fn cached_end(&self, range: Range<u64>) -> u64 {
         if self.path.is_none() {
-            return u64::MAX;
+            return self.first_unreadable(range.start).unwrap_or(u64::MAX);
         }
         let len = self.len as u64;
         let within = range.start..range.end.min(len);
@@ -303,8 +306,10 @@ impl Map {
         if missing.is_empty() {
             return false;
         }
-        let Range { start, end } = with_read_ahead(self, missing);
-        request_pages(&self.memory, start as usize..end as usize);
+        if self.path.is_some() {
+            let Range { start, end } = with_read_ahead(self, missing);
+            request_pages(&self.memory, start as usize..end as usize);
+        }
         true
     }
 
@@ -328,8 +333,8 @@ impl Map {
     }
 
     /// Brings the pages of a range into memory for reading or for writing (prefault), so that later
-    /// accesses neither block nor fail. The range is clamped to the map. Does nothing for in-memory
-    /// files, on macOS and before Linux 5.14.
+    /// accesses neither block nor fail. The range is clamped to the map. Does nothing on macOS and
+    /// before Linux 5.14.
     ///
     /// # Errors
     /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the disk cannot read the bytes, or is full
@@ -337,18 +342,24 @@ impl Map {
     /// process.
     #[doc(hidden)]
     pub fn populate(&self, range: Range<u64>, access: Access) -> Result<()> {
-        let Some(path) = &self.path else { return Ok(()) };
         let end = range.end.min(self.len as u64);
         if range.start >= end {
             return Ok(());
         }
+        let failure = |path: &Path, error| {
+            let error = Error::io("load file pages into memory", path, error);
+            error.with_offset(range.start).with_limit(end)
+        };
+        let Some(path) = &self.path else {
+            let is_missing = self.first_unreadable(range.start).is_some_and(|at| at < end);
+            return match &*self.unreadable.lock() {
+                Some((path, _)) if is_missing => Err(failure(path, io::ErrorKind::Other.into())),
+                _ => Ok(()),
+            };
+        };
         let start = range.start as usize;
         let len = (end - range.start) as usize;
-        populate(&self.memory, access, start, len).map_err(|error| {
-            Error::io("load file pages into memory", &path.lock(), error)
-                .with_offset(range.start)
-                .with_limit(end)
-        })
+        populate(&self.memory, access, start, len).map_err(|error| failure(&path.lock(), error))
     }
 }
 
@@ -394,6 +405,24 @@ impl Map {
         assert!(self.changes.is_some(), "only the memory of an in-memory file is shared");
         let changes = self.changes.clone();
         Arc::new(Self { changes, ..Self::new(Arc::clone(&self.memory), access) })
+    }
+
+    /// Sets the bytes that the disk cannot read, and the path for errors. Their pages cannot be
+    /// loaded into this map, unless they are dirty and so still cached.
+    pub(super) fn set_unreadable(&self, unreadable: Option<(PathBuf, Range<u64>)>) {
+        *self.unreadable.lock() = unreadable;
+    }
+
+    /// Returns the first offset from `from` on whose page cannot be loaded.
+    #[cold]
+    fn first_unreadable(&self, from: u64) -> Option<u64> {
+        let (_, bytes) = self.unreadable.lock().clone()?;
+        let dirty = self.changes()?.dirty();
+        let first = from.max(bytes.start / PAGE_BYTES * PAGE_BYTES);
+        let dirty = dirty.start / PAGE_BYTES * PAGE_BYTES..dirty.end.next_multiple_of(PAGE_BYTES);
+        let first = if dirty.contains(&first) { dirty.end } else { first };
+        let end = bytes.end.min(self.len as u64).next_multiple_of(PAGE_BYTES);
+        (first < end).then_some(first)
     }
 
     /// Returns true if there are other maps of the same in-memory file.

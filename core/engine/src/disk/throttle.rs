@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::Clock;
+use super::{Clock, Limits};
 use crate::base::sync::Mutex;
 
 /// The age that unflushed bytes may reach, unless the flush interval is longer.
@@ -53,6 +53,8 @@ pub struct Throttle {
     clock: Arc<Clock>,
     horizon_ms: u64,
     has_thread: bool,
+    /// See [`Limits::throttle_weight`]. All other numbers of bytes in here include it.
+    weight: u64,
     /// The backlog was above the limit when it was last seen.
     is_active: AtomicBool,
     state: Mutex<State>,
@@ -74,12 +76,13 @@ impl Throttle {
     /// Creates a throttle for flushes every `interval_ms`. `has_thread` is true if a background
     /// thread runs them.
     #[must_use]
-    pub fn new(clock: &Arc<Clock>, interval_ms: u64, has_thread: bool) -> Self {
+    pub fn new(clock: &Arc<Clock>, limits: Limits, interval_ms: u64, has_thread: bool) -> Self {
         let state = State { rate: FIRST_RATE, flush: None, pauses: Duration::ZERO, paused_ms: 0 };
         Self {
             clock: Arc::clone(clock),
             horizon_ms: interval_ms.max(HORIZON_MS),
             has_thread,
+            weight: limits.throttle_weight,
             is_active: AtomicBool::new(false),
             state: Mutex::new(state),
         }
@@ -97,11 +100,14 @@ impl Throttle {
     /// position that still needs a flush.
     #[inline]
     pub fn pace(&self, written: Range<u64>, needed: impl FnOnce() -> u64) -> Pace {
-        match written.end / STEP_BYTES - written.start / STEP_BYTES {
-            0 => Pace::Continue,
-            // Without the write itself, so that a writer that flushes each one is never delayed.
-            steps => self.pace_bytes(steps * STEP_BYTES, written.start.saturating_sub(needed())),
+        let steps =
+            written.end * self.weight / STEP_BYTES - written.start * self.weight / STEP_BYTES;
+        if steps == 0 {
+            return Pace::Continue;
         }
+        // Without the write itself, so that a writer that flushes each one is never delayed.
+        let backlog = written.start.saturating_sub(needed());
+        self.pace_bytes(steps * STEP_BYTES, backlog * self.weight)
     }
 
     #[cold]
@@ -139,7 +145,7 @@ impl Throttle {
 
     /// Records that a flush of `bytes` begins, or 0 if unknown. Requires: no other one is running.
     pub fn begin_flush(&self, bytes: u64) {
-        self.state.lock().flush = Some((self.now_ms(), bytes));
+        self.state.lock().flush = Some((self.now_ms(), bytes * self.weight));
     }
 
     /// Records that the flush has ended, and the `backlog` that is left.
@@ -152,7 +158,7 @@ impl Throttle {
         if bytes >= MIN_FLUSH_BYTES && (rate > state.rate || elapsed_ms >= LONG_FLUSH_MS) {
             state.rate = rate;
         }
-        let is_active = backlog > self.limit(state.rate);
+        let is_active = backlog * self.weight > self.limit(state.rate);
         self.is_active.store(is_active, Ordering::Relaxed);
         if !is_active {
             // Writers end their pauses now, so later ones must not queue up after them.

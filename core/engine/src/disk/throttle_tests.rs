@@ -30,7 +30,7 @@ struct Model {
 impl Model {
     fn new(writers: usize) -> Self {
         Self {
-            throttle: Throttle::new(&Arc::new(Clock::manual(0)), 500, true),
+            throttle: Throttle::new(&Arc::new(Clock::manual(0)), Limits::DEFAULT, 500, true),
             writers: vec![0; writers],
             unflushed: VecDeque::new(),
             appended: 0,

@@ -56,10 +56,13 @@ impl Indexer {
     }
 
     /// Makes `last` the last record, unless there is one after its restored segment, which ends at
-    /// `end`.
-    pub(crate) fn restore_last(&self, end: Position, last: (Position, i64)) {
+    /// `end`. Returns true if that is a change.
+    pub(crate) fn restore_last(&self, end: Position, last: (Position, i64)) -> bool {
         let mut current = self.last.lock();
-        *current = current.filter(|&(position, _)| position >= end).or(Some(last));
+        if current.is_some_and(|(position, _)| position >= end) {
+            return false;
+        }
+        current.replace(last) != Some(last)
     }
 
     /// Publishes that the log is indexed up to `position`, where `last` is the last record below

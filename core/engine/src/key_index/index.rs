@@ -150,17 +150,20 @@ impl KeyIndex {
         self.full_ms.store(end_ms, Ordering::Relaxed);
     }
 
-    /// Deletes index files that are not in the list, before the first new one is created.
-    pub(super) fn remove_stray_files(&self) -> Result<()> {
+    /// Durably deletes the index files that are not in the list.
+    pub(crate) fn remove_stray_files(&self) -> Result<()> {
         if !self.has_stray_files.load(Ordering::Relaxed) {
             return Ok(());
         }
         let KeyIndexStorage { disk, dir, .. } = &self.storage;
         let listed = self.files();
-        for (number, _) in index_files(disk.as_ref(), dir)? {
-            if listed.iter().all(|file| file.number != number) {
-                disk.remove(&self.storage.location(number).path)?;
-            }
+        let mut stray = index_files(disk.as_ref(), dir)?;
+        stray.retain(|&(number, _)| listed.iter().all(|file| file.number != number));
+        for &(number, _) in &stray {
+            disk.remove(&self.storage.location(number).path)?;
+        }
+        if !stray.is_empty() {
+            disk.sync_dir(dir)?;
         }
         self.has_stray_files.store(false, Ordering::Relaxed);
         Ok(())

@@ -110,11 +110,8 @@ impl Engine {
                 self.rebuild_keys()?;
             }
             let _reporting = self.losses.report.lock();
-            let outcome = self.switch_to_restored(&segment, old.as_ref(), &changes);
+            let outcome = self.switch_to_restored(&segment, old.as_ref(), &changes, last);
             self.losses.count_change();
-            if let (Ok(true), Some(last)) = (&outcome, last) {
-                self.indexer.restore_last(positions.end, last);
-            }
             outcome
         })
     }
@@ -130,11 +127,13 @@ impl Engine {
         Err(Error::new(ErrorKind::Invalid, text).at(&other.path))
     }
 
+    /// Replaces `old` by `segment`, whose `last` record has this position and store time.
     fn switch_to_restored(
         &self,
         segment: &Arc<Segment>,
         old: Option<&Arc<Segment>>,
         changes: &[Change<'_>],
+        last: Option<(Position, i64)>,
     ) -> Result<bool> {
         let positions = segment.base()..segment.end();
         if let Some(old) = old {
@@ -159,6 +158,10 @@ impl Engine {
         drop(indexing);
         if starts_earlier {
             self.queues.raise_min(self.log.start())?;
+        }
+        let has_other_last =
+            last.is_some_and(|last| self.indexer.restore_last(positions.end, last));
+        if starts_earlier || has_other_last {
             self.write_checkpoint(false)?;
         }
         link(&self.directories, segment)?;

@@ -400,14 +400,15 @@ impl Serialize for Batch {
         });
         let copies: Vec<_> = copies.collect();
         let Self { messages, attempts, bytes, status, next, kept_from, bounds, .. } = self;
-        (messages, attempts, bytes, status, next, kept_from, bounds, copies).serialize(serializer)
+        (messages, attempts, bytes, status, next, kept_from, bounds, self.has_met_loss, copies)
+            .serialize(serializer)
     }
 }
 
 #[doc(hidden)]
 impl<'de> Deserialize<'de> for Batch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (messages, attempts, bytes, status, next, kept_from, bounds, copies) =
+        let (messages, attempts, bytes, status, next, kept_from, bounds, has_met_loss, copies) =
             Deserialize::deserialize(from)?;
         Ok(Self {
             reader: LogReader::empty(),
@@ -418,7 +419,7 @@ impl<'de> Deserialize<'de> for Batch {
             next,
             kept_from,
             bounds,
-            has_met_loss: false,
+            has_met_loss,
             queue: None,
             copies,
         })

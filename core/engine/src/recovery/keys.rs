@@ -28,7 +28,13 @@ impl Survey {
             access,
         };
         if !self.options.key_index {
-            return Ok(KeyIndex::none(storage));
+            let index = KeyIndex::none(storage);
+            // Retention would never delete the files. Without a catalogue they are RocketMQ's.
+            if found.is_some() && access == Access::Write {
+                index.remove_stray_files()?;
+                self.remove_catalogue()?;
+            }
+            return Ok(index);
         }
         let offset_table = self.offset_table.as_ref().filter(|_| is_table_valid);
         let fits = |catalogue: &Catalogue| {
@@ -42,10 +48,14 @@ impl Survey {
         let is_stale = catalogue.is_none_or(|catalogue| !index.continues_from(&catalogue));
         if found.is_some() && is_stale && access == Access::Write {
             // Otherwise a later offset table or rebuilt index files could make it look valid again.
-            self.disk.remove(&path)?;
-            self.disk.sync_dir(&private_dir(&self.root))?;
+            self.remove_catalogue()?;
         }
         Ok(index)
+    }
+
+    fn remove_catalogue(&self) -> Result<()> {
+        self.disk.remove(&self.catalogue_path())?;
+        self.disk.sync_dir(&private_dir(&self.root))
     }
 
     /// Returns the options with the file lengths of the existing store.

@@ -51,14 +51,29 @@ impl Survey {
         if let Some(floors) = floors {
             self.save_floors(floors, &ends, end)?;
             for queue in &checked {
-                let floor = ends.get(&(queue.topic().to_owned(), queue.id()));
+                let key = (queue.topic().to_owned(), queue.id());
+                let floor = ends.get(&key).filter(|_| !self.table_needs_files(&key, report));
                 queue.trim(floor.copied().unwrap_or_default(), self.first_base())?;
             }
         }
-        for ((topic, id), &end) in &ends {
-            self.queues.raise_next(topic, *id, end);
+        for (key, &end) in &ends {
+            let queue = self.queues.find_or_create(&key.0, key.1);
+            if self.table_needs_files(key, report) {
+                queue.reserve_in_place(end);
+            } else {
+                queue.reserve_below(end);
+            }
         }
         Ok(())
+    }
+
+    /// Returns true if the offset table lists messages of a queue that retention may have deleted
+    /// since. Without the files of that queue, the next open would read the whole log.
+    fn table_needs_files(&self, key: &(String, u32), report: &Recovery) -> bool {
+        let Some(table) = &self.offset_table else { return false };
+        let is_used = table.position == report.scanned_from;
+        let has_messages = table.queues.get(key).is_some_and(|bounds| bounds.min < bounds.max);
+        is_used && has_messages && table.start < self.first_base()
     }
 
     /// Returns true if a rebuild from the log would continue the queue at `end` or later.

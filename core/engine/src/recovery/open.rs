@@ -201,7 +201,8 @@ impl Survey {
         log.missing_end = no_appends;
         // Also with group durability, which can be changed while the store is open.
         let (interval_ms, _) = self.options.durability.flush_limits();
-        log.throttle = Some(Throttle::new(clock, interval_ms, self.options.background));
+        let limits = self.disk.limits();
+        log.throttle = Some(Throttle::new(clock, limits, interval_ms, self.options.background));
         let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
         let (log, mut floors) = self.open_progress_files(log, expected)?;
         self.reserve_offsets(&report, checks_files, floors.as_mut())?;

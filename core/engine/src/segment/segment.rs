@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, File, Map};
+use crate::disk::{Access, Disk, File, Map, is_not_found};
 use crate::error::{Error, ErrorKind, Result};
 use crate::segment::name::is_moving;
 
@@ -336,20 +336,7 @@ impl Segment {
         {
             return copy.open_file(access);
         }
-        let file = opened.map_err(|error| match self.disk.stat(&self.path) {
-            Ok(None) if self.is_deleted.load(Ordering::Acquire) => {
-                Error::new(ErrorKind::Gone, "retention deleted the segment")
-                    .at(&self.path)
-                    .with_limit(self.end().get())
-            }
-            Ok(None) => Error::new(ErrorKind::Offline, "the segment file does not exist")
-                .at(&self.path)
-                .with_range(self.base.get()..self.end().get()),
-            Err(offline) if offline.kind() == ErrorKind::Offline => {
-                offline.with_range(self.base.get()..self.end().get())
-            }
-            _ => error,
-        })?;
+        let file = opened.map_err(|error| self.explain_failed_open(error))?;
         if file.len_bytes() == self.len {
             return Ok(file);
         }
@@ -357,6 +344,27 @@ impl Segment {
             .at(&self.path)
             .with_offset(file.len_bytes())
             .with_limit(self.len))
+    }
+
+    fn explain_failed_open(&self, error: Error) -> Error {
+        let range = self.base.get()..self.end().get();
+        let is_missing = match self.disk.stat(&self.path) {
+            Err(offline) if offline.kind() == ErrorKind::Offline => {
+                return offline.with_range(range);
+            }
+            Err(_) => false,
+            // Another process may have moved the file away and back.
+            Ok(stat) => stat.is_none() || is_not_found(&error),
+        };
+        if !is_missing {
+            return error;
+        }
+        if self.is_deleted.load(Ordering::Acquire) {
+            let gone = Error::new(ErrorKind::Gone, "retention deleted the segment");
+            return gone.at(&self.path).with_limit(range.end);
+        }
+        let offline = Error::new(ErrorKind::Offline, "the segment file does not exist");
+        offline.at(&self.path).with_range(range)
     }
 
     /// Opens the file under a name that it has received since this segment was created, if any.

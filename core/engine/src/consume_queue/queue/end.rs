@@ -60,6 +60,11 @@ impl ConsumeQueue {
             self.set_max(floor.get());
             self.start_at(&mut state, floor.get());
         }
+        self.reserve_in_place(floor);
+    }
+
+    /// Like [`ConsumeQueue::reserve_below`], but an empty queue stays at the end of its files.
+    pub(crate) fn reserve_in_place(&self, floor: QueueOffset) {
         self.reserved.fetch_max(floor.get(), Ordering::AcqRel);
         self.raise_next(floor.get());
     }

@@ -44,9 +44,9 @@ impl ConsumeQueue {
     /// # Errors
     /// An error for which [`needs_rebuild`] is true if entries are missing or inaccessible.
     pub(in crate::consume_queue) fn open_files(&self, start: Position) -> Result<()> {
-        self.files.load()?;
         let mut min = self.min.load(Ordering::Acquire);
         let max = self.written.load(Ordering::Acquire);
+        self.files.load(max)?;
         let (first, end) = self.files.covered();
         if (min + 1..max).contains(&first) && self.files.is_deleted_at(first, start)? {
             min = first;

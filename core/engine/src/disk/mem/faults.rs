@@ -2,7 +2,8 @@
 //! changes are durable immediately.
 
 use std::io;
-use std::path::Path;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::MemDisk;
@@ -83,6 +84,13 @@ impl MemDisk {
         if let Some(mut changes) = map.changes() {
             changes.take_dirty(0..u64::MAX);
         }
+    }
+
+    /// Evicts the pages of `map` that have the bytes in a range of the file at a path, and fails
+    /// attempts to load them. `None` ends that. Other maps of the file are not affected.
+    #[doc(hidden)]
+    pub fn set_unreadable(map: &Map, unreadable: Option<(PathBuf, Range<u64>)>) {
+        map.set_unreadable(unreadable);
     }
 
     /// Removes the file or directory at `path` with all its contents, like a disk that was lost.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
+use spanlog::embedding::Task;
 use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{
     CursorOptions, Error, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
@@ -370,4 +371,25 @@ fn a_store_with_a_corrupt_journal_opens_but_its_cursors_need_a_repair() {
     let store = open(&disk, bare_options()).unwrap();
     let cursor = open_cursor(&store).unwrap();
     assert_eq!(cursor.lag().unwrap().messages, u64::from(MESSAGES) + 3);
+}
+
+/// A repair replaces the corrupt record, to which the offset table and an index entry may refer.
+#[test]
+fn a_power_failure_after_a_repair_and_cleaning_causes_no_rebuild() {
+    let original = TestStore::closed();
+    for record in original.records.iter().rev().step_by(stride(4)) {
+        let disk = original.copy();
+        let base = record.start / 4096 * 4096;
+        let segments = open(&original.copy(), options()).unwrap().segments().unwrap();
+        let segment = segments.iter().find(|segment| segment.base.get() == base).unwrap();
+        disk.flip(&segment.path, record.start - base + 95, 1).unwrap();
+        assert!(!repair(&disk, "flipped bit").is_empty());
+        let store = open(&disk, options()).unwrap();
+        store.run(Task::Checkpoint).unwrap();
+        for segment in &segments[1..] {
+            store.trim(segment.base).unwrap();
+            let crashed = open(&Arc::new(disk.crash(&mut || false)), options()).unwrap();
+            assert!(!crashed.recovery().rebuilt_queues, "{record:?}, start {}", segment.base);
+        }
+    }
 }

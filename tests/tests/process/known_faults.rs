@@ -1,17 +1,23 @@
 //! Tests that show entries of `tests/known-faults.md`. Each is named after the correct behavior,
 //! and moves to the tests of its subject when its fault is fixed.
 
+use std::cell::OnceCell;
 use std::fs::{self, File};
+use std::hint::black_box;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rusty_fork::{fork, rusty_fork_id, rusty_fork_test, rusty_fork_test_name};
 use spanlog::config::Role;
 use spanlog::disk::{Disk, MemDisk};
 use spanlog::repair::StoreCopy;
-use spanlog::{CursorOptions, ErrorKind, Options, Position, Result, Store};
+use spanlog::{
+    CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store,
+};
 use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::shortage::limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
 
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -117,4 +123,67 @@ fn a_copy_does_not_roll_back_an_ancestor() {
     drop(copy(&second, &root));
     let value = Store::open(&root, bare_options()).unwrap().state("key").unwrap();
     known_fault("copy-rolls-back-an-ancestor", value.is_some());
+}
+
+/// Holds a message of a store in the current directory, and uses it after its page is gone. The
+/// kernel treats a page of a truncated file like one that a dead disk cannot load again.
+fn use_message_without_its_page() {
+    limit(libc::RLIMIT_CORE, Some(0));
+    let store = Store::open("store", bare_options()).unwrap();
+    append(&store, 0..60);
+    store.flush().unwrap();
+    let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    let stored = batch.iter().next().unwrap();
+    stored.decode_verified().unwrap();
+    File::create(&store.segments().unwrap()[0].path).unwrap();
+    // The message or an error would be right.
+    black_box(stored.decode_verified().is_ok());
+}
+
+#[test]
+fn a_held_message_of_a_dead_disk_raises_no_signal() {
+    // The child runs this function too, and must not create a directory that nothing removes.
+    let top = OnceCell::new();
+    let status = fork(
+        rusty_fork_test_name!(a_held_message_of_a_dead_disk_raises_no_signal),
+        rusty_fork_id!(),
+        |command| _ = command.current_dir(top.get_or_init(|| tempfile::tempdir().unwrap())),
+        |child, _| child.wait().unwrap(),
+        use_message_without_its_page,
+    );
+    let status = status.unwrap();
+    known_fault("held-message-raises-sigbus", status.success());
+    assert_eq!(status.unix_signal(), Some(libc::SIGBUS));
+}
+
+/// Returns the bytes that the process has allocated. `memory_limit.rs` makes it use a single heap.
+fn heap_bytes() -> usize {
+    // SAFETY: `mallinfo` has no preconditions.
+    unsafe { libc::mallinfo() }.uordblks as usize
+}
+
+rusty_fork_test! {
+    /// With this many queues, the first use of one finds its damage. An index entry has 20 bytes.
+    #[test]
+    fn a_rebuilt_queue_is_not_kept_in_memory() {
+        const MESSAGES: usize = 50_000;
+        let top = tempfile::tempdir().unwrap();
+        let options = bare_options().segment_size(16 << 20).key_index(false);
+        let options = options.queue_file_size(2_000_000);
+        let store = Store::open(top.path(), options.clone()).unwrap();
+        for queue in 0..300 {
+            store.append(&Message::new(TOPIC, queue, b"")).unwrap();
+        }
+        store.append_many(&vec![Message::new(TOPIC, 1, b""); MESSAGES]).unwrap();
+        store.close().unwrap();
+        drop(store);
+        fs::remove_dir_all(top.path().join(format!("consumequeue/{TOPIC}/1"))).unwrap();
+        let store = Store::open(top.path(), options).unwrap();
+        assert!(!store.recovery().rebuilt_queues);
+        let before = heap_bytes();
+        let one = ReadLimits::new().max_messages(1);
+        assert_eq!(store.read(TOPIC, 1, QueueOffset::ZERO, one).unwrap().len(), 1);
+        let growth = heap_bytes().saturating_sub(before);
+        known_fault("rebuild-keeps-entries-in-memory", growth < 10 * MESSAGES);
+    }
 }

@@ -3,6 +3,7 @@
 
 mod healing;
 mod journal;
+mod known_faults;
 mod link;
 mod lost_files;
 mod policy;

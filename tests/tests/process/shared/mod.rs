@@ -2,6 +2,7 @@
 //! ones are clients even in the same process.
 
 mod forks;
+mod known_faults;
 mod owner_faults;
 mod owner_limits;
 mod processes;

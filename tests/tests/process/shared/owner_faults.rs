@@ -285,6 +285,17 @@ fn with_ending_owner<T>(
     is_executed: bool,
     call: impl FnOnce(&Store) -> T,
 ) -> T {
+    end_owner_at(dir, text, is_executed, move || owner.close().unwrap());
+    call(&open(dir))
+}
+
+/// Calls `end` when a client that connects later sends a request that contains `text`.
+pub fn end_owner_at(
+    dir: &Path,
+    text: &str,
+    is_executed: bool,
+    end: impl Fn() + Clone + Send + 'static,
+) {
     let real = dir.join("real");
     fs::rename(dir.join(SOCKET), &real).unwrap();
     let proxy = UnixListener::bind(dir.join(SOCKET)).unwrap();
@@ -292,16 +303,15 @@ fn with_ending_owner<T>(
     thread::spawn(move || {
         for client in proxy.incoming() {
             let Ok(server) = UnixStream::connect(&real) else { return };
-            let owner = owner.clone();
+            let end = end.clone();
             let text = text.clone();
             thread::spawn(move || {
                 if forward_until(client.as_ref().unwrap(), &server, &text, is_executed) {
-                    owner.close().unwrap();
+                    end();
                 }
             });
         }
     });
-    call(&open(dir))
 }
 
 /// Returns true after a request that contains `text`, whose response the client does not get.

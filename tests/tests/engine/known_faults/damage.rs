@@ -1,0 +1,191 @@
+//! Known faults with damage and backups.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::config::Placement;
+use spanlog::disk::MemDisk;
+use spanlog::embedding::{Next, Task};
+use spanlog::repair::StoreCopy;
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::small_store::{
+    NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options, survivors,
+};
+
+use super::{abandon, active_directory, copy, open_backup, trim_all};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY_MS: i64 = 24 * 3600 * 1000;
+
+/// Returns a store that was restored from a backup which never got some expired messages.
+fn store_with_unused_offsets(disk: &Arc<MemDisk>) -> Store {
+    let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    let backup = open_backup(&Arc::new(MemDisk::new()), "/old");
+    append(&first, 0..6);
+    copy(&first, &backup).unwrap();
+    append(&first, 6..60);
+    trim_all(&first);
+    append(&first, 60..120);
+    copy(&first, &backup).unwrap();
+    let store = open(disk, options()).unwrap();
+    copy(&backup, &store).unwrap();
+    store
+}
+
+#[test]
+fn the_state_returns_with_the_sector_of_its_journal() {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.close().unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let bad_sector = Some((Path::new(ROOT).join(".spanlog/journal"), 0));
+    disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    let store = open(&disk, options()).unwrap();
+    disk.set_conditions(Conditions::default());
+    store.run(Task::Probe).unwrap();
+    known_fault("unreadable-journal-needs-reopening", store.scan_state("", None, 1).is_ok());
+}
+
+#[test]
+fn a_complete_restore_misses_nothing() {
+    let disk = Arc::new(MemDisk::new());
+    let store = store_with_unused_offsets(&disk);
+    let backup = open_backup(&disk, "/backup");
+    copy(&store, &backup).unwrap();
+    backup.close().unwrap();
+    let before = survivors(&store).numbers;
+    store.close().unwrap();
+    let store = abandon(&disk, Path::new("/d0"));
+    let restored = store.restore("/backup").unwrap();
+    assert_eq!(survivors(&store).numbers, before);
+    known_fault("restore-misses-unused-offsets", restored.missing.is_empty());
+}
+
+#[test]
+fn the_lag_counts_only_messages_that_exist() {
+    let disk = Arc::new(MemDisk::new());
+    append(&open(&disk, options()).unwrap(), 0..100);
+    let store = abandon(&disk, Path::new("/d1"));
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    let count = survivors(&store).numbers.len() as u64;
+    known_fault("counts-include-unused-offsets", cursor.lag().unwrap().messages == count);
+}
+
+#[test]
+fn a_backup_can_be_updated_after_a_power_failure_of_its_source() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
+    append(&store, 0..6);
+    copy(&open(&disk, options().read_only(true)).unwrap(), &backup).unwrap();
+    let store = open(&Arc::new(disk.crash(&mut || false)), options()).unwrap();
+    append(&store, 6..12);
+    known_fault("backup-is-ahead-of-its-source", copy(&store, &backup).is_ok());
+}
+
+#[test]
+fn a_backup_succeeds_beside_retention() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..100);
+    store.close().unwrap();
+    let source = open(&disk, options().read_only(true)).unwrap();
+    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
+    let mut copy = StoreCopy::new(&source, &backup).unwrap();
+    trim_all(&open(&disk, options()).unwrap());
+    known_fault("backup-fails-beside-retention", copy.step().is_ok());
+}
+
+/// The direction that once restored the store must not stay open after the store has changed.
+#[test]
+fn a_copy_does_not_roll_back_a_restored_store() {
+    let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
+    append(&first, 0..6);
+    first.set_state("balance", Some(b"old")).unwrap();
+    copy(&first, &backup).unwrap();
+    let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    copy(&backup, &store).unwrap();
+    store.set_state("balance", Some(b"new")).unwrap();
+    // A refusal would be right.
+    drop(copy(&backup, &store));
+    let value = store.state("balance").unwrap().unwrap();
+    known_fault("copy-rolls-back-a-restored-store", value == b"new");
+}
+
+/// The store has no journal yet, and no room to create one for the deletion.
+#[test]
+fn a_topic_that_was_deleted_on_a_full_disk_is_deleted_in_the_backup() {
+    let count = |store: &Store| {
+        store.read("customer", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len()
+    };
+    let disk = Arc::new(MemDisk::new());
+    disk.set_capacity(Path::new(ROOT), 1 << 20);
+    let store = open(&disk, options().key_index(false)).unwrap();
+    store.append(&Message::new("customer", 0, b"private")).unwrap();
+    store.delete_topic("customer", false).unwrap();
+    disk.set_capacity(Path::new(ROOT), 1 << 30);
+    store.close().unwrap();
+    let source = open(&disk, bare_options().read_only(true)).unwrap();
+    assert_eq!(count(&source), 0);
+    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
+    copy(&source, &backup).unwrap();
+    known_fault("deleted-topic-returns-in-a-backup", count(&backup) == 0);
+}
+
+/// Returns options with which the directories take turns.
+fn rotating_options() -> Options {
+    options().placement(Placement::Rocketmq)
+}
+
+/// Fills segments until the log has `count` of them.
+fn fill_segments(store: &Store, count: usize) {
+    while store.segments().unwrap().len() < count {
+        store.append(&Message::new("other", 0, &[7; 3000])).unwrap();
+    }
+}
+
+/// The offline directory has only messages of another topic. No snapshot of the parked messages
+/// covers them, so the store cannot tell that none of them is a delivery or a cancellation.
+#[test]
+fn a_delayed_message_is_delivered_while_another_disk_is_offline() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, rotating_options()).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"due").delay(DAY)).unwrap();
+    let first = active_directory(&store);
+    fill_segments(&store, 2);
+    let offline = active_directory(&store);
+    fill_segments(&store, 3);
+    assert_ne!(first, offline);
+    assert_ne!(active_directory(&store), offline);
+    store.close().unwrap();
+    disk.lose(&offline);
+    let store = open_at(&disk, rotating_options().allow_offline(true), NOW_MS + DAY_MS).unwrap();
+    store.append(&Message::new("other", 0, b"accepted")).unwrap();
+    while matches!(store.run(Task::Deliver), Ok(Next::Again)) {}
+    let delivered = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    known_fault("offline-disk-stops-deliveries", delivered.len() == 1);
+}
+
+/// The segment of the parked message has to stay. The expired ones on healthy disks do not.
+#[test]
+fn retention_continues_while_a_parked_message_is_offline() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, rotating_options()).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"late").delay(30 * DAY)).unwrap();
+    let offline = active_directory(&store);
+    fill_segments(&store, 6);
+    assert_ne!(active_directory(&store), offline);
+    store.run(Task::Deliver).unwrap();
+    store.close().unwrap();
+    disk.lose(&offline);
+    let options = rotating_options().allow_offline(true);
+    let store = open_at(&disk, options, NOW_MS + 10 * DAY_MS).unwrap();
+    let deleted = store.clean(None);
+    let has_deleted = deleted.is_ok_and(|segments| !segments.is_empty());
+    known_fault("offline-parked-message-stops-retention", has_deleted);
+}

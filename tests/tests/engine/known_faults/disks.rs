@@ -1,0 +1,182 @@
+//! Known faults with disks that die, hang or are missing.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use spanlog::config::Role;
+use spanlog::disk::{Clock, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::{ErrorKind, Message, Queue, QueueOptions, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::scheduler::{Delay, Scheduler};
+use spanlog_tests::small_store::{
+    NOW_MS, QUEUES, ROOT, append, bare_options, open, options, try_append,
+};
+
+use super::{abandon, active_directory, copy, trim_all, with_id};
+
+/// The longest time for which a frozen disk may hold up a caller.
+const PATIENCE_MS: i64 = 5000;
+
+/// Returns a machine in which the root and each directory have their own disk, which the scheduler
+/// can freeze.
+fn scheduled_machine() -> (Arc<FaultDisk>, Arc<Clock>, Arc<Scheduler>) {
+    let mem = Arc::new(MemDisk::new());
+    for mount in [ROOT, "/d0", "/d1", "/d2"] {
+        mem.set_capacity(Path::new(mount), 1 << 30);
+    }
+    let disk = Arc::new(FaultDisk::new(mem));
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let scheduler = Scheduler::new(&clock, Rng::with_seed(0));
+    disk.set_scheduler(&scheduler);
+    (disk, clock, scheduler)
+}
+
+#[test]
+fn an_id_is_known_while_its_disk_is_dead() {
+    let mem = Arc::new(MemDisk::new());
+    let options = options().key_index(false);
+    let store = open(&mem, options.clone()).unwrap();
+    store.append(&with_id("a")).unwrap();
+    let dead = active_directory(&store);
+    append(&store, 0..20);
+    assert_ne!(active_directory(&store), dead);
+    store.close().unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let store = open(&disk, options).unwrap();
+    let failing = vec![dead];
+    let shut_down = failing.clone();
+    disk.set_conditions(Conditions { failing, shut_down, ..Conditions::default() });
+    let outcome = store.append(&with_id("a"));
+    known_fault("offline-disk-hides-ids", outcome.map_or(true, |receipt| receipt.is_duplicate));
+}
+
+#[test]
+fn a_kill_and_a_lost_disk_reuse_no_offset() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..21);
+    store.flush().unwrap();
+    let store = abandon(&Arc::new(disk.kill()), &active_directory(&store));
+    let offset = try_append(&store, 21).unwrap().queue_offset.get();
+    known_fault("crash-and-lost-segment-reuse-offsets", offset >= u64::from(21 / QUEUES));
+}
+
+#[test]
+fn reserved_offsets_outlive_one_file() {
+    let disk = Arc::new(MemDisk::new());
+    let source = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    source.append(&Message::new("brief", 0, b"one")).unwrap();
+    append(&source, 0..60);
+    trim_all(&source);
+    let store = open(&disk, options()).unwrap();
+    copy(&source, &store).unwrap();
+    let disk = Arc::new(disk.kill());
+    disk.lose(&Path::new(ROOT).join(".spanlog/floors"));
+    let store = open(&disk, options()).unwrap();
+    let offset = store.append(&Message::new("brief", 0, b"two")).unwrap().queue_offset.get();
+    known_fault("corrupt-floors-reuse-offsets", offset == 1);
+}
+
+#[test]
+fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..1);
+    store.flush().unwrap();
+    let first = active_directory(&store);
+    append(&store, 1..20);
+    store.set_role(first, Role::ReadOnly).unwrap();
+    let outcome = open(&Arc::new(disk.crash(&mut || false)), bare_options());
+    known_fault("log-ends-in-a-read-only-directory", outcome.is_ok());
+}
+
+/// The missing directory has been read-only for several segments, so it cannot have the end.
+#[test]
+fn appends_continue_after_a_kill_without_an_old_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..1);
+    let old = active_directory(&store);
+    append(&store, 1..20);
+    store.set_role(&old, Role::ReadOnly).unwrap();
+    append(&store, 20..100);
+    store.flush().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    assert_ne!(active_directory(&store), old);
+    let disk = Arc::new(disk.kill());
+    disk.lose(&old);
+    let store = open(&disk, options().allow_offline(true)).unwrap();
+    let outcome = try_append(&store, 100);
+    known_fault("crash-and-missing-disk-stop-appends", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Offline);
+}
+
+/// The calls may succeed or fail, but they must not wait until the disk is thawed.
+#[test]
+fn a_frozen_root_holds_up_no_durable_write() {
+    let (disk, clock, scheduler) = scheduled_machine();
+    let store = Store::open_on(disk, clock, ROOT, options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.flush().unwrap();
+    scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
+    scheduler.begin_step();
+    drop(store.set_state("vote", Some(b"2")).and_then(|()| store.flush()));
+    let waited_ms = scheduler.waited_ms();
+    scheduler.set_delay(None);
+    known_fault("frozen-root-stops-writes", waited_ms <= PATIENCE_MS);
+}
+
+/// The frozen disk has no record, so a store would continue without it.
+#[test]
+fn a_record_queue_avoids_a_frozen_disk() {
+    let (disk, clock, scheduler) = scheduled_machine();
+    let options = QueueOptions::new().segment_size(4096).background(false);
+    let options = options.directory("/d0").directory("/d1");
+    let queue = Queue::open_on(disk, clock, ROOT, options).unwrap();
+    queue.push(b"first").unwrap();
+    queue.run().unwrap();
+    queue.flush().unwrap();
+    scheduler.set_delay(Some(Delay::Frozen("/d1".into())));
+    scheduler.begin_step();
+    for _ in 0..20 {
+        queue.push(&[7; 1000]).unwrap();
+        queue.flush().unwrap();
+    }
+    let waited_ms = scheduler.waited_ms();
+    scheduler.set_delay(None);
+    known_fault("frozen-disk-stops-a-record-queue", waited_ms <= PATIENCE_MS);
+}
+
+/// A refusal of the change would be right too.
+#[test]
+fn durable_state_outlives_the_removal_of_the_private_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    append(&store, 0..60);
+    store.flush().unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog"));
+    store.run(Task::Probe).unwrap();
+    let outcome = store.set_state("vote", Some(b"2")).and_then(|()| store.flush());
+    let reopened = open(&Arc::new(disk.kill()), options().adopt(true)).unwrap();
+    let value = reopened.state("vote").unwrap();
+    let is_kept = value.is_some_and(|value| value == b"2");
+    known_fault("removed-root-swallows-state", outcome.is_err() || is_kept);
+}
+
+/// Retention has deleted the record of the change, so only the journal has the value.
+#[test]
+fn the_state_is_rebuilt_from_the_other_disks() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    append(&store, 0..60);
+    trim_all(&store);
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog"));
+    let value = open(&disk, options().adopt(true)).unwrap().state("vote").unwrap();
+    known_fault("lost-root-forgets-state", value.is_some());
+}

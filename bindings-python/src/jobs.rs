@@ -1,5 +1,7 @@
 //! Methods of `Cursor` for its use as a job queue.
 
+use std::sync::atomic::Ordering;
+
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use spanlog::Lease;
@@ -102,12 +104,14 @@ impl Cursor {
     #[pyo3(signature = (message, *, delay=0.0, reason=None))]
     fn nack(
         &self,
-        #[pyo3(from_py_with = arguments::lease)] message: Lease,
+        message: &Bound<'_, PyAny>,
         #[pyo3(from_py_with = arguments::delay)] delay: f64,
         #[pyo3(from_py_with = arguments::reason)] reason: Option<String>,
     ) -> PyResult<()> {
         let delay = duration("delay", delay)?;
-        self.call_briefly(|cursor| cursor.nack(message, delay, reason.as_deref()))
+        give_back(message, |lease| {
+            self.call_briefly(|cursor| cursor.nack(lease, delay, reason.as_deref()))
+        })
     }
 
     /// Gives back a message that was not started. This delivery does not count as an attempt.
@@ -117,8 +121,8 @@ impl Cursor {
     ///
     /// Raises:
     ///     SpanlogError: Any error of ack.
-    fn release(&self, #[pyo3(from_py_with = arguments::lease)] message: Lease) -> PyResult<()> {
-        self.call_briefly(|cursor| cursor.release(message))
+    fn release(&self, message: &Bound<'_, PyAny>) -> PyResult<()> {
+        give_back(message, |lease| self.call_briefly(|cursor| cursor.release(lease)))
     }
 
     /// Extends the time for a message that is still being processed.
@@ -174,4 +178,13 @@ impl Cursor {
         let cursor = self.inner()?;
         Ok(call(py, || cursor.lag())?.messages)
     }
+}
+
+/// Calls `end` with the lease of a message, and marks the message if that succeeds.
+fn give_back(message: &Bound<'_, PyAny>, end: impl FnOnce(Lease) -> PyResult<()>) -> PyResult<()> {
+    end(arguments::lease(message)?)?;
+    if let Ok(message) = message.cast::<Message>() {
+        message.get().is_given_back.store(true, Ordering::Relaxed);
+    }
+    Ok(())
 }

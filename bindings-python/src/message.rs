@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::ffi::c_int;
 use std::ops::Range;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyo3::exceptions::{PyBufferError, PyValueError};
 use pyo3::ffi;
@@ -44,6 +45,9 @@ pub struct Message {
     #[pyo3(get)]
     attempt: u32,
     pub lease: Option<Lease>,
+    /// True once this object was passed to `nack` or `release`. The store forgets these calls when
+    /// it delivers the message again, but a worker has to know of them.
+    pub is_given_back: AtomicBool,
 }
 
 /// The bytes of a record: in a mapped file, or copied. A copy keeps no file mapped.
@@ -63,6 +67,7 @@ impl Message {
             queue_offset,
             attempt: 0,
             lease: None,
+            is_given_back: AtomicBool::new(false),
         }
     }
 
@@ -257,6 +262,11 @@ impl Message {
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
         let arguments = (self.record(py), self.queue_offset, self.attempt, self.lease());
         (py.get_type::<Self>().getattr("_restore")?, arguments).into_pyobject(py)
+    }
+
+    /// Returns true if this object was passed to nack or release.
+    fn _is_given_back(&self) -> bool {
+        self.is_given_back.load(Ordering::Relaxed)
     }
 
     /// Creates a message from the arguments that `__reduce__` has returned.

@@ -299,6 +299,33 @@ def test_handler_that_settles_its_job_continues_and_its_exception_is_logged(
     assert [record.exc_info and record.exc_info[1] for record in warnings] == [error]
 
 
+@pytest.mark.parametrize("call", ["nack", "release"])
+def test_handler_that_gave_its_job_back_continues_while_it_is_delivered_again(
+    store: spanlog.Store, call: str
+) -> None:
+    jobs = store.cursor("jobs", "workers", visibility=0.03)
+    finished = []
+
+    async def handler(job: spanlog.Message) -> None:
+        dispatcher: Any = worker._dispatcher
+        try:
+            getattr(jobs, call)(job)
+            jobs.ack(jobs.get(timeout=60))
+            # Three rounds of renewals take as long as the lease.
+            for _ in range(6):
+                renew_at = dispatcher._renew_at
+                while dispatcher._renew_at == renew_at:
+                    await asyncio.sleep(0.005)
+            finished.append(job.body)
+        finally:
+            await worker.stop()
+
+    jobs.put("one")
+    worker = spanlog.aio.Worker(jobs, handler, concurrency=1)
+    asyncio.run(worker.run())
+    assert finished == [b"one"]
+
+
 def test_handlers_that_hang_time_out_and_do_not_block_the_worker(store: spanlog.Store) -> None:
     jobs = store.cursor("jobs", "workers", max_attempts=2)
     may_end = threading.Event()

@@ -130,7 +130,8 @@ fn repair(disk: &Arc<MemDisk>) {
 
 fn verify(disk: &Arc<MemDisk>) -> Option<RepairPlan> {
     let shared = Arc::clone(disk) as Arc<dyn Disk>;
-    let mut verification = Verification::on(shared, "/store", &options()).ok()?;
+    let clock = Arc::new(Clock::manual(1_700_000_000_000));
+    let mut verification = Verification::on(shared, clock, "/store", &options()).ok()?;
     verification.run().ok()?;
     RepairPlan::of(&verification).ok()
 }

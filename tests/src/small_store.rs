@@ -32,6 +32,12 @@ pub fn options() -> Options {
     bare_options().directory("/d0").directory("/d1").directory("/d2")
 }
 
+/// Returns a clock that stands still at [`NOW_MS`].
+#[must_use]
+pub fn fixed_clock() -> Arc<Clock> {
+    Arc::new(Clock::manual(NOW_MS))
+}
+
 /// Opens the store on `disk`.
 pub fn open(disk: &Arc<impl Disk + 'static>, options: Options) -> Result<Store, Error> {
     open_at(disk, options, NOW_MS)

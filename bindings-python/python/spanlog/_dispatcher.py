@@ -325,8 +325,8 @@ class Dispatcher:
         try:
             self._cursor.extend(attempt.job, self._lease)
         except LeaseLostError:
-            attempt.is_settled = self._was_settled(attempt.job)
-            # The store forgets a handler's nack when it delivers the job again.
+            attempt.is_settled = attempt.job._is_given_back() or self._was_settled(attempt.job)
+            # A nack with only the lease is forgotten when the job is delivered again.
             if not attempt.is_settled and time.monotonic() >= attempt.leased_until:
                 raise
         else:

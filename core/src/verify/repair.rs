@@ -174,6 +174,7 @@ impl fmt::Display for RepairAction {
 pub struct RepairPlan {
     survey: Arc<Survey>,
     options: Options,
+    clock: Arc<Clock>,
     /// The store time of the last record in milliseconds.
     last_ms: i64,
     actions: Vec<RepairAction>,
@@ -194,6 +195,7 @@ impl RepairPlan {
         let mut plan = Self {
             survey: Arc::clone(survey),
             options: verification.options.clone(),
+            clock: Arc::clone(&verification.clock),
             last_ms,
             actions: Vec::new(),
             unrepairable: Vec::new(),
@@ -319,10 +321,9 @@ impl RepairPlan {
             deliver: false,
             ..self.options.clone().exclusive().read_only(false).create(false).background(false)
         };
-        let clock = Arc::new(Clock::system());
         let open = |options| {
             let disk = Arc::clone(&self.survey.disk);
-            let clock = Arc::clone(&clock);
+            let clock = Arc::clone(&self.clock);
             Store::open_on(disk, clock, &self.survey.root, options)
         };
         if self.actions.iter().any(|action| matches!(action, RepairAction::Abandon { .. })) {

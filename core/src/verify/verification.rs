@@ -8,7 +8,7 @@ use serde::Serialize;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::Fault;
-use spanlog_engine::disk::{Disk, OsDisk, is_denied, is_out_of_resources};
+use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{StoreFile, with_remedy};
 use spanlog_engine::log::{Scan, StopReason, written_after};
@@ -66,6 +66,7 @@ pub struct Verification {
     survey: Arc<Survey>,
     /// The options with which a repair opens the store.
     pub(super) options: Options,
+    pub(super) clock: Arc<Clock>,
     /// The start of the log.
     start: Position,
     scan: Scan,
@@ -89,15 +90,20 @@ impl Verification {
     /// if a later release wrote the store, `Corrupt` if the registry is corrupt and the options do
     /// not name the directories, or `Io` if the store cannot be read.
     pub fn new(root: impl AsRef<Path>, options: &Options) -> Result<Self> {
-        Self::on(Arc::new(OsDisk::for_store(&root)?), root, options)
+        Self::on(Arc::new(OsDisk::for_store(&root)?), Arc::new(Clock::system()), root, options)
     }
 
-    /// Creates a verification that uses the given disk.
+    /// Creates a verification that uses the given disk. A repair opens the store with `clock`.
     ///
     /// # Errors
     /// See [`Verification::new`].
-    pub fn on(disk: Arc<dyn Disk>, root: impl AsRef<Path>, options: &Options) -> Result<Self> {
-        Self::begin(disk, root.as_ref(), options, || None)
+    pub fn on(
+        disk: Arc<dyn Disk>,
+        clock: Arc<Clock>,
+        root: impl AsRef<Path>,
+        options: &Options,
+    ) -> Result<Self> {
+        Self::begin(disk, clock, root.as_ref(), options, || None)
     }
 
     /// Creates a verification of an open store, up to what is readable now.
@@ -115,18 +121,20 @@ impl Verification {
             return Self::new(store.root(), &options);
         };
         let limit = || Some(local.engine.log.visible());
-        Self::begin(Arc::clone(&local.engine.disk), store.root(), &options, limit)
+        let disk = Arc::clone(&local.engine.disk);
+        Self::begin(disk, Arc::clone(&local.engine.clock), store.root(), &options, limit)
     }
 
     fn begin(
         disk: Arc<dyn Disk>,
+        clock: Arc<Clock>,
         root: &Path,
         options: &Options,
         limit: impl Fn() -> Option<Published>,
     ) -> Result<Self> {
         options.validate()?;
         let mut survey =
-            Survey::read_only(&disk, root, &options.for_engine()).map_err(with_remedy)?;
+            Survey::read_only(&disk, &clock, root, &options.for_engine()).map_err(with_remedy)?;
         if !options.allow_offline {
             check_not_denied(&survey)?;
         }
@@ -135,7 +143,7 @@ impl Verification {
             // A writer may add or move segments and remove directories while they are listed, so a
             // second listing has to confirm that something is missing.
             first_gaps = Some(survey.snapshot.gaps());
-            survey = Survey::read_only(&disk, root, &options.for_engine())?;
+            survey = Survey::read_only(&disk, &clock, root, &options.for_engine())?;
         }
         // Loaded after the saved watermarks were read, so that they cannot be ahead of it.
         let limit = limit();
@@ -163,6 +171,7 @@ impl Verification {
             earlier_gaps: first_gaps,
             survey: Arc::new(survey),
             options: options.clone(),
+            clock,
         };
         verification.report_layout();
         Ok(verification)

@@ -120,6 +120,13 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
             store.remove_directory(&dir)?;
             store.close()
         });
+    let is_stale = |path: &Path| segments.iter().all(|segment| segment.path != path);
+    if let Err(error) = &removed
+        && error.kind() == ErrorKind::Corrupt
+        && error.path().is_some_and(|path| is_stale(path) && !path.starts_with(&world.root))
+    {
+        return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
+    }
     Liveness.require("remove the lost directory", removed)?;
     world.open().map(|()| true)
 }
@@ -226,7 +233,7 @@ fn corrupt_record(world: &mut World) -> Checked {
     read_and_close(world, &segment.path)?;
     world.lose(place.position..place.end);
     let verification =
-        Damage.require("verify", verify(&world.healthy_disk(), &world.root, None))?;
+        Damage.require("verify", verify(&world.healthy_disk(), &world.clock, &world.root, None))?;
     let findings = verification.findings();
     let covers =
         |range: &std::ops::Range<spanlog::Position>| range.contains(&spanlog::Position::new(at));
@@ -305,7 +312,7 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
     let is_derived = DERIVED.iter().any(|name| path.starts_with(world.root.join(name)));
     ensure!(BadFile, !is_derived, "a file that can be rebuilt prevents opening: {error}");
     ensure!(BadFile, error.path() == Some(path), "the error does not name the file: {error}");
-    let is_named = match verify(&world.healthy_disk(), &world.root, None) {
+    let is_named = match verify(&world.healthy_disk(), &world.clock, &world.root, None) {
         Ok(verification) => {
             verification.findings().iter().any(|found| found.is_damage && found.path == path)
         }

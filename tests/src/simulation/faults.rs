@@ -160,6 +160,7 @@ fn fill_disk(world: &mut World, mount: &Path) {
 }
 
 /// Opens all files below a directory. Their space does not return until they are closed.
+#[must_use]
 pub fn open_all(disk: &MemDisk, dir: &Path) -> Vec<Arc<dyn File>> {
     let open = |(path, _): (PathBuf, u64)| disk.open(&path, Access::Read).expect("it was listed");
     files(disk, dir).into_iter().map(open).collect()

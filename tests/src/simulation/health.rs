@@ -60,6 +60,7 @@ pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
 }
 
 /// Returns a reason for which `spanlog disks` calls a store unhealthy.
+#[must_use]
 pub fn alarm(inspection: &Inspection) -> Option<String> {
     let mut reasons = vec![inspection.poisoned.clone(), inspection.refused.clone()];
     reasons.extend(inspection.directories.iter().map(|directory| directory.offline.clone()));

@@ -69,7 +69,7 @@ fn run(world: &mut World) -> Checked {
     ensure!(Jobs, lost.is_subset(&delivered), "{lost:?} were restored, {delivered:?} delivered");
     world.owner().delete_cursor(JOBS, AUDITOR)?;
     world.close()?;
-    let verification = verify(&world.healthy_disk(), &world.root, None)?;
+    let verification = verify(&world.healthy_disk(), &world.clock, &world.root, None)?;
     let findings = verification.findings();
     ensure!(Damage, verification.is_sound(), "damage after a restore: {findings:?}");
     world.open()

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::{Disk, MemDisk};
+use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Options, Store};
 
@@ -268,7 +268,8 @@ fn read_backup(world: &World) -> Checked<View> {
     let read = backup.open(world, true).map_err(Stop::from);
     let copied = read.and_then(|target| View::of(&target, &world.model));
     let copied = Guarantee::Backup.require("read the backup", copied)?;
-    let verification = verify(&FaultDisk::new(backup.disk.clone()), Path::new(BACKUP_ROOT), None)?;
+    let verification =
+        verify(&FaultDisk::new(backup.disk.clone()), &world.clock, Path::new(BACKUP_ROOT), None)?;
     let findings = verification.findings();
     ensure!(Guarantee::Backup, verification.is_sound(), "the backup is damaged: {findings:?}");
     Ok(copied)
@@ -337,11 +338,17 @@ fn copy_into_new_store(world: &mut World, source: &Store) -> Result<(), Error> {
 
 /// Verifies a store, and checks that this changes nothing. Without `options`, the store finds its
 /// directories itself.
-pub fn verify(disk: &FaultDisk, root: &Path, options: Option<&Options>) -> Checked<Verification> {
+pub fn verify(
+    disk: &FaultDisk,
+    clock: &Arc<Clock>,
+    root: &Path,
+    options: Option<&Options>,
+) -> Checked<Verification> {
     let changes = disk.changes();
     let default = Options::new();
     let options = options.unwrap_or(&default);
-    let mut verification = Verification::on(Arc::new(disk.clone()), root, options)?;
+    let mut verification =
+        Verification::on(Arc::new(disk.clone()), Arc::clone(clock), root, options)?;
     verification.run()?;
     ensure!(Looking, disk.changes() == changes, "a verification changed a file");
     Ok(verification)
@@ -364,7 +371,8 @@ fn verify_beside(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let disk = world.new_disk();
     let root = world.root.clone();
     let options = world.options.clone();
-    let work = || verify(&disk, &root, Some(&options));
+    let clock = Arc::clone(&world.clock);
+    let work = || verify(&disk, &clock, &root, Some(&options));
     let verification = overlap::interrupting(world, Path::new("/"), other, work)??;
     let findings = verification.findings();
     let faults = [
@@ -390,7 +398,7 @@ pub fn stop_and_repair(world: &mut World) -> Checked {
     // That is damage, which a repair removes.
     world.conditions.bad_sector = None;
     let disk = world.new_disk();
-    let verified = verify(&disk, &world.root, Some(&world.options));
+    let verified = verify(&disk, &world.clock, &world.root, Some(&world.options));
     match verified.and_then(|verification| Ok(RepairPlan::of(&verification)?.apply()?)) {
         Err(Stop::Failed(error)) => world.note(format!("  {error}")),
         outcome => outcome.map(drop)?,
@@ -401,7 +409,7 @@ pub fn stop_and_repair(world: &mut World) -> Checked {
 /// Does what `spanlog repair --apply` does, and returns the last verification.
 pub fn repair(world: &mut World, options: &Options) -> Checked<Verification> {
     for _ in 0..MAX_REPAIRS {
-        let verification = verify(&world.healthy_disk(), &world.root, Some(options))?;
+        let verification = verify(&world.healthy_disk(), &world.clock, &world.root, Some(options))?;
         let plan = RepairPlan::of(&verification)?;
         if plan.is_empty() {
             return Ok(verification);
@@ -409,5 +417,5 @@ pub fn repair(world: &mut World, options: &Options) -> Checked<Verification> {
         world.note(format!("  repair: {:?}", plan.actions()));
         plan.apply()?;
     }
-    verify(&world.healthy_disk(), &world.root, Some(options))
+    verify(&world.healthy_disk(), &world.clock, &world.root, Some(options))
 }

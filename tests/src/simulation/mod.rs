@@ -45,6 +45,7 @@ mod world;
 pub use coverage::Coverage;
 pub use faults::{Fault, open_all, random_call_failure, random_sector};
 pub use guarantees::Guarantee;
+pub use health::alarm;
 pub use operations::Operation;
 pub use run::{Run, Violation, simulate};
 pub use summary::Summary;

@@ -18,8 +18,8 @@ use spanlog::{
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, open, open_at, options,
-    survivors,
+    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, open, open_at,
+    options, survivors,
 };
 
 /// They fill six segments: the first one is in `/d0`, and the last one in `/d2`.
@@ -134,7 +134,8 @@ fn cursor(store: &Store) -> Cursor {
 }
 
 fn verify(disk: &Arc<MemDisk>) -> Verification {
-    let mut verification = Verification::on(disk.clone(), ROOT, &bare_options()).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
     verification
@@ -142,7 +143,8 @@ fn verify(disk: &Arc<MemDisk>) -> Verification {
 
 fn repair(disk: &Arc<MemDisk>, options: &Options) {
     for _ in 0..3 {
-        let mut verification = Verification::on(disk.clone(), ROOT, options).unwrap();
+        let mut verification =
+            Verification::on(disk.clone(), fixed_clock(), ROOT, options).unwrap();
         verification.run().unwrap();
         RepairPlan::of(&verification).unwrap().apply().unwrap();
     }
@@ -637,7 +639,7 @@ fn a_restore_leaves_no_keys_of_a_deleted_topic() {
     let store = abandon(&disk, DIRS[0]);
     store.restore("/backup").unwrap();
     store.close().unwrap();
-    let mut verification = Verification::on(disk, ROOT, &bare_options()).unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }
@@ -652,4 +654,29 @@ fn a_reader_does_not_take_an_abandoned_log_for_an_offline_one() {
     abandon(&disk, DIRS[0]).close().unwrap();
     let reader = open(&disk, bare_options().read_only(true)).unwrap();
     assert_eq!(reader.inspect().unwrap().offline, []);
+}
+
+/// The checkpoint names the last record, which this backup lacks.
+#[test]
+fn an_interrupted_restore_of_a_part_of_the_last_segment_leaves_a_sound_store() {
+    let original = Arc::new(MemDisk::new());
+    let store = open(&original, options()).unwrap();
+    append(&store, 0..MESSAGES - 1);
+    back_up(&original, &store, "/backup");
+    append(&store, MESSAGES - 1..MESSAGES);
+    store.close().unwrap();
+    abandon(&original, DIRS[2]).close().unwrap();
+    for nth in 1.. {
+        let mem = Arc::new(original.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let store = open(&disk, bare_options()).unwrap();
+        disk.fail_from(nth);
+        let is_complete = store.restore("/backup").is_ok();
+        let killed = Arc::new(mem.kill());
+        open(&killed, bare_options()).unwrap().close().unwrap();
+        verify(&killed);
+        if is_complete {
+            break;
+        }
+    }
 }

@@ -9,7 +9,7 @@ use spanlog::embedding::Task;
 use spanlog::repair::Verification;
 use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
-use spanlog_tests::small_store::{self, ROOT};
+use spanlog_tests::small_store::{self, ROOT, fixed_clock};
 
 /// Enough for a store to open its queues on first use.
 const QUEUES: u32 = 300;
@@ -58,7 +58,7 @@ fn calls(disk: &FaultDisk) -> u64 {
 #[track_caller]
 fn assert_sound(mem: &Arc<MemDisk>) {
     let disk: Arc<dyn Disk> = mem.clone();
-    let mut verification = Verification::on(disk, ROOT, &options()).unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &options()).unwrap();
     verification.run().unwrap();
     assert!(verification.findings().is_empty(), "{:?}", verification.findings());
 }

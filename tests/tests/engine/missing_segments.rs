@@ -11,8 +11,8 @@ use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{ErrorKind, Position, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, check, files, open, open_at, options,
-    survivors, try_append,
+    NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, check, files, fixed_clock, open, open_at,
+    options, survivors, try_append,
 };
 
 const MESSAGES: u32 = 45;
@@ -120,7 +120,8 @@ fn a_missing_last_segment_is_detected_and_can_be_abandoned() {
         store.close().unwrap();
     }
     let mut verification =
-        Verification::on(Arc::clone(&remaining) as Arc<_>, ROOT, &bare_options()).unwrap();
+        Verification::on(Arc::clone(&remaining) as Arc<_>, fixed_clock(), ROOT, &bare_options())
+            .unwrap();
     verification.run().unwrap();
     let missing = verification.findings().iter().find(|found| found.kind == FindingKind::Missing);
     let range = missing.unwrap().range.clone().unwrap();
@@ -150,8 +151,13 @@ fn an_offline_directory_can_be_removed() {
         assert_eq!((found.numbers, found.errors.len()), (readable, 0), "{:?}", found.errors);
         original.check_appends(&store);
         store.close().unwrap();
-        let mut verification =
-            Verification::on(Arc::clone(&remaining) as Arc<_>, ROOT, &bare_options()).unwrap();
+        let mut verification = Verification::on(
+            Arc::clone(&remaining) as Arc<_>,
+            fixed_clock(),
+            ROOT,
+            &bare_options(),
+        )
+        .unwrap();
         verification.run().unwrap();
         assert!(verification.is_sound(), "{:?}", verification.findings());
         assert!(RepairPlan::of(&verification).unwrap().is_empty());
@@ -166,7 +172,7 @@ fn a_log_may_start_in_an_abandoned_range() {
     let store = open(&disk, bare_options()).unwrap();
     assert_eq!(store.trim(Position::new(4096)).unwrap().get(), 4096);
     store.close().unwrap();
-    let mut verification = Verification::on(disk, ROOT, &bare_options()).unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }
@@ -181,7 +187,7 @@ fn a_missing_end_is_reported_in_a_killed_store_that_has_another_gap() {
     let last = store.segments().unwrap().pop().unwrap();
     let killed = Arc::new(disk.kill());
     killed.lose(&last.path);
-    let mut verification = Verification::on(killed, ROOT, &bare_options()).unwrap();
+    let mut verification = Verification::on(killed, fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     let mut ranges = verification.findings().iter().filter_map(|found| found.range.clone());
     assert!(ranges.any(|range| range.start == last.base), "{:?}", verification.findings());
@@ -271,7 +277,7 @@ fn a_log_may_end_in_an_abandoned_range() {
     ["/d0", "/d1"].iter().for_each(|dir| store.set_role(dir, Role::Draining).unwrap());
     store.remove_directory("/d2").and_then(|()| store.close()).unwrap();
     open(&disk, bare_options()).unwrap().close().unwrap();
-    let mut verification = Verification::on(disk, ROOT, &bare_options()).unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }

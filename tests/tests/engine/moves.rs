@@ -15,7 +15,7 @@ use spanlog::report::Usage;
 use spanlog::{ErrorKind, Options, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, append, bare_options, check, files, open, open_at, options,
+    NOW_MS, ROOT, append, bare_options, check, files, fixed_clock, open, open_at, options,
 };
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
@@ -50,7 +50,8 @@ fn count_temporary(disk: &dyn Disk) -> usize {
 }
 
 fn assert_sound(disk: &Arc<MemDisk>) {
-    let mut verification = Verification::on(disk.clone(), ROOT, &Options::new()).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }
@@ -123,7 +124,8 @@ fn readers_in_other_processes_do_not_notice_a_move() {
     let source = open(&disk, bare_options().read_only(true)).unwrap();
     let backup = open(&Arc::new(MemDisk::new()), bare_options()).unwrap();
     let mut copy = StoreCopy::new(&source, &backup).unwrap();
-    let mut verification = Verification::on(disk.clone(), ROOT, &Options::new()).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
 
     store.add_directory(&DirectoryOptions::new("/new")).unwrap();
     for dir in DIRS {

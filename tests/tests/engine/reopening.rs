@@ -7,8 +7,11 @@ use std::time::Duration;
 use spanlog::Message;
 use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::repair::{RepairPlan, Verification};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
-use spanlog_tests::small_store::{ROOT, TOPIC, append, files, numbers, open, options};
+use spanlog_tests::small_store::{
+    ROOT, TOPIC, append, check, files, fixed_clock, numbers, open, options,
+};
 
 /// A queue file has five entries, so some of the trims end exactly at the end of one.
 #[test]
@@ -72,4 +75,54 @@ fn a_failed_removal_leaves_no_hole_between_queue_files() {
     store.trim(segments[2].base).unwrap();
     let reopened = open(&Arc::new(memory.kill()), options()).unwrap();
     assert!(!reopened.recovery().rebuilt_queues);
+}
+
+/// The names of new queue files are made durable by the next checkpoint, in no particular order.
+#[test]
+fn a_power_failure_that_keeps_only_a_later_queue_file_causes_no_rebuild() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options().queue_file_size(100)).unwrap();
+    append(&store, 0..15);
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    append(&store, 15..60);
+    store.flush().unwrap();
+    // An opening writes the index entries that it has replayed.
+    let disk = Arc::new(disk.kill());
+    let _store = open(&disk, options().queue_file_size(100)).unwrap();
+    let crashed = Arc::new(disk.kill());
+    let missing = Path::new(ROOT).join("consumequeue/orders/1/00000000000000000100");
+    assert!(crashed.stat(&missing).unwrap().is_some());
+    crashed.lose(&missing);
+    let reopened = open(&crashed, options().queue_file_size(100)).unwrap();
+    assert_eq!(reopened.recovery().records, 45);
+    check(&reopened, 0..60);
+}
+
+/// The offset table still lists the deleted message, so the file of its queue has to stay.
+#[test]
+fn an_emptied_queue_with_a_reserved_offset_causes_no_rebuild() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let quiet = Message::new("quiet", 0, b"rare");
+    store.append(&quiet).unwrap();
+    let position = store.append(&quiet).unwrap().position;
+    append(&store, 0..60);
+    store.close().unwrap();
+    disk.flip(Path::new("/d0/00000000000000000000"), position.get() + 90, 1).unwrap();
+    let mut verification = Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+    let store = open(&disk, options()).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    store.trim(store.segments().unwrap()[1].base).unwrap();
+    let mut disk = disk;
+    for _ in 0..2 {
+        disk = Arc::new(disk.kill());
+        let reopened = open(&disk, options()).unwrap();
+        assert!(!reopened.recovery().rebuilt_queues);
+        disk = Arc::new(disk.kill());
+    }
+    let reopened = open(&disk, options()).unwrap();
+    assert_eq!(reopened.append(&quiet).unwrap().queue_offset.get(), 2);
 }

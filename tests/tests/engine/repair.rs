@@ -14,7 +14,7 @@ use spanlog::{
 };
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
-    ROOT, append, bare_options, files, open, options, survivors, try_append,
+    ROOT, append, bare_options, files, fixed_clock, open, options, survivors, try_append,
 };
 
 const MESSAGES: u32 = 45;
@@ -70,7 +70,8 @@ impl TestStore {
 }
 
 fn plan(disk: &Arc<MemDisk>) -> Result<(Verification, RepairPlan), Error> {
-    let mut verification = Verification::on(Arc::clone(disk) as Arc<_>, ROOT, &options())?;
+    let mut verification =
+        Verification::on(Arc::clone(disk) as Arc<_>, fixed_clock(), ROOT, &options())?;
     verification.run()?;
     let plan = RepairPlan::of(&verification)?;
     Ok((verification, plan))
@@ -262,7 +263,8 @@ fn an_open_store_is_not_repaired() {
     let store = open(&disk, bare_options().on_damage(spanlog::config::OnDamage::Skip)).unwrap();
     assert_eq!(plan.apply().unwrap_err().kind(), ErrorKind::Locked);
     drop(store);
-    let mut unfinished = Verification::on(disk as Arc<_>, ROOT, &Options::new()).unwrap();
+    let mut unfinished =
+        Verification::on(disk as Arc<_>, fixed_clock(), ROOT, &Options::new()).unwrap();
     unfinished.step().unwrap();
     assert_eq!(RepairPlan::of(&unfinished).unwrap_err().kind(), ErrorKind::Invalid);
 }
@@ -290,7 +292,8 @@ fn a_failed_repair_can_be_repeated() {
             disk.flip(Path::new("/d0/00000000000000000000"), 300, 0xFF).unwrap();
             let faults = Arc::new(FaultDisk::new(Arc::clone(&disk) as Arc<dyn Disk>));
             let mut verification =
-                Verification::on(Arc::clone(&faults) as Arc<_>, ROOT, &options()).unwrap();
+                Verification::on(Arc::clone(&faults) as Arc<_>, fixed_clock(), ROOT, &options())
+                    .unwrap();
             verification.run().unwrap();
             let plan = RepairPlan::of(&verification).unwrap();
             faults.fail_nth(operation, nth, Failure::Io);

@@ -9,7 +9,8 @@ use spanlog::internal::record::checksum;
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Message, Store};
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, files, open, options, survivors, try_append,
+    QUEUES, ROOT, TOPIC, append, bare_options, files, fixed_clock, open, options, survivors,
+    try_append,
 };
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
@@ -39,7 +40,8 @@ fn with_older_log(kept: u32, total: u32) -> Arc<MemDisk> {
 }
 
 fn verify(disk: &Arc<MemDisk>) -> Verification {
-    let mut verification = Verification::on(Arc::clone(disk) as _, ROOT, &bare_options()).unwrap();
+    let mut verification =
+        Verification::on(Arc::clone(disk) as _, fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     verification
 }

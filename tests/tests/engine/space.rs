@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::read::KeyQuery;
 use spanlog::report::Usage;
 use spanlog::{
     Cursor, CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
     ReadLimits, Store,
 };
-use spanlog_tests::small_store::{NOW_MS, ROOT, files, open};
+use spanlog_tests::small_store::{NOW_MS, ROOT, bare_options, files, open};
 
 const SEGMENT: u64 = 128 << 10;
 const SMALL: u64 = 5 << 20;
@@ -272,4 +273,22 @@ fn a_record_queue_gives_back_the_space_of_a_backlog() {
             assert_eq!(used(&disk) - empty < peak / 2, is_last);
         }
     }
+}
+
+/// Retention deletes only the files of an index that is in use.
+#[test]
+fn switching_the_key_index_off_deletes_its_files() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options()).unwrap();
+    store.append(&Message::new("orders", 0, b"one").keys(&["key"])).unwrap();
+    store.configure(&Options::new().key_index(false)).unwrap();
+    store.close().unwrap();
+    let index = Path::new(ROOT).join("index");
+    assert_eq!(files(disk.as_ref(), &index).len(), 1);
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(files(disk.as_ref(), &index), []);
+    store.configure(&Options::new().key_index(true)).unwrap();
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.query("orders", "key", &KeyQuery::new()).unwrap().len(), 1);
 }

@@ -11,7 +11,7 @@ use spanlog::{CursorOptions, Error, ErrorKind, Message, Options, ReadLimits, Sto
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, body, files, open, options,
+    QUEUES, ROOT, TOPIC, append, bare_options, body, files, fixed_clock, open, options,
 };
 
 const MESSAGES: u32 = 45;
@@ -47,7 +47,8 @@ fn consume(store: &Store) {
 }
 
 fn verify(disk: &Arc<MemDisk>) -> Result<Verification, Error> {
-    let mut verification = Verification::on(Arc::clone(disk) as Arc<_>, ROOT, &Options::new())?;
+    let mut verification =
+        Verification::on(Arc::clone(disk) as Arc<_>, fixed_clock(), ROOT, &Options::new())?;
     verification.run()?;
     Ok(verification)
 }
@@ -298,7 +299,8 @@ fn an_open_store_can_be_verified() {
 #[test]
 fn progress_reaches_its_total() {
     let disk = Arc::new(closed());
-    let mut verification = Verification::on(disk as Arc<_>, ROOT, &Options::new()).unwrap();
+    let mut verification =
+        Verification::on(disk as Arc<_>, fixed_clock(), ROOT, &Options::new()).unwrap();
     let mut last = Progress::default();
     while let Some(progress) = verification.step().unwrap() {
         assert!(last.done <= progress.done && progress.done <= progress.total, "{progress:?}");
@@ -347,7 +349,7 @@ fn missing_stores_and_directories_are_reported() {
     let verification = verify(&disk).unwrap();
     assert!(verification.findings().iter().any(|finding| finding.kind == FindingKind::Missing));
     let options = Options::new().allow_offline(true);
-    let mut partial = Verification::on(disk as Arc<_>, ROOT, &options).unwrap();
+    let mut partial = Verification::on(disk as Arc<_>, fixed_clock(), ROOT, &options).unwrap();
     partial.run().unwrap();
     let is_missing = |finding: &&spanlog::repair::Finding| finding.kind == FindingKind::Missing;
     assert!(partial.findings().iter().filter(is_missing).all(|finding| !finding.is_damage));
@@ -422,7 +424,8 @@ fn concurrent_cleaning_causes_no_findings() {
     let index = || files(disk.as_ref(), &Path::new(ROOT).join("index")).len();
     let before = index();
     let mut verification =
-        Verification::on(Arc::clone(&disk) as Arc<_>, ROOT, &Options::new()).unwrap();
+        Verification::on(Arc::clone(&disk) as Arc<_>, fixed_clock(), ROOT, &Options::new())
+            .unwrap();
     store.clean_round(None, 500).unwrap();
     assert!(index() < before / 2, "{before} files");
     verification.run().unwrap();
@@ -443,8 +446,9 @@ fn a_shortage_is_not_reported_as_damage() {
         for nth in 1.. {
             let disk = Arc::new(FaultDisk::new(Arc::clone(&closed) as Arc<_>));
             disk.fail_nth(operation, nth, failure);
-            let outcome = Verification::on(Arc::clone(&disk) as Arc<_>, ROOT, &Options::new())
-                .and_then(|mut verification| verification.run().map(|()| verification));
+            let outcome =
+                Verification::on(Arc::clone(&disk) as Arc<_>, fixed_clock(), ROOT, &Options::new())
+                    .and_then(|mut verification| verification.run().map(|()| verification));
             if disk.fired().is_empty() {
                 break;
             }

@@ -10,7 +10,7 @@ use spanlog::embedding::Task;
 use spanlog::repair::Verification;
 use spanlog::{Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
-use spanlog_tests::small_store::{ROOT, TOPIC, body, files, open, options};
+use spanlog_tests::small_store::{ROOT, TOPIC, body, files, fixed_clock, open, options};
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
 
@@ -31,7 +31,8 @@ fn busy_store() -> (Arc<MemDisk>, Store) {
 }
 
 fn verify(disk: &FaultDisk) -> spanlog::Result<Verification> {
-    let mut verification = Verification::on(Arc::new(disk.clone()), ROOT, &Options::new())?;
+    let mut verification =
+        Verification::on(Arc::new(disk.clone()), fixed_clock(), ROOT, &Options::new())?;
     verification.run()?;
     Ok(verification)
 }

@@ -17,6 +17,7 @@ use spanlog::{
     ReadLimits, Result, Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::small_store::fixed_clock;
 use tempfile::TempDir;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,7 +196,8 @@ impl Subject {
     }
 
     fn verify(&self) -> Result<Verification> {
-        let mut verification = Verification::on(self.disk.clone(), self.root(), &options())?;
+        let mut verification =
+            Verification::on(self.disk.clone(), fixed_clock(), self.root(), &options())?;
         verification.run().map(|()| verification)
     }
 }

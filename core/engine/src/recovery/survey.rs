@@ -231,15 +231,19 @@ impl Survey {
     /// # Errors
     /// `Invalid` if no store exists; `Foreign` and `Version` as for [`open`](super::open());
     /// `Corrupt` if the registry is corrupt and the options do not name the directories.
-    pub fn read_only(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
+    pub fn read_only(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
         options.validate()?;
         let reading = options.clone().read_only(true).create(false).allow_offline(true);
         let view = ReadOnlyDisk::new(disk);
-        let clock = Arc::new(Clock::system());
         let root = find_root(view.as_ref(), root, &reading)?;
         let survey = |options: &Options| {
             let disk: Arc<dyn Disk> = view.clone();
-            ignoring_bad_files(&view, &root, || Self::new(&disk, &clock, &root, options))
+            ignoring_bad_files(&view, &root, || Self::new(&disk, clock, &root, options))
         };
         let survey = survey(&reading).or_else(|error| match error.kind() {
             // If the registry is corrupt, the options may name the directories.

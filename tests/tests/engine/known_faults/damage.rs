@@ -15,7 +15,7 @@ use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options, survivors,
 };
 
-use super::{abandon, active_directory, copy, open_backup, trim_all};
+use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -188,4 +188,15 @@ fn retention_continues_while_a_parked_message_is_offline() {
     let deleted = store.clean(None);
     let has_deleted = deleted.is_ok_and(|segments| !segments.is_empty());
     known_fault("offline-parked-message-stops-retention", has_deleted);
+}
+
+#[test]
+fn damage_that_a_read_has_met_is_reported() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..60);
+    store.flush().unwrap();
+    disk.flip(&store.segments().unwrap()[0].path, 90, 0x10).unwrap();
+    assert_eq!(survivors(&store).errors.len(), 1);
+    known_fault("damage-seems-healthy", has_alarm(&store));
 }

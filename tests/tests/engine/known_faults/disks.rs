@@ -12,10 +12,10 @@ use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::scheduler::{Delay, Scheduler};
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, append, bare_options, open, options, try_append,
+    NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, open, options, try_append,
 };
 
-use super::{abandon, active_directory, copy, trim_all, with_id};
+use super::{abandon, active_directory, copy, has_alarm, trim_all, with_id};
 
 /// The longest time for which a frozen disk may hold up a caller.
 const PATIENCE_MS: i64 = 5000;
@@ -179,4 +179,55 @@ fn the_state_is_rebuilt_from_the_other_disks() {
     disk.lose(&Path::new(ROOT).join(".spanlog"));
     let value = open(&disk, options().adopt(true)).unwrap().state("vote").unwrap();
     known_fault("lost-root-forgets-state", value.is_some());
+}
+
+#[test]
+fn appends_continue_although_a_dead_disk_is_not_cached() {
+    let (disk, clock, _scheduler) = scheduled_machine();
+    let store = Store::open_on(disk.clone(), clock, ROOT, options()).unwrap();
+    append(&store, 0..3);
+    store.flush().unwrap();
+    let dead = vec![active_directory(&store)];
+    let failing = dead.clone();
+    disk.set_conditions(Conditions {
+        failing,
+        shut_down: dead,
+        is_evicted: true,
+        ..Conditions::default()
+    });
+    let outcomes: Vec<_> =
+        (0..3).map(|_| store.append_durable(&Message::new(TOPIC, 0, b"more"))).collect();
+    known_fault("uncached-dead-disk-stops-appends", outcomes[2].is_ok());
+}
+
+#[test]
+fn a_failing_root_is_reported() {
+    let (disk, clock, _scheduler) = scheduled_machine();
+    let store = Store::open_on(disk.clone(), clock.clone(), ROOT, options()).unwrap();
+    store.append(&with_id("first")).unwrap();
+    store.close().unwrap();
+    let store = Store::open_on(disk.clone(), clock.clone(), ROOT, options()).unwrap();
+    disk.kill_disk(Path::new(ROOT));
+    clock.advance(60_000);
+    store.run(Task::Probe).unwrap();
+    let outcome = store.append(&with_id("second"));
+    known_fault("failing-root-seems-healthy", outcome.is_ok() || has_alarm(&store));
+}
+
+#[test]
+fn a_store_opens_without_the_copy_of_a_failed_segment() {
+    let mem = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    let failed = active_directory(&store);
+    disk.kill_disk(&failed);
+    store.flush().unwrap();
+    append(&store, 3..6);
+    let lost = active_directory(&store);
+    assert_ne!(lost, failed);
+    store.close().unwrap();
+    mem.lose(&lost);
+    let opened = open(&mem, bare_options().allow_offline(true));
+    known_fault("stale-segment-stops-an-opening", opened.is_ok());
 }

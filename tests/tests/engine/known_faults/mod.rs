@@ -12,6 +12,7 @@ use std::sync::Arc;
 use spanlog::disk::{Clock, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Result, Store};
+use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{NOW_MS, TOPIC, bare_options, open};
 
 fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
@@ -43,4 +44,8 @@ fn abandon(disk: &Arc<MemDisk>, dir: &Path) -> Store {
 
 fn with_id(id: &str) -> Message<'_> {
     Message::new(TOPIC, 0, b"pay").id(id)
+}
+
+fn has_alarm(store: &Store) -> bool {
+    alarm(&store.inspect().unwrap()).is_some()
 }

@@ -13,7 +13,9 @@ use spanlog::report::{Replication, ReplicationState};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, survivors, try_append};
+use spanlog_tests::small_store::{
+    ROOT, TOPIC, append, bare_options, check, fixed_clock, survivors, try_append,
+};
 
 use super::{
     HANG_TIMEOUT, Machine, assignment, elect, follow, group, lead, pair, report, start_write,
@@ -420,7 +422,8 @@ fn a_replicated_log_is_repaired_only_after_it_has_left_its_group() {
     machine.disk.lose(&root.join("commitlog/00000000000000004096"));
     let repair = || {
         let options = bare_options().allow_offline(true);
-        let mut verification = Verification::on(machine.disk.clone(), ROOT, &options).unwrap();
+        let mut verification =
+            Verification::on(machine.disk.clone(), fixed_clock(), ROOT, &options).unwrap();
         verification.run().unwrap();
         RepairPlan::of(&verification).unwrap().apply()
     };

@@ -24,7 +24,7 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::repair::Verification;
 use spanlog::report::{Replication, ReplicationState};
 use spanlog::{Options, Position, Result, Store};
-use spanlog_tests::small_store::{ROOT, bare_options};
+use spanlog_tests::small_store::{ROOT, bare_options, fixed_clock};
 
 use link::Link;
 
@@ -92,7 +92,8 @@ impl Machine {
 
     #[track_caller]
     fn verify(&self) {
-        let mut verification = Verification::on(self.disk.clone(), ROOT, &bare_options()).unwrap();
+        let mut verification =
+            Verification::on(self.disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
         verification.run().unwrap();
         assert!(verification.is_sound(), "{:?}", verification.findings());
     }

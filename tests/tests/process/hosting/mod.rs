@@ -11,7 +11,7 @@ use std::sync::Arc;
 use spanlog::Store;
 use spanlog::disk::MemDisk;
 use spanlog::repair::Verification;
-use spanlog_tests::small_store::{ROOT, append, open, options};
+use spanlog_tests::small_store::{ROOT, append, fixed_clock, open, options};
 
 /// Returns a new store with `count` messages, and its disk.
 fn filled(count: u32) -> (Arc<MemDisk>, Store) {
@@ -22,7 +22,7 @@ fn filled(count: u32) -> (Arc<MemDisk>, Store) {
 }
 
 fn verified(disk: &Arc<MemDisk>) -> Verification {
-    let mut verification = Verification::on(disk.clone(), ROOT, &options()).unwrap();
+    let mut verification = Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
     verification.run().unwrap();
     verification
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::Engine;
@@ -64,6 +64,8 @@ pub struct DeletedIds {
     /// Held until the journal has the ids that were added. Taken before `blocks`.
     collecting: Mutex<()>,
     setting: Mutex<ClockSetting>,
+    /// The steady time at which the store was opened, or got the journal of another one.
+    opened_ms: AtomicI64,
 }
 
 impl DeletedIds {
@@ -76,12 +78,14 @@ impl DeletedIds {
             blocks: Mutex::default(),
             collecting: Mutex::default(),
             setting: Mutex::new(ClockSetting::of(&engine.clock)),
+            opened_ms: AtomicI64::new(engine.clock.steady_ms()),
         }
     }
 
     /// Discards the state in memory, after the log or the journal got the data of another store.
     pub fn reset(&self) {
         let _collecting = self.collecting.lock();
+        self.opened_ms.store(self.engine.clock.steady_ms(), Ordering::SeqCst);
         *self.blocks.lock() = None;
         self.ids_end.fetch_max(self.engine.log.appended().get(), Ordering::SeqCst);
     }
@@ -111,7 +115,9 @@ impl DeletedIds {
 
     fn with<T>(&self, visit: impl FnOnce(&mut Blocks) -> T) -> T {
         // A corrupt journal is reported elsewhere, and does not stop appends.
-        let load = || self.journal.read(Blocks::load).unwrap_or_default();
+        let opened_ms = self.opened_ms.load(Ordering::SeqCst);
+        let load =
+            || self.journal.read(|values| Blocks::load(values, opened_ms)).unwrap_or_default();
         visit(self.blocks.lock().get_or_insert_with(load))
     }
 
@@ -148,9 +154,10 @@ impl DeletedIds {
         let now_ms = engine.clock.now_ms();
         let capacity = engine.policy().capacity;
         let most = if capacity == 0 { MAX_IDS } else { MAX_IDS.min(capacity / CAPACITY_PER_ID) };
+        let steady_ms = engine.clock.steady_ms();
         let mut add = |key, entry: Entry| {
             let entry = Entry { time_ms: entry.time_ms.min(now_ms), ..entry };
-            self.with(|blocks| blocks.add(key, entry, most as usize));
+            self.with(|blocks| blocks.add(key, entry, steady_ms, most as usize));
         };
         for segment in engine.log.snapshot().segments() {
             let part = from.max(segment.base())..end.min(segment.end());
@@ -178,8 +185,10 @@ impl DeletedIds {
         let collecting = self.collecting.lock();
         self.collect(end)?;
         let start_ms = self.start_ms();
+        let window_ms = millis(self.engine.policy().id_window);
+        let steady_start_ms = self.engine.clock.steady_ms().saturating_sub_unsigned(window_ms);
         let needs_flush = self.with(|blocks| {
-            blocks.expire(start_ms);
+            blocks.expire(start_ms, steady_start_ms);
             blocks.write(&self.journal)?;
             Ok(blocks.needs_flush)
         })?;
@@ -225,7 +234,7 @@ impl Hold for DeletedIds {
 #[derive(Debug, Default)]
 struct Blocks {
     /// The blocks by number, oldest first. None is empty.
-    all: BTreeMap<u64, Vec<SavedId>>,
+    all: BTreeMap<u64, Block>,
     /// The block of each id, and its index there.
     index: BTreeMap<Key, (u64, usize)>,
     /// Total length of the blocks.
@@ -242,14 +251,21 @@ struct Blocks {
     has_warned: bool,
 }
 
+#[derive(Debug)]
+struct Block {
+    ids: Vec<SavedId>,
+    /// A steady time at which all of these messages were already stored.
+    known_ms: i64,
+}
+
 impl Blocks {
-    fn load(values: &Values) -> Self {
+    fn load(values: &Values, known_ms: i64) -> Self {
         let mut blocks = Self::default();
         for (name, value) in values.range(IDS.to_owned()..) {
             let Some(number) = name.strip_prefix(IDS) else { break };
             let Ok(number) = u64::from_str_radix(number, 16) else { continue };
             for saved in decode::<Vec<SavedId>>(value).unwrap_or_default() {
-                blocks.push(number, saved);
+                blocks.push(number, saved, known_ms);
             }
         }
         blocks
@@ -257,18 +273,19 @@ impl Blocks {
 
     fn get(&self, key: Key) -> Option<Entry> {
         let (number, at) = self.index.get(&key)?;
-        Some(self.all[number][*at].entry())
+        Some(self.all[number].ids[*at].entry())
     }
 
-    fn push(&mut self, number: u64, saved: SavedId) {
-        let block = self.all.entry(number).or_default();
-        self.index.insert(saved.key(), (number, block.len()));
-        block.push(saved);
+    fn push(&mut self, number: u64, saved: SavedId, known_ms: i64) {
+        let block = self.all.entry(number).or_insert(Block { ids: Vec::new(), known_ms });
+        self.index.insert(saved.key(), (number, block.ids.len()));
+        block.ids.push(saved);
+        block.known_ms = known_ms;
         self.len += 1;
     }
 
     /// Adds an id, and removes the oldest ones if there are more than `most`.
-    fn add(&mut self, key: Key, entry: Entry, most: usize) {
+    fn add(&mut self, key: Key, entry: Entry, steady_ms: i64, most: usize) {
         // A moved message is a copy of one that is known. So is one whose deletion has failed.
         if let Some(known) = self.get(key)
             && known.time_ms == entry.time_ms
@@ -278,11 +295,11 @@ impl Blocks {
             return;
         }
         let number = match self.all.last_key_value() {
-            Some((&last, block)) if self.is_last_open && block.len() < BLOCK_IDS => last,
+            Some((&last, block)) if self.is_last_open && block.ids.len() < BLOCK_IDS => last,
             Some((&last, _)) => last.saturating_add(1),
             None => 0,
         };
-        self.push(number, SavedId::new(key, entry));
+        self.push(number, SavedId::new(key, entry), steady_ms);
         self.changed.insert(number);
         self.is_last_open = true;
         while self.len > most {
@@ -296,22 +313,25 @@ impl Blocks {
         }
     }
 
-    fn expire(&mut self, start_ms: i64) {
-        while let Some((_, block)) = self.all.first_key_value()
-            && block.iter().all(|saved| saved.time_ms <= start_ms)
-        {
+    /// Removes the blocks that have left the window. The steady time ends those that a wrong clock
+    /// has dated years ahead.
+    fn expire(&mut self, start_ms: i64, steady_start_ms: i64) {
+        let has_left = |block: &Block| {
+            block.known_ms < steady_start_ms || block.ids.iter().all(|id| id.time_ms <= start_ms)
+        };
+        while self.all.values().next().is_some_and(has_left) {
             self.remove_oldest();
         }
     }
 
     fn remove_oldest(&mut self) {
         let Some((number, block)) = self.all.pop_first() else { return };
-        for (at, saved) in block.iter().enumerate() {
+        for (at, saved) in block.ids.iter().enumerate() {
             if self.index.get(&saved.key()) == Some(&(number, at)) {
                 self.index.remove(&saved.key());
             }
         }
-        self.len -= block.len();
+        self.len -= block.ids.len();
         self.changed.insert(number);
     }
 
@@ -325,7 +345,7 @@ impl Blocks {
         }
         let mut changes = Vec::new();
         for number in &self.changed {
-            let value = self.all.get(number).map(encode).transpose()?;
+            let value = self.all.get(number).map(|block| encode(&block.ids)).transpose()?;
             changes.push((format!("{IDS}{number:016x}"), value));
         }
         journal.update_now(|_| Ok(changes))?;

@@ -355,7 +355,10 @@ impl Verification {
         let finding = Finding::new(FindingKind::Record, damage.path, damage.reason);
         let finding = finding.with_bytes(at.since(base)..end.since(base));
         self.report.add(finding.with_range(at..end));
-        if next.is_none() { self.finish_log(end) } else { Ok(()) }
+        // A later segment that should have records is corrupt too, and is not missing.
+        let later = self.survey.snapshot.from(end).map(|segment| segment.base());
+        let has_more = later.is_some_and(|base| end <= base && base < self.survey.flushed());
+        if next.is_some() || has_more { Ok(()) } else { self.finish_log(end) }
     }
 
     fn base_of(&self, position: Position) -> Position {

@@ -237,9 +237,23 @@ impl QueueWorld {
                 ensure!(is_allowed, "acknowledge: {error}");
                 if error.kind() != ErrorKind::Invalid && !is_held {
                     self.faulted = true;
-                    self.readers[at].acknowledged = to;
+                    self.learn_acknowledged(at, to)?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Finds out whether a call that failed has acknowledged the records before `to`.
+    fn learn_acknowledged(&mut self, at: usize, to: usize) -> Checked {
+        let stat = self.queue().stat().unwrap();
+        let reader = stat.readers.iter().find(|reader| reader.name == READERS[at]);
+        let found = (stat.pushed - reader.expect("readers are never removed").records) as usize;
+        let before = self.readers[at].acknowledged;
+        let is_right = found == before || found == to || self.drops_oldest();
+        ensure!(is_right, "reader {at} acknowledged {found}, expected {before} or {to}");
+        if found > before {
+            self.readers[at].acknowledged = to;
         }
         Ok(())
     }

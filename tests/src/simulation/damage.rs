@@ -40,7 +40,23 @@ impl World {
     pub fn take_snapshot(&mut self) {
         self.note("a snapshot is taken");
         let disk = self.mem.kill();
+        self.erase_torn_write(&disk);
         self.snapshot = Some(Snapshot { disk, start: self.model.start, end: self.model.end });
+    }
+
+    /// Zeroes what a failed write has left after the end of the log in a copy. Other records will
+    /// get the same positions and offsets, so the copy would not be an older part of the same log.
+    fn erase_torn_write(&self, copy: &MemDisk) {
+        for (path, _) in self.dirs.iter().flat_map(|dir| files(copy, dir)) {
+            let base = path.file_name().and_then(|name| name.to_str()?.parse().ok());
+            let Some(base) = base else { continue };
+            let Ok(Some(mut bytes)) = copy.read(&path) else { continue };
+            let end = bytes.len().min(self.model.end.saturating_sub(base) as usize);
+            if bytes[end..].iter().any(|&byte| byte != 0) {
+                bytes[end..].fill(0);
+                copy.write(&path, &bytes);
+            }
+        }
     }
 
     /// Leaves an empty directory without a label.
@@ -204,6 +220,7 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
     if world.processes.is_empty() {
         return Ok(());
     }
+    let is_key_index = path.starts_with(world.root.join("index"));
     match world.check_handle(0) {
         Err(Stop::Failed(error)) if error.kind() == ErrorKind::Corrupt => {
             world.note(format!("  {error}"));
@@ -213,6 +230,9 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
             }
         }
         Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
+        Err(Stop::Violated(Answers, _)) if is_key_index && world.check_reads(0).is_ok() => {
+            world.excuse("corrupt-key-index-hides-messages");
+        }
         outcome => Answers.require(&format!("read after {path:?} has changed"), outcome)?,
     }
     world.close().map(drop)

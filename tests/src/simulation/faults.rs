@@ -111,10 +111,7 @@ impl Fault {
                 world.conditions.shut_down.push(mount);
                 world.conditions.is_evicted = world.rng.bool();
             }
-            Self::BadSector => {
-                world.conditions.bad_sector = random_sector(&mut world.rng, &world.mem, &mount);
-                world.note(format!("  {:?}", world.conditions.bad_sector));
-            }
+            Self::BadSector => spoil_sector(world, &mount),
             Self::FrozenDisk => world.scheduler.set_delay(Some(Delay::Frozen(mount))),
             Self::SlowDisk => {
                 let most_ms = [20, 150, 600][world.rng.usize(..3)];
@@ -164,6 +161,15 @@ fn fill_disk(world: &mut World, mount: &Path) {
 pub fn open_all(disk: &MemDisk, dir: &Path) -> Vec<Arc<dyn File>> {
     let open = |(path, _): (PathBuf, u64)| disk.open(&path, Access::Read).expect("it was listed");
     files(disk, dir).into_iter().map(open).collect()
+}
+
+fn spoil_sector(world: &mut World, mount: &Path) {
+    let Some((path, at)) = random_sector(&mut world.rng, &world.mem, mount) else { return };
+    world.note(format!("  {} at {at}", path.display()));
+    if path.ends_with("floors") {
+        world.model.lose_floors();
+    }
+    world.conditions.bad_sector = Some((path, at));
 }
 
 /// Returns a file below a directory, and the offset of one of its sectors.

@@ -50,9 +50,13 @@ pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
     // No check of a store could make the same call as the append, and find that only it fails.
     let has_sick_disk = !world.has(Fault::FailingCall) && !world.is_owner_ending();
     if do_appends_fail && has_sick_disk && alarm.is_none() {
-        let is_root_failing = world.conditions.is_failing(&world.root);
-        ensure!(Health, is_root_failing, "appends keep failing in a store that seems healthy");
-        world.excuse("failing-root-seems-healthy");
+        if world.conditions.is_failing(&world.root) {
+            world.excuse("failing-root-seems-healthy");
+        } else {
+            let has_bad_sector = world.conditions.bad_sector.is_some();
+            ensure!(Health, has_bad_sector, "appends keep failing in a store that seems healthy");
+            world.excuse("bad-sector-stops-appends");
+        }
     }
     let is_sound = !world.may_be_full() && !world.past_faults.contains(&Fault::FrozenDisk);
     ensure!(Health, !is_sound || alarm.is_none(), "a sound store reports {alarm:?}");

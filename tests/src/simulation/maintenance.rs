@@ -6,9 +6,9 @@ use std::sync::Arc;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
-use spanlog::{Error, ErrorKind, Options, Store};
+use spanlog::{Error, ErrorKind, Message, Options, Store};
 
-use super::Guarantee::{self, Answers, Damage, Liveness, Looking};
+use super::Guarantee::{self, Answers, Damage, Liveness, Looking, Offsets};
 use super::damage::repair_and_open;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, State};
@@ -224,7 +224,12 @@ pub fn back_up_while_busy(world: &mut World) -> Checked {
 /// Creates or updates the backup, and compares it with the store.
 pub fn back_up(world: &mut World) -> Checked {
     update_backup(world, None)?;
-    check_copy(world, &read_files(world)?, &read_backup(world)?)?;
+    let original = read_files(world)?;
+    let copied = read_backup(world)?;
+    check_copy(world, &original, &copied)?;
+    let disk = Arc::new(world.backup.as_ref().expect("a backup was made").disk.kill());
+    let open = || Backup { disk, ..Backup::new(world) }.open(world, false);
+    check_queue_ends(world, &original, &copied, open)?;
     let backup = world.backup.as_mut().expect("a backup was made");
     let queues = 0..world.model.queues.len();
     backup.next = queues.map(|queue| world.model.next_offset(queue)).collect();
@@ -234,6 +239,8 @@ pub fn back_up(world: &mut World) -> Checked {
 
 /// Copies the store in a process that reads it. `other` runs in between.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
+    // Only a complete update sets the offsets.
+    let continues_first = world.backup.as_ref().is_some_and(|backup| backup.next.is_empty());
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
@@ -250,6 +257,12 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("backup-fails-beside-retention"));
+        }
+        Err(error)
+            if error.kind() == ErrorKind::Invalid && continues_first && world.model.is_copy =>
+        {
+            world.note(format!("  {error}"));
+            return Err(Stop::KnownFault("interrupted-backup-seems-foreign"));
         }
         outcome => outcome?,
     }
@@ -285,18 +298,42 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
             (state, copy) => state == copy,
         };
         let is_right = is_same || message.is_abandoned;
+        if !is_right && pair.0 == State::Absent && message.may_return_in_backup {
+            return Err(Stop::KnownFault("deleted-topic-returns-in-a-backup"));
+        }
         let guarantee =
             if message.kind == Kind::Plain { Guarantee::Backup } else { Guarantee::Parked };
         ensure!(guarantee, is_right, "message {number} and its copy are {pair:?}");
     }
-    for (bounds, copy) in original.bounds.iter().zip(&copied.bounds) {
-        // Bounds do not show the offsets that a copy reserves for messages which were deleted
-        // before it got them. The appends after a restore check those.
-        let is_deleted = bounds.min == bounds.max;
-        let is_right = copy.max >= bounds.max || is_deleted || world.model.has_lost_records;
-        ensure!(Guarantee::Offsets, is_right, "a copy has {copy:?}, expected {bounds:?}");
-    }
     ensure!(Guarantee::Backup, original.state == copied.state, "a copy has another state");
+    Ok(())
+}
+
+/// Checks that no queue of a copy continues below the end of its original. Bounds do not show the
+/// offsets that are only reserved, so this appends to a copy of that copy, which `open` returns.
+fn check_queue_ends(
+    world: &World,
+    original: &View,
+    copied: &View,
+    open: impl FnOnce() -> Result<Store, Error>,
+) -> Checked {
+    let mut shorter: Vec<_> = (0..original.bounds.len()).collect();
+    shorter.retain(|&at| copied.bounds[at].max < original.bounds[at].max);
+    if shorter.is_empty() {
+        return Ok(());
+    }
+    let store = Offsets.require("open a copy", open())?;
+    for at in shorter {
+        let (topic, queue) = world.model.queues[at];
+        let appended = store.append(&Message::new(topic, queue, b"next"));
+        let next = Offsets.require("append to a copy", appended)?.queue_offset;
+        let end = original.bounds[at].max;
+        ensure!(
+            Offsets,
+            next >= end,
+            "{topic}/{queue} of a copy continues at {next}, before {end}"
+        );
+    }
     Ok(())
 }
 
@@ -318,7 +355,13 @@ pub fn restore(world: &mut World) -> Checked {
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
     let restored = reader.map_err(Stop::from).and_then(|store| View::of(&store, &world.model));
     let restored = Guarantee::Backup.require("read the restored store", restored)?;
-    check_copy(world, &View::of(&source, &world.model)?, &restored)?;
+    let original = View::of(&source, &world.model)?;
+    check_copy(world, &original, &restored)?;
+    let disk = FaultDisk::new(Arc::new(world.mem.kill()));
+    let open = || world.open_on(&disk, world.options.clone().shared(false));
+    if world.faults.is_empty() {
+        check_queue_ends(world, &original, &restored, open)?;
+    }
     world.model.adopt(&restored, &backup.next);
     world.checkpoint = None;
     world.snapshot = None;

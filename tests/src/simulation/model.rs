@@ -109,6 +109,8 @@ pub struct Sent {
     pub twin_fault: Option<&'static str>,
     /// True if its record, or the record of the journal with its id, may have been destroyed.
     pub has_met_loss: bool,
+    /// True if its topic was deleted while the log may have lacked the space to record that.
+    pub may_return_in_backup: bool,
     /// True once it had used its attempts in a store that lacked the space for a dead letter.
     pub may_lack_letter: bool,
     pub ack: Ack,
@@ -251,6 +253,7 @@ impl Model {
             is_abandoned: false,
             twin_fault: None,
             has_met_loss: false,
+            may_return_in_backup: false,
             may_lack_letter: false,
             ack: Ack::No,
             attempts: 0,

@@ -1,7 +1,7 @@
 //! What programs do with a store. Each operation first tells the model what a failed call may
 //! change, and after the call what must have changed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use spanlog::config::Role;
 use spanlog::disk::{Access, Disk};
@@ -200,9 +200,9 @@ fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let waited_ms = world.scheduler.waited_ms();
-    let active = world.owner().segments()?.pop().map(|last| last.path);
+    let active = active_segments(world)?;
     let is_needed = needs_frozen_disk(world)?;
-    let is_active_frozen = active.is_some_and(|path| world.scheduler.is_frozen(&path));
+    let is_active_frozen = active.iter().any(|path| world.scheduler.is_frozen(path));
     let outcome = send(world, queue, count, Kind::Plain, |store, messages| {
         if is_durable { store.append_many_durable(messages) } else { store.append_many(messages) }
     });
@@ -220,6 +220,15 @@ fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
         }
         Err(violation) => Err(violation),
     }
+}
+
+/// Returns the paths of the last segment, and of those that still need a flush.
+fn active_segments(world: &World) -> Checked<Vec<PathBuf>> {
+    let flushed = world.owner().watermarks()?.flushed;
+    let mut segments = world.owner().segments()?;
+    let last = segments.pop();
+    segments.retain(|segment| flushed < segment.base + segment.len_bytes);
+    Ok(segments.into_iter().chain(last).map(|segment| segment.path).collect())
 }
 
 /// Returns true if an append may have to wait for a disk: it has the root, or no other one can
@@ -291,7 +300,7 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     if !has_room {
         return Ok(());
     }
-    let active = world.owner().segments()?.pop().filter(|last| !is_healthy(&last.path));
+    let active = active_segments(world)?.into_iter().rfind(|path| !is_healthy(path));
     // With few mappings, that of the active segment may have been given up.
     let may_be_uncached = world.conditions.is_evicted || world.has_few_maps();
     if active.is_some() && world.has(Fault::DeadDisk) && may_be_uncached {
@@ -299,7 +308,7 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
         return Ok(());
     }
     // Without reserved blocks, each append is a call of the disk.
-    let file = active.and_then(|last| world.mem.open(&last.path, Access::Read).ok());
+    let file = active.and_then(|path| world.mem.open(&path, Access::Read).ok());
     let has_written = file.is_some_and(|file| !file.is_reserved());
     ensure!(FailingDisk, has_written, "another directory has space, but: {error}");
     world.excuse("dead-active-disk-stops-appends");
@@ -468,7 +477,9 @@ fn delete_topic(world: &mut World) -> Checked {
         jobs::close_cursors(world)?;
     }
     let may_fail = world.may_fail();
+    let may_be_full = world.may_be_full();
     for message in world.model.of_topic(topic) {
+        message.may_return_in_backup |= may_be_full;
         // After a failed flush, a message may have been published without being in a file.
         if message.state() != State::Parked || may_fail {
             message.allow(State::Absent);

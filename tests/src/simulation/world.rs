@@ -423,11 +423,18 @@ impl World {
 
     /// Checks that a process reads what the files contain.
     pub fn check_handle(&self, process: usize) -> Checked {
+        let view = self.check_reads(process)?;
+        let store = &self.processes[process].store;
+        self.model.check_lookups(store, &view)
+    }
+
+    /// Likewise, but without lookups. Returns what it has read.
+    pub fn check_reads(&self, process: usize) -> Checked<View> {
         let store = &self.processes[process].store;
         store.wait_indexed()?;
         let view = View::of(store, &self.model)?;
         Answers.require("compare the answers of a writer", self.model.check(&view))?;
-        self.model.check_lookups(store, &view)
+        Ok(view)
     }
 
     pub fn update_dirs(&mut self) -> Checked {

@@ -492,6 +492,37 @@ fn records_that_a_backup_has_twice_are_restored_once() {
     check(&store, 0..MESSAGES);
 }
 
+/// Regression test: the next segment began at the same position in the backup, so a record without
+/// an index entry got the backup's position. That was later, and took the place of other messages.
+#[test]
+fn a_backup_that_agrees_only_after_the_loss_does_not_decide_positions() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    // A batch ends the first segment early, so the backup catches up.
+    store.append_many(&vec![Message::new("other", 0, &[7; 850]); 4]).unwrap();
+    store.append_many(&vec![Message::new("damaged", 0, b"tea"); 2]).unwrap();
+    append(&store, 3..9);
+    let next = store.append(&Message::new("other", 0, &[7; 3500])).unwrap().position;
+    store.close().unwrap();
+    // The repair leaves a record without an entry, and a queue that lacks its first message. The
+    // backup of such a queue skips its first segment.
+    disk.flip(Path::new("/d2/00000000000000008192"), 89, 1).unwrap();
+    repair(&disk, &bare_options());
+    let store = open(&disk, bare_options()).unwrap();
+    let backup = open_other(&disk, "/backup", bare_options().deliver(false));
+    copy(&store, &backup).unwrap();
+    assert_eq!(*backup.get(next).unwrap(), *store.get(next).unwrap());
+    backup.close().and_then(|()| store.close()).unwrap();
+
+    let store = abandon(&disk, "/d2");
+    assert_eq!(survivors(&store).numbers, [0, 1, 2]);
+    store.restore("/backup").unwrap();
+    check(&store, 0..9);
+    store.close().unwrap();
+    verify(&disk);
+}
+
 #[test]
 fn abandoning_one_of_two_missing_directories_keeps_the_messages_of_the_other() {
     for (gone, away) in [("/d1", "/d2"), ("/d2", "/d1"), ("/d0", "/d1"), ("/d0", "/d2")] {

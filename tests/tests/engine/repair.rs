@@ -144,6 +144,33 @@ fn any_flipped_byte_can_be_repaired() {
     }
 }
 
+/// Regression test: a repair took the empty segment for a missing one, and could not abandon it.
+#[test]
+fn older_segments_may_end_with_an_empty_one() {
+    let original = TestStore::closed();
+    let disk = original.copy();
+    let kept = original.records.iter().position(|record| record.end > 2000).unwrap();
+    let end = original.records[kept].start;
+    for (path, _) in original.files().iter().filter(|(path, _)| !path.starts_with(ROOT)) {
+        let mut bytes = disk.read(path).unwrap().unwrap();
+        match path.file_name().unwrap().to_str().unwrap().parse() {
+            Ok(0) => bytes[end as usize..].fill(0),
+            Ok(4096) => bytes.fill(0),
+            _ => {
+                disk.lose(path);
+                continue;
+            }
+        }
+        disk.write(path, &bytes);
+    }
+    let (_, plan) = plan(&disk).unwrap();
+    plan.apply().unwrap();
+    repair(&disk, "an empty segment");
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(survivors(&store).numbers, Vec::from_iter(0..kept as u32));
+    assert!(try_append(&store, 0).unwrap().queue_offset.get() >= u64::from(MESSAGES / 3));
+}
+
 #[test]
 fn any_truncated_file_can_be_repaired() {
     let original = TestStore::closed();

@@ -105,7 +105,11 @@ impl Selection<'_> {
                     && self.policy()?.given_role(dir).is_none()
             }
             Some((_, id)) => match registry.find(id) {
-                Some(saved) if is_named(saved) || !self.is_in_place(saved)? => {
+                // An addition that has failed leaves an empty directory with the id of a later one.
+                Some(saved)
+                    if is_named(saved) && holds_segments(disk, dir)?
+                        || !self.is_in_place(saved)? =>
+                {
                     return self.locating(saved, given).map(Some);
                 }
                 // It was removed, unless the registry is older than the log. Opening fails then.

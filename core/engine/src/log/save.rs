@@ -72,7 +72,8 @@ impl Log {
         let id = directory.id;
         let base = segment.base();
         if !self.saved.lock().has_failed(id, base) {
-            return Ok(());
+            // The file may still have a mark that was forgotten.
+            return self.save_watermarks(false);
         }
         let disk = self.directories.disk_of(id);
         let dir = directory.path.clone();

@@ -191,14 +191,18 @@ impl Backup {
         MessageView::parse(resident_from(&map, 0).ok()?).ok().map(|view| identity(&view))
     }
 
-    /// Returns true if the records that follow `range` have the same positions in the backup. Its
-    /// own positions then fit into that range.
-    pub(super) fn has_same_positions(&self, engine: &Engine, range: &Range<Position>) -> bool {
-        let Some(store) = &self.store else { return true };
-        let original = identity_at(engine, range.end);
-        store.options.segment_size == engine.options.segment_size
+    /// Returns true if the records of `range` can keep the positions that they have in the backup.
+    ///
+    /// They fit if the record after the range has the same position in both. They must also agree
+    /// with the index entries that are left: a backup may be ahead at first and catch up later, and
+    /// a record without an entry would then take the place of one that has an entry.
+    pub(super) fn has_same_positions(&self, engine: &Engine, range: &MissingRange) -> Result<bool> {
+        let Some(store) = &self.store else { return Ok(true) };
+        let original = identity_at(engine, range.positions.end);
+        let fits = store.options.segment_size == engine.options.segment_size
             && original.is_some()
-            && original == self.first_record(range.end)
+            && original == self.first_record(range.positions.end);
+        Ok(fits && entries_agree(engine, store, range)?)
     }
 
     /// Returns the positions between which the backup has the messages of `range`, if it has any.
@@ -216,6 +220,23 @@ impl Backup {
         }
         Ok(found)
     }
+}
+
+/// Returns false if both stores have an entry for a message of `range`, with different positions.
+fn entries_agree(engine: &Engine, copy: &Engine, range: &MissingRange) -> Result<bool> {
+    for (name, offsets) in &range.runs {
+        let Some(queue) = engine.queues.find(&name.0, name.1) else { continue };
+        let Some(other) = copy.queues.find(&name.0, name.1) else { continue };
+        let mut from = offsets.start.max(other.entry_bounds().min.get());
+        while let Some((offset, entry)) = queue.next_entry(from, offsets.end)? {
+            from = offset + 1;
+            let copied = other.next_entry(offset, from)?;
+            if copied.is_some_and(|(_, copied)| copied.position != entry.position) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }
 
 fn identity(view: &MessageView<'_>) -> Identity {

@@ -144,7 +144,7 @@ impl<'a> Restore<'a> {
         let mut is_proven = backup.is_proven;
         let mut unindexed = Unindexed::default();
         for range in self.ranges.clone() {
-            let keeps_positions = backup.has_same_positions(self.engine, &range.positions);
+            let keeps_positions = backup.has_same_positions(self.engine, &range)?;
             let same = keeps_positions.then(|| range.positions.clone());
             let parts = backup.positions_of(&range)?.into_iter().chain(same);
             let Some(part) = parts.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)) else {

@@ -42,10 +42,15 @@ pub fn dates(
     let is_before_jump = |time_ms, later_ms| is_jump(time_ms, later_ms, options);
     let mut dates = Dates { times_ms: vec![None; segments.len()], has_new_jump: false };
     let mut later = None;
+    let mut later_before_jump = None;
     for (at, segment) in segments.iter().enumerate().rev() {
         let later_ms = later.unwrap_or(now_ms);
         let stored = segment.last_store_ms.filter(|&stored_ms| stored_ms <= now_ms);
+        // A segment with a time in the future precedes the jump if a later one does.
+        let is_future = stored.is_none() && segment.last_store_ms.is_some();
+        let stored = if is_future && later.is_none() { later_before_jump } else { stored };
         if stored.is_some_and(|stored_ms| is_before_jump(stored_ms, later_ms)) {
+            later_before_jump = stored;
             let noticed = jump.filter(|jump| {
                 segment.base + segment.len <= jump.position
                     && jump.time_ms <= now_ms

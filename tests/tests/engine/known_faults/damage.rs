@@ -1,21 +1,23 @@
 //! Known faults with damage and backups.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::Placement;
 use spanlog::disk::MemDisk;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::Limits;
+use spanlog::read::KeyQuery;
 use spanlog::repair::StoreCopy;
 use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options, survivors,
+    NOW_MS, ROOT, TOPIC, append, bare_options, files, open, open_at, options, survivors,
 };
 
-use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all};
+use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -199,4 +201,54 @@ fn damage_that_a_read_has_met_is_reported() {
     disk.flip(&store.segments().unwrap()[0].path, 90, 0x10).unwrap();
     assert_eq!(survivors(&store).errors.len(), 1);
     known_fault("damage-seems-healthy", has_alarm(&store));
+}
+
+/// Returns the disk of a closed store with one message that has a key and an id, and the file of
+/// its key index.
+fn indexed_store() -> (Arc<MemDisk>, PathBuf) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options().index_slots(Some(1)).index_entries(Some(10))).unwrap();
+    store.append(&with_id("first").keys(&["key"])).unwrap();
+    store.close().unwrap();
+    let (path, _) = files(disk.as_ref(), &Path::new(ROOT).join("index")).remove(0);
+    (disk, path)
+}
+
+#[test]
+fn a_flipped_bit_in_the_key_index_hides_no_message() {
+    let (disk, path) = indexed_store();
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.query(TOPIC, "key", &KeyQuery::new()).unwrap().len(), 1);
+    // The hashes of both entries, which follow the header, the slot and an unused entry.
+    for at in [64, 84] {
+        disk.flip(&path, at + 3, 1).unwrap();
+    }
+    let found = store.query(TOPIC, "key", &KeyQuery::new());
+    known_fault("corrupt-key-index-hides-messages", !found.is_ok_and(|found| found.is_empty()));
+}
+
+#[test]
+fn an_append_with_an_id_succeeds_beside_a_bad_sector() {
+    let (mem, path) = indexed_store();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let store = open(&disk, bare_options()).unwrap();
+    disk.set_conditions(Conditions { bad_sector: Some((path, 0)), ..Conditions::default() });
+    known_fault("bad-sector-stops-appends", store.append(&with_id("second")).is_ok());
+}
+
+#[test]
+fn an_interrupted_backup_of_a_restored_store_continues() {
+    let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    copy(&first, &store).unwrap();
+    append(&store, 0..60);
+    let disk = Arc::new(MemDisk::with_limits(Limits { step_bytes: 4096, ..Limits::DEFAULT }));
+    let backup = open_backup(&disk, "/backup");
+    let mut interrupted = StoreCopy::new(&store, &backup).unwrap();
+    assert!(interrupted.step().unwrap().is_some_and(|progress| progress.done < progress.total));
+    backup.close().unwrap();
+    append(&store, 60..120);
+    trim_all(&store);
+    let backup = open_backup(&disk, "/backup");
+    known_fault("interrupted-backup-seems-foreign", copy(&store, &backup).is_ok());
 }

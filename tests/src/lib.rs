@@ -7,8 +7,8 @@
 //! * [`multiprocess`] is shared by real processes that use one store at the same time; [`appender`]
 //!   and [`pusher`] by processes that tests kill.
 //! * [`shortage`] tests a process that runs out of descriptors, memory or threads for a while.
-//! * [`small_store`] is a store for tests that corrupt it, and [`mounts`] are small real file
-//!   systems.
+//! * [`small_store`] is a store for tests that corrupt it. [`machine`] has simulated disks for it,
+//!   and [`mounts`] are small real file systems.
 //! * [`known_faults`] lets a test expect a fault that is not fixed yet.
 //! * [`rounds`] controls how often randomized tests repeat; [`sleeping`] starts threads that wait.
 //!
@@ -21,6 +21,7 @@ pub mod fault_disk;
 pub mod fork;
 pub mod golden;
 pub mod known_faults;
+pub mod machine;
 pub mod mounts;
 pub mod multiprocess;
 pub mod oracle;

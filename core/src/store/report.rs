@@ -158,9 +158,14 @@ impl LocalStore {
 
     /// Returns why the store has to be reopened, if it has.
     fn poisoned(&self) -> Option<String> {
-        let of_queues = || self.engine.queues.check_flushable().err();
-        let of_log = self.engine.log.poison().cause().map(str::to_owned);
-        of_log.or_else(|| of_queues().map(|error| error.message().to_owned()))
+        let log = &self.engine.log;
+        if let Some(cause) = log.poison().cause() {
+            return Some(cause.to_owned());
+        }
+        if log.cannot_save_watermarks() {
+            return Some("an earlier flush of the watermarks failed: reopen the store".to_owned());
+        }
+        self.engine.queues.check_flushable().err().map(|error| error.message().to_owned())
     }
 
     fn capacity_bytes(&self) -> Option<u64> {

@@ -9,10 +9,11 @@ use spanlog::disk::{Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options};
 
-use super::Guarantee::{Answers, BadFile, Damage, Liveness};
+use super::Guarantee::{Answers, BadFile, Damage, Liveness, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
+use super::loss::AUDITOR;
 use super::maintenance::{repair, verify};
-use super::model::{Kind, State};
+use super::model::{JOBS, Kind, State};
 use super::policy::giving;
 use super::view::read_state;
 use super::world::{World, describe};
@@ -189,7 +190,12 @@ pub fn repair_and_open(world: &mut World, options: &Options) -> Checked {
     let verification = Liveness.require("repair", repair(world, options))?;
     let findings = verification.findings();
     ensure!(Liveness, verification.is_sound(), "damage remains after a repair: {findings:?}");
-    world.open()
+    world.open()?;
+    // An older journal may still have it.
+    if world.owner().cursors()?.iter().any(|cursor| cursor.name == AUDITOR) {
+        world.owner().delete_cursor(JOBS, AUDITOR)?;
+    }
+    Ok(())
 }
 
 /// Damages one file.
@@ -221,6 +227,8 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
         return Ok(());
     }
     let is_key_index = path.starts_with(world.root.join("index"));
+    let is_queue = path.starts_with(world.root.join("consumequeue"));
+    let has_gaps = world.model.start > 0 || world.model.has_lost_records;
     match world.check_handle(0) {
         Err(Stop::Failed(error)) if error.kind() == ErrorKind::Corrupt => {
             world.note(format!("  {error}"));
@@ -231,7 +239,10 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
         }
         Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
         Err(Stop::Violated(Answers, _)) if is_key_index && world.check_reads(0).is_ok() => {
-            world.excuse("corrupt-key-index-hides-messages");
+            world.excuse("corrupt-index-hides-messages");
+        }
+        Err(Stop::Violated(Survival | Parked, _)) if is_queue && has_gaps => {
+            return Err(Stop::KnownFault("corrupt-index-hides-messages"));
         }
         outcome => Answers.require(&format!("read after {path:?} has changed"), outcome)?,
     }

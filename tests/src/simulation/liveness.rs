@@ -113,8 +113,9 @@ fn check_jobs(world: &mut World) -> Checked {
         world.wait(HOUR_MS);
     }
     world.check_guarantees()?;
-    let lag: u64 = world.owner().cursors()?.iter().map(|cursor| cursor.lag.messages).sum();
-    ensure!(Liveness, lag == 0, "{lag} jobs are never delivered");
+    let cursors = world.owner().cursors()?;
+    let lag: u64 = cursors.iter().map(|cursor| cursor.lag.messages).sum();
+    ensure!(Liveness, lag == 0, "{lag} jobs are never delivered: {cursors:?}");
     let start = world.model.start;
     let mut jobs = world.model.of_topic(JOBS).filter(|job| job.place(start).is_some());
     let is_skipped =

@@ -21,7 +21,7 @@ use super::{operations, overlap};
 use crate::small_store::files;
 
 /// A cursor that exists only during the operation.
-const AUDITOR: &str = "auditor";
+pub const AUDITOR: &str = "auditor";
 
 /// Messages by the number of their queue in the model, and by offset.
 type Messages = BTreeSet<(usize, u64)>;

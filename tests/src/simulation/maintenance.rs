@@ -78,6 +78,9 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
         return Ok(outcome);
     }
     ensure!(Guarantee::Survival, world.may_fail(), "removing a healthy disk has lost {lost:?}");
+    if let Err(error) = &outcome {
+        world.check_error_has_cause(error)?;
+    }
     world.unsaved = u64::MAX;
     for segment in lost {
         world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
@@ -87,7 +90,7 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
     world.checkpoint = None;
     world.model.allow_older_journal();
     repair_and_open(world, &world.options.clone())?;
-    Ok(outcome)
+    Ok(Ok(()))
 }
 
 /// Restarts a program that gives an outdated list of directories, on a copy of the disks.

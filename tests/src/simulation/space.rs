@@ -5,6 +5,7 @@ use std::time::Duration;
 use spanlog::config::Thresholds;
 use spanlog::disk::Disk;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::{IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
@@ -92,6 +93,7 @@ fn append_or_be_refused(world: &mut World) -> Checked {
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
+    let start = world.owner().watermarks()?.start.get();
     world.close()?;
     let mut segments = Vec::new();
     for dir in &world.dirs {
@@ -101,21 +103,39 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     segments.retain(|(path, _)| !path.iter().any(|name| name == "aside"));
     ensure!(Space, segments.len() == 1, "segments are left: {segments:?}");
     let root = world.root.clone();
-    let index = files(world.mem.as_ref(), &root.join("index"));
-    ensure!(Space, index.len() <= 1, "files of the key index are left: {index:?}");
+    let mut expired = Vec::new();
+    for (path, _) in files(world.mem.as_ref(), &root.join("index")) {
+        let header = world.mem.read(&path)?.unwrap_or_default();
+        // The position of the last record with an entry (`FORMAT.md`, the key index).
+        if bytes::read_i64(&header, 24).is_none_or(|end| end.unsigned_abs() < start) {
+            expired.push(path);
+        }
+    }
+    // It was the last file at the time of the deletion.
+    ensure!(Space, expired.len() <= 1, "files of the key index are left: {expired:?}");
     // A journal shrinks when it is four times as long as a new one for its content.
     let most = 8 * world.mem.limits().journal_half_bytes as u64;
     let journal = world.mem.stat(&root.join(".spanlog/journal"))?.map_or(0, |stat| stat.len);
     ensure!(Space, journal <= most, "the journal has {journal} bytes, expected at most {most}");
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
-        // Retention keeps the file of the last message, and the one for the next.
-        ensure!(Space, left.len() <= 2, "files of a deleted queue are left: {left:?}");
+        let mut used = 0;
+        for (path, _) in &left {
+            used += usize::from(has_message(&world.mem.read(path)?.unwrap_or_default()));
+        }
+        // Retention keeps the file of the last message, and the later ones.
+        ensure!(Space, used <= 1, "files of a deleted queue are left: {left:?}");
         if !left.is_empty() {
             world.excuse("deleted-topics-keep-files");
         }
     }
     Ok(())
+}
+
+/// Returns true if a file of a consume queue has an entry that is neither unused nor a filler.
+fn has_message(bytes: &[u8]) -> bool {
+    let is_message = |entry: &[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
+    bytes.chunks(20).any(is_message)
 }
 
 fn delete_everything(world: &mut World) -> Checked {

@@ -414,7 +414,8 @@ impl World {
         }
         let before = self.model.messages.clone();
         self.model.rewind(end);
-        let mut pairs = before.iter().zip(&self.model.messages);
+        // The others may be delivered twice anyway.
+        let mut pairs = before.iter().zip(&self.model.messages).filter(|pair| !pair.0.is_abandoned);
         let returns =
             pairs.any(|(old, new)| old.ack == Ack::Flushed && new.state() == State::Parked);
         ensure!(Jobs, !returns, "a job is parked again after it was flushed");

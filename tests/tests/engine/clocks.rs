@@ -47,6 +47,15 @@ fn messages_from_before_a_jump_expire_after_the_retention_time() {
 }
 
 #[test]
+fn messages_from_the_future_expire_in_a_store_that_was_idle_for_years() {
+    let disk = Arc::new(MemDisk::new());
+    write(&disk, LATER_MS, 0..60);
+    write(&disk, NOW_MS, 60..61);
+    assert!(!deletes_at(&disk, NOW_MS + 700 * DAY_MS));
+    assert!(deletes_at(&disk, NOW_MS + 704 * DAY_MS));
+}
+
+#[test]
 fn a_jump_that_was_corrected_does_not_date_the_next_one() {
     let disk = Arc::new(MemDisk::new());
     write(&disk, NOW_MS, 0..60);

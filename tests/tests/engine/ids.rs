@@ -146,6 +146,24 @@ fn a_step_of_the_clock_does_not_end_the_window_of_a_deleted_message() {
     assert!(!put(&store, "a").is_duplicate);
 }
 
+/// It would also keep all later ids in the journal.
+#[test]
+fn the_id_of_a_deleted_message_with_a_time_in_the_future_expires() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open_at(&disk, options(), 2 * NOW_MS).unwrap();
+    put(&store, "a");
+    turn_over(&store);
+    store.close().unwrap();
+
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
+    turn_over(&store);
+    assert!(put(&store, "a").is_duplicate);
+    clock.advance(WINDOW_MS + 1);
+    turn_over(&store);
+    assert!(!put(&store, "a").is_duplicate);
+}
+
 #[test]
 fn a_backup_knows_the_id_of_a_deleted_message() {
     let source = open(&Arc::new(MemDisk::new()), options()).unwrap();

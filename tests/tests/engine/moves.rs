@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
@@ -14,6 +15,8 @@ use spanlog::repair::{StoreCopy, Verification};
 use spanlog::report::Usage;
 use spanlog::{ErrorKind, Options, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::{Scheduler, before_each_call};
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, append, bare_options, check, files, fixed_clock, open, open_at, options,
 };
@@ -332,4 +335,32 @@ fn full_fast_disk_deletes_nothing_while_a_cold_one_has_room() {
     run_moves(&store);
     assert!(store.disks().unwrap()[0].used_ratio.unwrap() <= 0.75);
     check(&store, 0..3 * COUNT);
+}
+
+/// Regression test: the reader took the moved segments for deleted ones, and so did its backup.
+#[test]
+fn a_read_only_opening_finds_segments_that_move_to_a_new_directory() {
+    for nth in 0.. {
+        let machine = Machine::default();
+        let store = machine.open(bare_options().directory("/d0").move_rate(0));
+        append(&store, 0..60);
+        store.flush().unwrap();
+        let disk = Arc::new(FaultDisk::new(machine.mem.clone()));
+        disk.set_scheduler(&Scheduler::new(&machine.clock, Rng::with_seed(0)));
+        let writer = store.clone();
+        let mut calls = 0;
+        let interrupt = move |_: &Path| {
+            if calls == nth {
+                writer.add_directory(&DirectoryOptions::new("/d1")).unwrap();
+                writer.drain("/d0").unwrap();
+            }
+            calls += 1;
+        };
+        let options = bare_options().read_only(true);
+        let reader = before_each_call(interrupt, || open(&disk, options)).unwrap();
+        check(&reader, 0..60);
+        if store.disks().unwrap().len() == 1 {
+            return;
+        }
+    }
 }

@@ -2,57 +2,31 @@
 //! and the root have their own disk.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use spanlog::config::{OnFull, QueueDurability};
-use spanlog::disk::{Clock, MemDisk};
 use spanlog::{ErrorKind, Queue, QueueOptions};
-use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
-use spanlog_tests::small_store::NOW_MS;
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
+use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::small_store::ROOT;
 
-const ROOT: &str = "/queue";
-const DIRS: [&str; 2] = ["/d0", "/d1"];
 const PATIENCE: Duration = Duration::from_secs(120);
 
-struct Machine {
-    mem: Arc<MemDisk>,
-    disk: Arc<FaultDisk>,
-    clock: Arc<Clock>,
+/// Opens a queue with one durable record and one more.
+fn open(machine: &Machine, options: QueueOptions) -> Queue {
+    let queue =
+        machine.open_queue(options.segment_size(4096).directory(DIRS[0]).directory(DIRS[1]));
+    queue.push(b"first").unwrap();
+    queue.flush().unwrap();
+    queue.push(b"second").unwrap();
+    queue
 }
 
-impl Machine {
-    fn new() -> Self {
-        let mem = Arc::new(MemDisk::new());
-        for mount in DIRS.into_iter().chain([ROOT]) {
-            mem.set_capacity(Path::new(mount), 1 << 30);
-        }
-        let disk = Arc::new(FaultDisk::new(mem.clone()));
-        Self { mem, disk, clock: Arc::new(Clock::manual(NOW_MS)) }
-    }
-
-    /// Opens a queue with one durable record and one more.
-    fn open(&self, options: QueueOptions) -> Queue {
-        let options = options.segment_size(4096).directory(DIRS[0]).directory(DIRS[1]);
-        let queue = Queue::open_on(self.disk.clone(), Arc::clone(&self.clock), ROOT, options);
-        let queue = queue.unwrap();
-        queue.push(b"first").unwrap();
-        queue.flush().unwrap();
-        queue.push(b"second").unwrap();
-        queue
-    }
-
-    /// Runs the regular flush, which has to fail.
-    fn fail_flush(&self, queue: &Queue) {
-        self.clock.advance(1000);
-        queue.run().unwrap_err();
-    }
-
-    fn end_faults(&self) {
-        self.disk.heal();
-        self.disk.set_conditions(Conditions::default());
-    }
+/// Runs the regular flush, which has to fail.
+fn fail_flush(machine: &Machine, queue: &Queue) {
+    machine.clock.advance(1000);
+    queue.run().unwrap_err();
 }
 
 fn options() -> QueueOptions {
@@ -80,10 +54,10 @@ fn check_resumes(queue: &Queue) {
 fn a_dead_root_stops_pushes_until_it_recovers() {
     use QueueDurability::{Each, Group};
     for durability in [QueueDurability::None, QueueDurability::default(), Group, Each] {
-        let machine = Machine::new();
-        let queue = machine.open(options().durability(durability));
+        let machine = Machine::default();
+        let queue = open(&machine, options().durability(durability));
         machine.disk.kill_disk(Path::new(ROOT));
-        machine.fail_flush(&queue);
+        fail_flush(&machine, &queue);
         check_refuses(&queue, ErrorKind::Io);
         let stat = queue.stat().unwrap();
         assert_eq!(stat.flushed, stat.end, "the disks of the records are healthy");
@@ -94,10 +68,10 @@ fn a_dead_root_stops_pushes_until_it_recovers() {
 
 #[test]
 fn a_read_only_root_stops_pushes_until_it_is_writable() {
-    let machine = Machine::new();
-    let queue = machine.open(options());
+    let machine = Machine::default();
+    let queue = open(&machine, options());
     machine.mem.set_read_only(Path::new(ROOT), true);
-    machine.fail_flush(&queue);
+    fail_flush(&machine, &queue);
     check_refuses(&queue, ErrorKind::Io);
     machine.mem.set_read_only(Path::new(ROOT), false);
     check_resumes(&queue);
@@ -105,12 +79,12 @@ fn a_read_only_root_stops_pushes_until_it_is_writable() {
 
 #[test]
 fn a_flush_that_lacks_space_stops_pushes_and_drops_no_record() {
-    let machine = Machine::new();
-    let queue = machine.open(options().on_full(OnFull::DropOldest));
+    let machine = Machine::default();
+    let queue = open(&machine, options().on_full(OnFull::DropOldest));
     queue.push(&[7; 10_000]).unwrap();
     let operation = Some(Operation::WriteAt);
     machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Full, persistent: true });
-    machine.fail_flush(&queue);
+    fail_flush(&machine, &queue);
     check_refuses(&queue, ErrorKind::Full);
     machine.end_faults();
     check_resumes(&queue);
@@ -118,13 +92,13 @@ fn a_flush_that_lacks_space_stops_pushes_and_drops_no_record() {
 
 #[test]
 fn an_unmounted_disk_with_unflushed_records_stops_pushes_until_it_returns() {
-    for dir in DIRS {
-        let machine = Machine::new();
-        let queue = machine.open(options());
+    for dir in [DIRS[0], DIRS[1]] {
+        let machine = Machine::default();
+        let queue = open(&machine, options());
         queue.push(&[7; 20_000]).unwrap();
         let unmounted = Some(dir.into());
         machine.disk.set_conditions(Conditions { unmounted, ..Conditions::default() });
-        machine.fail_flush(&queue);
+        fail_flush(&machine, &queue);
         check_refuses(&queue, ErrorKind::Offline);
         machine.end_faults();
         check_resumes(&queue);
@@ -134,10 +108,10 @@ fn an_unmounted_disk_with_unflushed_records_stops_pushes_until_it_returns() {
 #[test]
 fn a_dead_disk_with_unflushed_records_poisons_the_queue() {
     for dead in [DIRS[0], "/"] {
-        let machine = Machine::new();
-        let queue = machine.open(options());
+        let machine = Machine::default();
+        let queue = open(&machine, options());
         machine.disk.kill_disk(Path::new(dead));
-        machine.fail_flush(&queue);
+        fail_flush(&machine, &queue);
         check_refuses(&queue, ErrorKind::Poisoned);
         machine.end_faults();
         check_refuses(&queue, ErrorKind::Poisoned);
@@ -146,8 +120,8 @@ fn a_dead_disk_with_unflushed_records_poisons_the_queue() {
 
 #[test]
 fn a_failed_flush_in_the_background_stops_pushes() {
-    let machine = Machine::new();
-    let queue = machine.open(QueueOptions::new());
+    let machine = Machine::default();
+    let queue = open(&machine, QueueOptions::new());
     machine.disk.kill_disk(Path::new(ROOT));
     let began = Instant::now();
     while queue.push(b"").is_ok() {

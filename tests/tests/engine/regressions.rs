@@ -9,13 +9,15 @@ use spanlog::config::{DirectoryOptions, OnDamage, OnFull};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
 use spanlog::read::Boundary;
+use spanlog::repair::Verification;
 use spanlog::{
-    CursorOptions, Durability, Error, ErrorKind, Message, Queue, QueueOffset, QueueOptions,
+    CursorOptions, Durability, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
     ReadLimits,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, check, open, open_at, options, try_append,
+    NOW_MS, ROOT, TOPIC, append, bare_options, check, files, open, open_at, options, try_append,
 };
 
 /// Returns an in-memory disk, and the same disk with planned faults.
@@ -500,4 +502,27 @@ fn an_ack_of_dropped_records_is_saved() {
     let lost = open_queue(&disk).reader("slow").unwrap().pop(Duration::ZERO).unwrap_err();
     assert_eq!(lost.kind(), ErrorKind::Gone);
     assert_eq!(lost.range().unwrap().start, end.get(), "{lost}");
+}
+
+/// The catalogue counted entries past its position, so the next open added them again.
+#[test]
+fn a_key_index_file_that_cannot_be_created_causes_no_duplicate_entries() {
+    let machine = Machine::default();
+    let options = options().index_slots(Some(4)).index_entries(Some(5));
+    let store = machine.open(options.clone());
+    for number in 0..9 {
+        store.append(&Message::new(TOPIC, number, b"tea").keys(&["key"])).unwrap();
+    }
+    store.close().unwrap();
+    machine.mem.lose(&Path::new(ROOT).join(".spanlog/keys"));
+    let store = machine.open(options.clone());
+    machine.disk.fail_nth(Operation::Link, 2, Failure::Io);
+    store.close().unwrap();
+    assert_eq!(files(machine.mem.as_ref(), &Path::new(ROOT).join("index")).len(), 1);
+    let store = machine.open(options);
+    store.close().unwrap();
+    let verification = Verification::on(machine.mem, machine.clock, ROOT, &Options::new());
+    let mut verification = verification.unwrap();
+    verification.run().unwrap();
+    assert!(verification.is_sound(), "{:?}", verification.findings());
 }

@@ -229,3 +229,30 @@ fn a_message_after_a_million_lost_ones_survives_a_kill() {
     let recovered = open(&Arc::new(disk.kill())).unwrap();
     assert_eq!(recovered.bounds(TOPIC, 0).unwrap().unwrap().max.get(), next + 1);
 }
+
+/// Regression test: the next entry got a new file, and left a hole after the old ones.
+#[test]
+fn an_emptied_queue_continues_after_reserved_offsets_without_a_hole() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let quiet = Message::new("quiet", 0, b"rare");
+    store.append(&quiet).unwrap();
+    append(&store, 0..25);
+    // More than a queue file has room for.
+    let positions: Vec<_> = (0..45).map(|_| store.append(&quiet).unwrap().position).collect();
+    append(&store, 25..60);
+    let segments = store.segments().unwrap();
+    store.close().unwrap();
+    for position in positions {
+        let segment = segments.iter().rfind(|segment| segment.base <= position).unwrap();
+        disk.flip(&segment.path, position - segment.base + 90, 1).unwrap();
+    }
+    repair(&disk);
+    let store = open(&disk, options()).unwrap();
+    store.trim(segments[1].base).unwrap();
+    store.close().unwrap();
+    let store = open(&disk, options()).unwrap();
+    assert_eq!(store.append(&quiet).unwrap().queue_offset.get(), 46);
+    store.close().unwrap();
+    assert_sound(&disk);
+}

@@ -6,60 +6,21 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::disk::Disk;
 use spanlog::embedding::Task;
 use spanlog::internal::Pool;
+use spanlog::repair::Verification;
 use spanlog::report::DirectoryReport;
 use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};
-use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
-use spanlog_tests::scheduler::{Delay, Scheduler};
+use spanlog_tests::fault_disk::{Failure, Fault, Operation};
+use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::scheduler::Delay;
 use spanlog_tests::sleeping::spawn_sleeping;
-use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open, try_append};
+use spanlog_tests::small_store::{self, ROOT, append, check, files, open, try_append};
 
-const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
-
-struct Machine {
-    mem: Arc<MemDisk>,
-    disk: Arc<FaultDisk>,
-    clock: Arc<Clock>,
-}
-
-impl Machine {
-    fn new() -> Self {
-        let mem = Arc::new(MemDisk::new());
-        for mount in DIRS.into_iter().chain([ROOT]) {
-            mem.set_capacity(Path::new(mount), 1 << 30);
-        }
-        let disk = Arc::new(FaultDisk::new(mem.clone()));
-        Self { mem, disk, clock: Arc::new(Clock::manual(NOW_MS)) }
-    }
-
-    fn open(&self, options: Options) -> Store {
-        Store::open_on(self.disk.clone(), Arc::clone(&self.clock), ROOT, options).unwrap()
-    }
-
-    /// Lets a scheduler run the calls of the stores that are opened afterwards.
-    fn schedule(&self) -> Arc<Scheduler> {
-        let scheduler = Scheduler::new(&self.clock, Rng::with_seed(0));
-        self.disk.set_scheduler(&scheduler);
-        scheduler
-    }
-
-    fn set_unmounted(&self, dir: Option<&Path>) {
-        let unmounted = dir.map(Path::to_owned);
-        self.disk.set_conditions(Conditions { unmounted, ..Conditions::default() });
-    }
-
-    fn probe_after(&self, store: &Store, time_ms: i64) {
-        self.clock.advance(time_ms);
-        store.run(Task::Probe).unwrap();
-    }
-
-    fn segment_files(&self) -> usize {
-        DIRS.iter().map(|dir| files(self.mem.as_ref(), Path::new(dir)).len()).sum()
-    }
+fn segment_files(machine: &Machine) -> usize {
+    DIRS.iter().map(|dir| files(machine.mem.as_ref(), Path::new(dir)).len()).sum()
 }
 
 fn active(store: &Store) -> PathBuf {
@@ -75,7 +36,7 @@ fn the_active_segment_leaves_an_unmounted_disk_which_is_used_again_later() {
     for durability in [Durability::default(), Durability::Group] {
         // Either the probe or the next flush notices.
         for is_probed in [true, false] {
-            let machine = Machine::new();
+            let machine = Machine::default();
             let store = machine.open(small_store::options().durability(durability));
             append(&store, 0..50);
             store.flush().unwrap();
@@ -96,7 +57,7 @@ fn the_active_segment_leaves_an_unmounted_disk_which_is_used_again_later() {
             machine.set_unmounted(None);
             machine.probe_after(&store, 1000);
             assert!(report_of(&store, &gone).takes_segments);
-            assert_eq!(machine.segment_files(), store.segments().unwrap().len());
+            assert_eq!(segment_files(&machine), store.segments().unwrap().len());
             append(&store, 200..260);
             store.close().unwrap();
             check(&open(&machine.mem, small_store::options()).unwrap(), 0..260);
@@ -106,7 +67,7 @@ fn the_active_segment_leaves_an_unmounted_disk_which_is_used_again_later() {
 
 #[test]
 fn the_active_segment_survives_the_deletion_of_its_file() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(small_store::options());
     append(&store, 0..5);
     machine.mem.lose(&store.segments().unwrap()[0].path);
@@ -117,7 +78,7 @@ fn the_active_segment_survives_the_deletion_of_its_file() {
 
 #[test]
 fn a_disk_that_fails_again_and_again_never_stops_the_store() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(small_store::options());
     // More failovers than the saved watermarks have room for.
     for number in 0..200 {
@@ -131,12 +92,12 @@ fn a_disk_that_fails_again_and_again_never_stops_the_store() {
         machine.probe_after(&store, 32_000);
     }
     check(&store, 0..200);
-    assert_eq!(machine.segment_files(), store.segments().unwrap().len());
+    assert_eq!(segment_files(&machine), store.segments().unwrap().len());
 }
 
 #[test]
 fn deleted_segments_are_removed_once_their_directory_is_back() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(small_store::options());
     append(&store, 0..50);
     let first = store.segments().unwrap()[0].path.clone();
@@ -152,7 +113,7 @@ fn deleted_segments_are_removed_once_their_directory_is_back() {
 
 #[test]
 fn a_directory_that_was_offline_at_opening_is_used_when_it_returns() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     append(&machine.open(small_store::options()), 0..5);
     let late = Path::new(DIRS[2]);
     machine.set_unmounted(Some(late));
@@ -168,7 +129,7 @@ fn a_directory_that_was_offline_at_opening_is_used_when_it_returns() {
 #[test]
 fn a_store_opens_with_a_torn_tail_on_any_read_only_disk() {
     for read_only in DIRS.map(Path::new) {
-        let machine = Machine::new();
+        let machine = Machine::default();
         let store = machine.open(small_store::options());
         append(&store, 0..5);
         store.flush().unwrap();
@@ -198,7 +159,7 @@ fn a_store_opens_with_a_torn_tail_on_any_read_only_disk() {
 
 #[test]
 fn full_segments_are_flushed_while_the_disk_of_an_earlier_one_is_busy() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let scheduler = machine.schedule();
     let store = machine.open(small_store::options());
     append(&store, 0..1);
@@ -223,7 +184,7 @@ fn full_segments_are_flushed_while_the_disk_of_an_earlier_one_is_busy() {
 
 #[test]
 fn a_record_queue_avoids_an_unmounted_directory() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let options = QueueOptions::new().segment_size(4096).background(false);
     let options = DIRS.iter().fold(options, |options, dir| options.directory(dir));
     let clock = Arc::clone(&machine.clock);
@@ -246,7 +207,7 @@ fn a_record_queue_avoids_an_unmounted_directory() {
 
 #[test]
 fn a_segment_that_cannot_be_read_is_copied_from_its_mapping() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(small_store::options());
     append(&store, 0..50);
     let dead = active(&store);
@@ -266,7 +227,7 @@ fn a_poisoned_store_abandons_its_dead_disk() {
     for durability in [Durability::default(), Durability::Group] {
         // The segment may be the last one, or be followed by others that are not durable.
         for (count, is_power_cut) in [(1, false), (1, true), (25, false), (25, true)] {
-            let machine = Machine::new();
+            let machine = Machine::default();
             let store = machine.open(small_store::options().durability(durability));
             append(&store, 0..50);
             store.flush().unwrap();
@@ -308,7 +269,7 @@ fn two_directories() -> Options {
 
 #[test]
 fn a_failover_uses_a_disk_that_has_recovered_since_the_last_probe() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(two_directories());
     for number in 0..2 {
         append(&store, number..number + 1);
@@ -324,7 +285,7 @@ fn a_failover_uses_a_disk_that_has_recovered_since_the_last_probe() {
 /// Each disk then has a copy of the segment, and only the last one gets the later messages.
 #[test]
 fn a_failover_that_fails_on_every_disk_keeps_its_last_copy() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(small_store::options());
     append(&store, 0..1);
     let operation = Some(Operation::SyncDir);
@@ -342,7 +303,7 @@ fn a_failover_that_fails_on_every_disk_keeps_its_last_copy() {
 #[test]
 fn an_append_waits_for_the_only_disk_however_long_it_is_frozen() {
     for waited_ms in (0..1000).step_by(20) {
-        let machine = Machine::new();
+        let machine = Machine::default();
         let scheduler = machine.schedule();
         let store = machine.open(small_store::bare_options().directory(DIRS[0]));
         scheduler.set_delay(Some(Delay::Frozen(DIRS[0].into())));
@@ -355,7 +316,7 @@ fn an_append_waits_for_the_only_disk_however_long_it_is_frozen() {
 
 #[test]
 fn a_segment_returns_to_the_disk_on_which_its_flush_has_failed() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(two_directories());
     append(&store, 0..5);
     let failed = active(&store);
@@ -373,9 +334,33 @@ fn a_segment_returns_to_the_disk_on_which_its_flush_has_failed() {
     check(&open(&crashed, small_store::bare_options()).unwrap(), 0..100);
 }
 
+/// The store forgets the failed file when it can delete it, and saves that only later.
+#[test]
+fn a_reader_finds_a_segment_that_has_returned_to_a_recovered_disk() {
+    let machine = Machine::default();
+    let store = machine.open(two_directories().move_rate(0));
+    append(&store, 0..5);
+    let failed = active(&store);
+    machine.set_unmounted(Some(&failed));
+    store.flush().unwrap();
+    let other = active(&store);
+    append(&store, 5..100);
+    store.flush().unwrap();
+    machine.end_faults();
+    machine.probe_after(&store, 60_000);
+    store.set_role(&other, Role::Retiring).unwrap();
+    let reader =
+        open(&machine.mem, small_store::bare_options().read_only(true).max_maps(6)).unwrap();
+    let mut verification = Verification::of(&reader).unwrap();
+    store.drain(&other).unwrap();
+    verification.run().unwrap();
+    assert!(verification.is_sound(), "{:?}", verification.findings());
+    check(&reader, 0..100);
+}
+
 #[test]
 fn a_drain_names_the_offline_directory_that_could_take_the_segments() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(two_directories());
     append(&store, 0..5);
     let source = active(&store);
@@ -387,7 +372,7 @@ fn a_drain_names_the_offline_directory_that_could_take_the_segments() {
 
 #[test]
 fn a_drain_waits_for_a_segment_that_is_being_created() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let store = machine.open(two_directories().move_rate(0));
     store.set_role(DIRS[1], Role::Retiring).unwrap();
     let link = machine.disk.pause(Operation::Link);
@@ -406,7 +391,7 @@ fn a_drain_waits_for_a_segment_that_is_being_created() {
 /// The system shows the pages of a failed flush as written, and the failure may not be on record.
 #[test]
 fn a_failed_flush_before_a_kill_loses_no_later_message() {
-    let machine = Machine::new();
+    let machine = Machine::default();
     let options = small_store::bare_options().directory(DIRS[0]);
     let store = machine.open(options.clone());
     append(&store, 0..5);
@@ -422,14 +407,20 @@ fn a_failed_flush_before_a_kill_loses_no_later_message() {
 #[test]
 fn a_directory_can_be_added_after_a_failed_attempt_and_another_one() {
     for nth in 1..100 {
-        let machine = Machine::new();
+        let machine = Machine::default();
         let options = small_store::bare_options().directory(DIRS[0]);
         let store = machine.open(options.clone());
         machine.disk.fail_from(nth);
         let is_added = store.add_directory(&DirectoryOptions::new(DIRS[1])).is_ok();
-        let store = open(&Arc::new(machine.mem.kill()), options).unwrap();
+        let killed = Arc::new(machine.mem.kill());
+        let store = open(&killed, options).unwrap();
         store.add_directory(&DirectoryOptions::new(DIRS[2])).unwrap();
-        if store.disks().unwrap().len() < DIRS.len() {
+        let before = store.disks().unwrap().len();
+        store.close().unwrap();
+        // The label of the failed attempt does not let an opening add the directory.
+        let store = open(&killed, small_store::options()).unwrap();
+        assert_eq!(store.disks().unwrap().len(), before);
+        if before < DIRS.len() {
             store.add_directory(&DirectoryOptions::new(DIRS[1])).unwrap();
         }
         assert_eq!(store.disks().unwrap().len(), DIRS.len());
@@ -438,4 +429,60 @@ fn a_directory_can_be_added_after_a_failed_attempt_and_another_one() {
         }
     }
     panic!("the addition never succeeds");
+}
+
+/// The last probe has chosen the other directory, whose preallocation has been given up since.
+#[test]
+fn a_cold_directory_takes_a_segment_while_the_only_other_one_is_busy() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let cold = DirectoryOptions::new(DIRS[1]).role(Role::Cold);
+    let store = machine.open(small_store::bare_options().directory(DIRS[0]).directory(cold));
+    append(&store, 0..20);
+    scheduler.set_delay(Some(Delay::Slow(DIRS[0].into(), 5000)));
+    for number in 20..200 {
+        store.run(Task::Prepare).ok();
+        try_append(&store, number).unwrap();
+    }
+    assert!(!files(machine.mem.as_ref(), Path::new(DIRS[1])).is_empty());
+    scheduler.set_delay(None);
+    check(&store, 0..200);
+}
+
+#[test]
+fn a_removed_directory_with_old_segments_is_ignored_by_a_restart() {
+    let machine = Machine::default();
+    let store = machine.open(two_directories());
+    append(&store, 0..5);
+    let failed = active(&store);
+    machine.mem.set_read_only(&failed, true);
+    store.flush().unwrap();
+    append(&store, 5..10);
+    machine.mem.set_read_only(&failed, false);
+    store.remove_directory(&failed).unwrap();
+    store.close().unwrap();
+    assert_eq!(files(machine.mem.as_ref(), &failed).len(), 1);
+    let store = machine.open(two_directories());
+    assert_eq!(store.disks().unwrap().len(), 1);
+    check(&store, 0..10);
+}
+
+/// Retention cannot continue until the store is reopened.
+#[test]
+fn a_failed_flush_of_the_watermarks_is_reported() {
+    let mut failures = 0;
+    for nth in 1..20 {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options());
+        append(&store, 0..60);
+        store.flush().unwrap();
+        machine.disk.fail_nth(Operation::Sync, nth, Failure::Io);
+        let end = store.watermarks().unwrap().appended;
+        let Err(error) = store.trim(end) else { continue };
+        if error.path().is_some_and(|path| path.ends_with("marks")) {
+            failures += 1;
+            assert!(store.inspect().unwrap().poisoned.is_some());
+        }
+    }
+    assert!(failures > 0);
 }

@@ -482,8 +482,9 @@ impl EntryFiles {
             return Ok(Arc::clone(segment));
         }
         let base = Position::new(at.get() / self.storage.file_len * self.storage.file_len);
-        if self.snapshot().segments().first().is_some_and(|first| at < first.base()) {
-            // A crash lost the files before the existing ones, and the queue is being rebuilt.
+        if at.get() != self.covered().1 * INDEX_ENTRY_BYTES {
+            // The new file would not follow the others. Either a crash lost the files before them
+            // and the queue is being rebuilt, or it was empty and has skipped reserved offsets.
             self.truncate(0)?;
         }
         // The next checkpoint makes the name durable: see `Queues::sync`.

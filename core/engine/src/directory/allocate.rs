@@ -239,10 +239,17 @@ impl Directories {
     /// Returns the directories that can take the segment at `base`, in order of preference.
     fn candidates(&self, base: Position) -> Vec<Directory> {
         let mut all = self.all();
-        let exceeds = self.writers_above_refuse.load(Ordering::Relaxed) > 0
-            && !all.iter().any(|directory| directory.takes_segments);
-        all.retain(|directory| directory.takes_segments || (exceeds && directory.is_writer()));
+        let has_chosen = all.iter().any(|directory| directory.takes_segments);
         all.retain(|directory| self.is_ready(directory.id));
+        if all.iter().any(|directory| directory.takes_segments) {
+            all.retain(|directory| directory.takes_segments);
+        } else if has_chosen {
+            // Those of the last probe are busy or sick by now, so a cold one has to do.
+            all.retain(|directory| directory.is_writer() && directory.has_space());
+        } else {
+            let exceeds = self.writers_above_refuse.load(Ordering::Relaxed) > 0;
+            all.retain(|directory| exceeds && directory.is_writer());
+        }
         let order = order(self.policy().placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }

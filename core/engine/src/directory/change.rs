@@ -179,9 +179,13 @@ impl Directories {
         let path = directory.path.clone();
         // A probe would report the missing label as a failure of the disk.
         let _probing = self.probing.lock();
+        // Without the label, an opening would take old segments for those of a broker.
+        let clear = move || {
+            if holds_segments(disk.as_ref(), &path)? { Ok(()) } else { disk.set_label(&path, None) }
+        };
         // The disk may be removed because it refuses writes.
         if !directory.is_missing()
-            && let Err(error) = self.call(directory.id, move || disk.set_label(&path, None))
+            && let Err(error) = self.call(directory.id, clear)
         {
             log::warn!("the removed directory keeps its label: {error}");
         }

@@ -182,15 +182,21 @@ impl Slots {
     /// [`ErrorKind::Io`] or [`ErrorKind::Full`] if the write fails. The previous value remains
     /// current then, and the call may be retried.
     pub fn put(&self, payload: &[u8]) -> Result<()> {
-        if self.failed {
-            return Err(Error::new(ErrorKind::Poisoned, "an earlier fsync of the slots failed"));
-        }
+        self.check_writable()?;
         if payload.len() > Self::MAX_PAYLOAD {
             let error = Error::new(ErrorKind::TooLarge, "the value is too large for a slot");
             return Err(error.with_limit(Self::MAX_PAYLOAD as u64));
         }
         debug_assert!(matches!(self.next, 0 | SECTOR_BYTES), "a slot begins a sector");
         self.file.write_at(self.next, &encode(self.sequence + 1, payload))
+    }
+
+    /// Fails with `Poisoned` after a failed fsync.
+    pub(crate) fn check_writable(&self) -> Result<()> {
+        if self.failed {
+            return Err(Error::new(ErrorKind::Poisoned, "an earlier fsync of the slots failed"));
+        }
+        Ok(())
     }
 
     /// Returns the file, for example to sync it.

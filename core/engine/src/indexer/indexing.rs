@@ -244,6 +244,10 @@ impl Indexing {
                 hashes.clear();
                 hash_record(view, hashes);
                 outcome = writer.add(position, view.store_ms(), hashes);
+                if outcome.is_err() {
+                    // Otherwise the next open would add the entries of the earlier records again.
+                    writer.advance(position);
+                }
             }
         });
         outcome?;

@@ -40,6 +40,14 @@ impl Log {
         }
     }
 
+    /// Returns true if a flush of the watermarks has failed. Checkpoints and retention cannot
+    /// continue then. Does not wait for a save that is running.
+    #[must_use]
+    pub fn cannot_save_watermarks(&self) -> bool {
+        let Some(file) = self.watermarks_file.try_lock() else { return false };
+        file.as_ref().is_some_and(|file| file.check_writable().is_err())
+    }
+
     /// Saves that the log is poisoned, if possible: the system may show lost pages as written, and
     /// the next open must not rely on them.
     pub(super) fn save_poison(&self) {

@@ -167,6 +167,29 @@ impl Survey {
         root: &Path,
         options: &Options,
     ) -> Result<Self> {
+        let ids = || {
+            let registry = read_registry(disk.as_ref(), root).ok().flatten()?;
+            Some(registry.directories.iter().map(|directory| directory.id).collect::<Vec<_>>())
+        };
+        if !options.read_only {
+            return Self::once(disk, clock, root, options);
+        }
+        loop {
+            // The writer may add a directory meanwhile. Its segments would pass for deleted ones.
+            let before = ids();
+            let survey = Self::once(disk, clock, root, options)?;
+            if before.is_none() || ids().is_none_or(|after| Some(after) == before) {
+                return Ok(survey);
+            }
+        }
+    }
+
+    fn once(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
         refuse_partly_destroyed(disk.as_ref(), root)?;
         let registry = match read_registry(disk.as_ref(), root) {
             Err(error) if error.kind() == ErrorKind::Corrupt && options.adopt => None,

@@ -224,7 +224,7 @@ fn a_flipped_bit_in_the_key_index_hides_no_message() {
         disk.flip(&path, at + 3, 1).unwrap();
     }
     let found = store.query(TOPIC, "key", &KeyQuery::new());
-    known_fault("corrupt-key-index-hides-messages", !found.is_ok_and(|found| found.is_empty()));
+    known_fault("corrupt-index-hides-messages", !found.is_ok_and(|found| found.is_empty()));
 }
 
 #[test]

@@ -3,36 +3,22 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use fastrand::Rng;
 use spanlog::config::Role;
-use spanlog::disk::{Clock, MemDisk};
+use spanlog::disk::MemDisk;
 use spanlog::embedding::Task;
-use spanlog::{ErrorKind, Message, Queue, QueueOptions, Store};
+use spanlog::{ErrorKind, Message, QueueOptions};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::scheduler::{Delay, Scheduler};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, open, options, try_append,
+    QUEUES, ROOT, TOPIC, append, bare_options, open, options, try_append,
 };
 
 use super::{abandon, active_directory, copy, has_alarm, trim_all, with_id};
 
 /// The longest time for which a frozen disk may hold up a caller.
 const PATIENCE_MS: i64 = 5000;
-
-/// Returns a machine in which the root and each directory have their own disk, which the scheduler
-/// can freeze.
-fn scheduled_machine() -> (Arc<FaultDisk>, Arc<Clock>, Arc<Scheduler>) {
-    let mem = Arc::new(MemDisk::new());
-    for mount in [ROOT, "/d0", "/d1", "/d2"] {
-        mem.set_capacity(Path::new(mount), 1 << 30);
-    }
-    let disk = Arc::new(FaultDisk::new(mem));
-    let clock = Arc::new(Clock::manual(NOW_MS));
-    let scheduler = Scheduler::new(&clock, Rng::with_seed(0));
-    disk.set_scheduler(&scheduler);
-    (disk, clock, scheduler)
-}
 
 #[test]
 fn an_id_is_known_while_its_disk_is_dead() {
@@ -117,8 +103,9 @@ fn appends_continue_after_a_kill_without_an_old_directory() {
 /// The calls may succeed or fail, but they must not wait until the disk is thawed.
 #[test]
 fn a_frozen_root_holds_up_no_durable_write() {
-    let (disk, clock, scheduler) = scheduled_machine();
-    let store = Store::open_on(disk, clock, ROOT, options()).unwrap();
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options());
     store.set_state("vote", Some(b"1")).unwrap();
     store.flush().unwrap();
     scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
@@ -132,10 +119,11 @@ fn a_frozen_root_holds_up_no_durable_write() {
 /// The frozen disk has no record, so a store would continue without it.
 #[test]
 fn a_record_queue_avoids_a_frozen_disk() {
-    let (disk, clock, scheduler) = scheduled_machine();
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
     let options = QueueOptions::new().segment_size(4096).background(false);
     let options = options.directory("/d0").directory("/d1");
-    let queue = Queue::open_on(disk, clock, ROOT, options).unwrap();
+    let queue = machine.open_queue(options);
     queue.push(b"first").unwrap();
     queue.run().unwrap();
     queue.flush().unwrap();
@@ -183,18 +171,11 @@ fn the_state_is_rebuilt_from_the_other_disks() {
 
 #[test]
 fn appends_continue_although_a_dead_disk_is_not_cached() {
-    let (disk, clock, _scheduler) = scheduled_machine();
-    let store = Store::open_on(disk.clone(), clock, ROOT, options()).unwrap();
+    let machine = Machine::default();
+    let store = machine.open(options());
     append(&store, 0..3);
     store.flush().unwrap();
-    let dead = vec![active_directory(&store)];
-    let failing = dead.clone();
-    disk.set_conditions(Conditions {
-        failing,
-        shut_down: dead,
-        is_evicted: true,
-        ..Conditions::default()
-    });
+    machine.shut_down(&active_directory(&store));
     let outcomes: Vec<_> =
         (0..3).map(|_| store.append_durable(&Message::new(TOPIC, 0, b"more"))).collect();
     known_fault("uncached-dead-disk-stops-appends", outcomes[2].is_ok());
@@ -202,14 +183,13 @@ fn appends_continue_although_a_dead_disk_is_not_cached() {
 
 #[test]
 fn a_failing_root_is_reported() {
-    let (disk, clock, _scheduler) = scheduled_machine();
-    let store = Store::open_on(disk.clone(), clock.clone(), ROOT, options()).unwrap();
+    let machine = Machine::default();
+    let store = machine.open(options());
     store.append(&with_id("first")).unwrap();
     store.close().unwrap();
-    let store = Store::open_on(disk.clone(), clock.clone(), ROOT, options()).unwrap();
-    disk.kill_disk(Path::new(ROOT));
-    clock.advance(60_000);
-    store.run(Task::Probe).unwrap();
+    let store = machine.open(options());
+    machine.shut_down(Path::new(ROOT));
+    machine.probe_after(&store, 60_000);
     let outcome = store.append(&with_id("second"));
     known_fault("failing-root-seems-healthy", outcome.is_ok() || has_alarm(&store));
 }

@@ -88,7 +88,7 @@ impl ConsumeQueue {
         if let Some(filler) = self.first_filler(state)? {
             // A rebuild may have left stale entries, and RocketMQ reads a file from its start.
             let (first, end) = self.files.covered();
-            if first < state.first && state.first < end {
+            if first < state.first && state.first <= end {
                 changed = self.files.fill(first..state.first, filler)?;
             }
         }

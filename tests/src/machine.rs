@@ -68,7 +68,8 @@ impl Machine {
     pub fn shut_down(&self, mount: &Path) {
         let failing = vec![mount.to_owned()];
         let shut_down = failing.clone();
-        let conditions = Conditions { failing, shut_down, is_evicted: true, ..Conditions::default() };
+        let conditions =
+            Conditions { failing, shut_down, is_evicted: true, ..Conditions::default() };
         self.disk.set_conditions(conditions);
     }
 

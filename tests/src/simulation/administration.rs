@@ -10,15 +10,20 @@ use super::model::{Ack, CURSOR, JOBS, State};
 use super::world::World;
 
 /// The jobs in each state.
-struct Listing([Vec<JobReport>; 4]);
+struct Listing {
+    jobs: [Vec<JobReport>; 4],
+    /// When the listing began. Jobs change their states with time, which passes while a disk hangs.
+    time_ms: i64,
+}
 
 impl Listing {
     /// Lists the jobs in a random process, and compares them with the counts.
     fn of(world: &mut World) -> Checked<Self> {
         let is_exact = is_exact(world);
+        let time_ms = world.clock.now_ms();
         let store = world.any_store().clone();
         let counts = store.job_counts(JOBS, CURSOR)?;
-        let mut listing = Self(Default::default());
+        let mut listing = Self { jobs: Default::default(), time_ms };
         for state in JobState::ALL {
             let jobs = store.jobs(JOBS, CURSOR, state, usize::MAX)?;
             let agrees = counts.of(state) == jobs.len() as u64;
@@ -26,14 +31,14 @@ impl Listing {
                 return Err(Stop::KnownFault("counts-include-unused-offsets"));
             }
             ensure!(Jobs, agrees || !is_exact, "{counts:?}, but {} are {state}", jobs.len());
-            listing.0[state as usize] = jobs;
+            listing.jobs[state as usize] = jobs;
         }
         Ok(listing)
     }
 
     /// Returns the numbers of the messages in a state.
     fn numbers(&self, state: JobState) -> Vec<usize> {
-        self.0[state as usize].iter().map(number).collect()
+        self.jobs[state as usize].iter().map(number).collect()
     }
 }
 
@@ -63,7 +68,7 @@ pub fn administer(world: &mut World) -> Checked {
 }
 
 fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
-    let jobs = &before.0[purged as usize];
+    let jobs = &before.jobs[purged as usize];
     world.note(format!("  purge {purged}: {:?}", before.numbers(purged)));
     if !is_exact(world) && purged != JobState::Dead {
         // The listing may lack some.
@@ -88,7 +93,8 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
         }
     }
     let after = Listing::of(world)?;
-    for state in JobState::ALL {
+    let is_same_time = after.time_ms == before.time_ms;
+    for state in JobState::ALL.into_iter().filter(|&state| is_same_time || state == JobState::Dead) {
         let expected = if state == purged { Vec::new() } else { before.numbers(state) };
         let found = after.numbers(state);
         ensure!(Jobs, found == expected, "{found:?} are {state}, expected {expected:?}");
@@ -109,6 +115,9 @@ fn redrive(world: &mut World, before: &Listing) -> Checked {
     let after = Listing::of(world)?;
     let found = after.numbers(JobState::Dead);
     ensure!(Jobs, found == left, "{found:?} are dead, expected {left:?}");
+    if after.time_ms != before.time_ms {
+        return Ok(());
+    }
     let mut expected = [&before.numbers(JobState::Ready), sent].concat();
     let mut found = after.numbers(JobState::Ready);
     expected.sort_unstable();

@@ -383,10 +383,14 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
             deleted.for_each(|message| message.is_abandoned = true);
         }
     }
-    if path.ends_with("journal") && world.model.has_lost_records {
-        // The only other copy of the state may have been among them.
+    if path.ends_with("journal") && (world.model.has_lost_records || world.model.start > 0) {
+        // The only other copy of the state may have been among the lost or deleted records.
         let reader = world.open_on(&world.healthy_disk(), options.clone().read_only(true));
-        world.model.states.push(read_state(&reader?)?);
+        let state = read_state(&reader?)?;
+        if !world.model.has_lost_records && !world.model.states.contains(&state) {
+            world.excuse("lost-root-forgets-state");
+        }
+        world.model.states.push(state);
     }
     repair_and_open(world, &options)
 }

@@ -120,8 +120,9 @@ impl World {
         let view = Survival.require("read the files", View::of(&reader, &self.model))?;
         self.check_options(&reader)?;
         self.model.check(&view)?;
-        self.may_lack_ids |=
-            view.start > self.model.start && (self.may_fail() || self.skew_ms != 0);
+        let may_hang = self.past_faults.contains(&Fault::FrozenDisk);
+        let has_fault = self.may_fail() || may_hang || self.skew_ms != 0;
+        self.may_lack_ids |= view.start > self.model.start && has_fault;
         for name in self.model.learn(&view, self.skew_ms) {
             self.excuse(name);
         }

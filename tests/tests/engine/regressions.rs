@@ -11,8 +11,8 @@ use spanlog::embedding::{Next, Task};
 use spanlog::read::Boundary;
 use spanlog::repair::Verification;
 use spanlog::{
-    CursorOptions, Durability, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
-    ReadLimits,
+    CursorOptions, Durability, Error, ErrorKind, Message, Options, Queue, QueueOffset,
+    QueueOptions, ReadLimits,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::machine::Machine;

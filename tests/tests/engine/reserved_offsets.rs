@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use spanlog::config::OnDamage;
 use spanlog::disk::{Disk, MemDisk};
+use spanlog::embedding::Task;
 use spanlog::internal::record::checksum;
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Message, Store};
+use spanlog_tests::fault_disk::Conditions;
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, files, fixed_clock, open, options, survivors,
     try_append,
@@ -255,4 +258,26 @@ fn an_emptied_queue_continues_after_reserved_offsets_without_a_hole() {
     assert_eq!(store.append(&quiet).unwrap().queue_offset.get(), 46);
     store.close().unwrap();
     assert_sound(&disk);
+}
+
+/// Regression test: the entries were written but not visible, so the queue seemed empty, and began
+/// again when the failed step was repeated.
+#[test]
+fn indexing_that_fails_again_and_again_reuses_no_offset() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let quiet = Message::new("quiet", 0, b"rare");
+    store.append(&quiet).unwrap();
+    store.wait_indexed().unwrap();
+    append(&store, 0..25);
+    store.trim(store.segments().unwrap()[1].base).unwrap();
+    store.append_many(&[quiet.clone(), quiet.clone()]).unwrap();
+    append(&store, 25..80);
+    store.flush().unwrap();
+    let bad_sector = Some((store.segments().unwrap()[1].path.clone(), 0));
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    store.wait_indexed().unwrap_err();
+    store.run(Task::Checkpoint).unwrap();
+    store.wait_indexed().unwrap_err();
+    assert_eq!(store.append(&quiet).unwrap().queue_offset.get(), 3);
 }

@@ -249,7 +249,10 @@ impl ConsumeQueue {
         }
         if offset < end && self.is_empty(state) {
             // The end was read from the queue's files, but a crash had lost the files before them.
-            self.next.0.store(offset, Ordering::Relaxed);
+            // After recovery, this is a step that has failed and is repeated, and `next` is right.
+            if self.files.storage.opener.get().is_none() {
+                self.next.0.store(offset, Ordering::Relaxed);
+            }
             end = 0;
         }
         if offset < end {

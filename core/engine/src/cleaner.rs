@@ -167,8 +167,7 @@ impl Cleaner {
                     log::warn!("the clock was set ahead by {seconds} s, which retention ignores");
                 }
                 let position = engine.log.appended();
-                // The clock is read in whole milliseconds, and smaller steps are ignored.
-                let before_ms = now_ms.saturating_sub_unsigned(size_ms - MIN_STEP_MS);
+                let before_ms = now_ms.saturating_sub_unsigned(size_ms);
                 let step = ClockStep { position, before_ms, time_ms: now_ms, size_ms };
                 engine.queues.times().clock_steps.add(step);
             }

@@ -236,6 +236,10 @@ impl RecordQueue {
         let is_due = now_ms >= due_ms
             // True if the clock was set back, which must not delay the flush.
             || due_ms.saturating_sub_unsigned(interval_ms) > now_ms;
+        if is_due {
+            // The flush stays due if it fails, whatever the clock does next.
+            self.flush_due_ms.fetch_min(now_ms, Ordering::Relaxed);
+        }
         let end = self.end_boundary().number;
         let is_throttled = self.live.has_interval() && self.throttle.is_active();
         if is_due || is_throttled || end.saturating_sub(self.flushed_boundary().number) >= records {

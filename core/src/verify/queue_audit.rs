@@ -321,7 +321,9 @@ impl QueueScan {
             }
             return;
         };
-        let is_expired = entry.position < report.start() && self.next.is_none();
+        // A flipped bit in the size of an unused entry makes it point to the start of the log.
+        let is_plausible = entry.position > Position::ZERO || offset == 0 || self.is_lmq;
+        let is_expired = entry.position < report.start() && self.next.is_none() && is_plausible;
         if entry.is_filler() || is_expired || report.is_unreadable(entry.position) {
             return;
         }

@@ -94,7 +94,8 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
     }
     let after = Listing::of(world)?;
     let is_same_time = after.time_ms == before.time_ms;
-    for state in JobState::ALL.into_iter().filter(|&state| is_same_time || state == JobState::Dead) {
+    for state in JobState::ALL.into_iter().filter(|&state| is_same_time || state == JobState::Dead)
+    {
         let expected = if state == purged { Vec::new() } else { before.numbers(state) };
         let found = after.numbers(state);
         ensure!(Jobs, found == expected, "{found:?} are {state}, expected {expected:?}");

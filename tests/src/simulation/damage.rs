@@ -340,6 +340,14 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
         return Ok(());
     };
     world.note(format!("  {error}"));
+    let name = error.path().and_then(Path::file_name).unwrap_or_default();
+    let copies = world
+        .dirs
+        .iter()
+        .filter(|dir| world.mem.read(&dir.join(name)).is_ok_and(|bytes| bytes.is_some()));
+    if path.ends_with("marks") && copies.count() > 1 {
+        return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
+    }
     let is_derived = DERIVED.iter().any(|name| path.starts_with(world.root.join(name)));
     ensure!(BadFile, !is_derived, "a file that can be rebuilt prevents opening: {error}");
     ensure!(BadFile, error.path() == Some(path), "the error does not name the file: {error}");

@@ -249,6 +249,14 @@ impl World {
         }
     }
 
+    /// Makes all disks of a machine writable and unlimited.
+    pub fn heal(&self, disks: &MemDisk) {
+        for mount in self.mounts() {
+            disks.set_capacity(&mount, UNLIMITED_BYTES);
+            disks.set_read_only(&mount, false);
+        }
+    }
+
     /// Ends all faults that last.
     pub fn end_faults(&mut self) {
         self.note("the faults end");
@@ -257,10 +265,7 @@ impl World {
         self.conditions = Conditions::default();
         self.apply_conditions();
         self.processes.iter().for_each(|process| process.disk.heal());
-        for mount in self.mounts() {
-            self.mem.set_capacity(&mount, UNLIMITED_BYTES);
-            self.mem.set_read_only(&mount, false);
-        }
+        self.heal(&self.mem);
         self.scheduler.set_delay(None);
         if self.skew_ms != 0 {
             self.set_skew(0);

@@ -125,6 +125,8 @@ impl World {
         self.may_lack_ids |= view.start > self.model.start && has_fault;
         for name in self.model.learn(&view, self.skew_ms) {
             self.excuse(name);
+            // It may have reserved that offset, and would skip the message.
+            self.backup = None;
         }
         self.check_dead_letters(&view)?;
         Jobs.require("read the cursor", self.check_lag(&reader, &view))?;

@@ -1,5 +1,8 @@
 //! A store that runs for a while with its background tasks: does it flush, and tell its state?
 
+use std::path::Path;
+
+use spanlog::Error;
 use spanlog::embedding::Task;
 use spanlog::report::Inspection;
 
@@ -14,7 +17,7 @@ const GRACE_SECONDS: usize = 3;
 /// Appends once a second, while the background tasks run.
 pub fn keep_running(world: &mut World) -> Checked {
     let mut ends = Vec::new();
-    let mut failures = 0;
+    let mut errors = Vec::new();
     for second in 0..=GRACE_SECONDS {
         world.wait(1000);
         for task in [Task::Probe, Task::Flush, Task::Index, Task::Clean] {
@@ -31,17 +34,18 @@ pub fn keep_running(world: &mut World) -> Checked {
             }
             Err(Stop::Failed(error)) => {
                 world.check_error_has_cause(&error)?;
-                failures += 1;
+                errors.push(error);
             }
             Err(stop) => return Err(stop),
         }
         ends.push(world.owner().watermarks()?.appended);
     }
-    check_health(world, failures > GRACE_SECONDS)
+    check_health(world, if errors.len() > GRACE_SECONDS { &errors } else { &[] })
 }
 
 /// Checks that the store raises an alarm if its appends keep failing, and none without a fault.
-pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
+/// `errors` are those of the appends if all have failed.
+pub fn check_health(world: &mut World, errors: &[Error]) -> Checked {
     let mut alarm = alarm(&world.owner().inspect()?);
     if alarm.is_none() && world.may_be_full() && world.owner().metrics()?.is_full {
         alarm = Some("no directory has space for a segment".into());
@@ -49,17 +53,24 @@ pub fn check_health(world: &mut World, do_appends_fail: bool) -> Checked {
     world.note(format!("  alarm: {alarm:?}"));
     // No check of a store could make the same call as the append, and find that only it fails.
     let has_sick_disk = !world.has(Fault::FailingCall) && !world.is_owner_ending();
-    if do_appends_fail && has_sick_disk && alarm.is_none() {
-        if world.conditions.is_failing(&world.root) {
-            world.excuse("failing-root-seems-healthy");
-        } else {
-            let has_bad_sector = world.conditions.bad_sector.is_some();
-            ensure!(Health, has_bad_sector, "appends keep failing in a store that seems healthy");
-            world.excuse("bad-sector-stops-appends");
-        }
+    if !errors.is_empty() && has_sick_disk && alarm.is_none() {
+        errors.iter().try_for_each(|error| excuse_silence(world, error))?;
     }
     let is_sound = !world.may_be_full() && !world.past_faults.contains(&Fault::FrozenDisk);
     ensure!(Health, !is_sound || alarm.is_none(), "a sound store reports {alarm:?}");
+    Ok(())
+}
+
+/// Checks that a known fault explains why an append keeps failing without an alarm.
+fn excuse_silence(world: &mut World, error: &Error) -> Checked {
+    let path = error.path().unwrap_or(Path::new(""));
+    if path.starts_with(&world.root) && world.conditions.is_failing(path) {
+        world.excuse("failing-root-seems-healthy");
+        return Ok(());
+    }
+    let has_bad_sector = world.conditions.bad_sector.as_ref().is_some_and(|(bad, _)| bad == path);
+    ensure!(Health, has_bad_sector, "appends keep failing in a store that seems healthy: {error}");
+    world.excuse("bad-sector-stops-appends");
     Ok(())
 }
 

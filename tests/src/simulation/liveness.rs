@@ -77,7 +77,7 @@ pub fn check_recovery(world: &mut World) -> Checked {
         world.open()?;
     }
     world.past_faults.retain(|fault| fault.is_of_clock());
-    Health.require("inspect", health::check_health(world, false))
+    Health.require("inspect", health::check_health(world, &[]))
 }
 
 fn check_disks_recover(world: &mut World) -> Checked {

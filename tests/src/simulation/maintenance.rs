@@ -360,11 +360,12 @@ pub fn restore(world: &mut World) -> Checked {
     let restored = Guarantee::Backup.require("read the restored store", restored)?;
     let original = View::of(&source, &world.model)?;
     check_copy(world, &original, &restored)?;
-    let disk = FaultDisk::new(Arc::new(world.mem.kill()));
-    let open = || world.open_on(&disk, world.options.clone().shared(false));
-    if world.faults.is_empty() {
-        check_queue_ends(world, &original, &restored, open)?;
-    }
+    let open = || {
+        let copy = world.mem.kill();
+        world.heal(&copy);
+        world.open_on(&FaultDisk::new(Arc::new(copy)), world.options.clone().shared(false))
+    };
+    check_queue_ends(world, &original, &restored, open)?;
     world.model.adopt(&restored, &backup.next);
     world.checkpoint = None;
     world.snapshot = None;

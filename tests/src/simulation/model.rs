@@ -109,7 +109,7 @@ pub struct Sent {
     pub twin_fault: Option<&'static str>,
     /// True if its record, or the record of the journal with its id, may have been destroyed.
     pub has_met_loss: bool,
-    /// True if its topic was deleted while the log may have lacked the space to record that.
+    /// True if its topic was deleted while the journal may have been unable to record that.
     pub may_return_in_backup: bool,
     /// True once it had used its attempts in a store that lacked the space for a dead letter.
     pub may_lack_letter: bool,
@@ -348,10 +348,12 @@ impl Model {
         faults
     }
 
-    /// Ends the doubts about failed calls. Requires: a store was just opened and read.
-    pub fn resolve(&mut self) {
+    /// Ends the doubts about failed calls. Requires: a store was just opened and read. `may_fail`
+    /// is true if calls of that opening may have failed too.
+    pub fn resolve(&mut self, may_fail: bool) {
         for message in &mut self.messages {
             message.allowed = vec![message.state()];
+            message.may_return_in_backup &= may_fail;
         }
     }
 

@@ -303,7 +303,9 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     let active = active_segments(world)?.into_iter().rfind(|path| !is_healthy(path));
     // With few mappings, that of the active segment may have been given up.
     let may_be_uncached = world.conditions.is_evicted || world.has_few_maps();
-    if active.is_some() && world.has(Fault::DeadDisk) && may_be_uncached {
+    let is_dead =
+        |path: &PathBuf| world.conditions.shut_down.iter().any(|dir| path.starts_with(dir));
+    if active.as_ref().is_some_and(is_dead) && may_be_uncached {
         world.excuse("uncached-dead-disk-stops-appends");
         return Ok(());
     }
@@ -477,9 +479,9 @@ fn delete_topic(world: &mut World) -> Checked {
         jobs::close_cursors(world)?;
     }
     let may_fail = world.may_fail();
-    let may_be_full = world.may_be_full();
+    let may_be_unlogged = may_fail || world.has(Fault::FilledByOthers);
     for message in world.model.of_topic(topic) {
-        message.may_return_in_backup |= may_be_full;
+        message.may_return_in_backup |= may_be_unlogged;
         // After a failed flush, a message may have been published without being in a file.
         if message.state() != State::Parked || may_fail {
             message.allow(State::Absent);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use spanlog::config::Thresholds;
 use spanlog::disk::Disk;
 use spanlog::embedding::{Next, Task};
-use spanlog::internal::{IndexEntry, bytes};
+use spanlog::internal::{INDEX_ENTRY_BYTES, IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
@@ -135,7 +135,7 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
 /// Returns true if a file of a consume queue has an entry that is neither unused nor a filler.
 fn has_message(bytes: &[u8]) -> bool {
     let is_message = |entry: &[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
-    bytes.chunks(20).any(is_message)
+    bytes.chunks(INDEX_ENTRY_BYTES as usize).any(is_message)
 }
 
 fn delete_everything(world: &mut World) -> Checked {

@@ -399,7 +399,7 @@ impl World {
         self.other_options.clear();
         self.update_dirs()?;
         self.check_guarantees()?;
-        self.model.resolve();
+        self.model.resolve(self.may_fail() || self.has(Fault::FilledByOthers));
         match self.check_handle(0) {
             Err(Stop::Failed(error)) => self.check_error_has_cause(&error),
             outcome => outcome,

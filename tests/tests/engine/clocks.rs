@@ -56,6 +56,18 @@ fn messages_from_the_future_expire_in_a_store_that_was_idle_for_years() {
 }
 
 #[test]
+fn a_step_ahead_is_no_age_after_a_step_back_either() {
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let disk = Arc::new(MemDisk::new());
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
+    append(&store, 0..60);
+    for now_ms in [NOW_MS - DAY_MS, NOW_MS + 30 * DAY_MS] {
+        clock.set(now_ms);
+        assert!(!deletes(&store));
+    }
+}
+
+#[test]
 fn a_jump_that_was_corrected_does_not_date_the_next_one() {
     let disk = Arc::new(MemDisk::new());
     write(&disk, NOW_MS, 0..60);

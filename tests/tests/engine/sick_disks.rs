@@ -453,18 +453,26 @@ fn a_cold_directory_takes_a_segment_while_the_only_other_one_is_busy() {
 fn a_removed_directory_with_old_segments_is_ignored_by_a_restart() {
     let machine = Machine::default();
     let store = machine.open(two_directories());
-    append(&store, 0..5);
+    append(&store, 0..20);
+    store.flush().unwrap();
+    append(&store, 20..25);
     let failed = active(&store);
+    assert_eq!(failed, Path::new(DIRS[1]));
     machine.mem.set_read_only(&failed, true);
     store.flush().unwrap();
-    append(&store, 5..10);
+    append(&store, 25..30);
     machine.mem.set_read_only(&failed, false);
     store.remove_directory(&failed).unwrap();
+    // It must not get the id in the label of the removed one.
+    store.add_directory(&DirectoryOptions::new(DIRS[2])).unwrap();
     store.close().unwrap();
     assert_eq!(files(machine.mem.as_ref(), &failed).len(), 1);
-    let store = machine.open(two_directories());
-    assert_eq!(store.disks().unwrap().len(), 1);
-    check(&store, 0..10);
+    for options in [two_directories(), small_store::options()] {
+        let store = machine.open(options);
+        assert_eq!(store.disks().unwrap().len(), 2);
+        check(&store, 0..30);
+        store.close().unwrap();
+    }
 }
 
 /// Retention cannot continue until the store is reopened.

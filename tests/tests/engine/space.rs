@@ -275,20 +275,24 @@ fn a_record_queue_gives_back_the_space_of_a_backlog() {
     }
 }
 
-/// Retention deletes only the files of an index that is in use.
 #[test]
-fn switching_the_key_index_off_deletes_its_files() {
+fn retention_deletes_the_files_of_a_key_index_that_is_switched_off() {
     let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, bare_options()).unwrap();
-    store.append(&Message::new("orders", 0, b"one").keys(&["key"])).unwrap();
+    let options = bare_options().index_slots(Some(4)).index_entries(Some(20));
+    let store = open(&disk, options.clone()).unwrap();
+    for _ in 0..100 {
+        store.append(&Message::new("orders", 0, b"tea").keys(&["key"])).unwrap();
+    }
     store.configure(&Options::new().key_index(false)).unwrap();
     store.close().unwrap();
-    let index = Path::new(ROOT).join("index");
-    assert_eq!(files(disk.as_ref(), &index).len(), 1);
-    let store = open(&disk, bare_options()).unwrap();
-    assert_eq!(files(disk.as_ref(), &index), []);
+    let count = || files(disk.as_ref(), &Path::new(ROOT).join("index")).len();
+    assert!(count() > 5);
+    let store = open(&disk, options.clone()).unwrap();
+    store.append(&Message::new("orders", 0, &[7; 3900]).keys(&["key"])).unwrap();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert_eq!(count(), 1);
     store.configure(&Options::new().key_index(true)).unwrap();
     store.close().unwrap();
-    let store = open(&disk, bare_options()).unwrap();
+    let store = open(&disk, options).unwrap();
     assert_eq!(store.query("orders", "key", &KeyQuery::new()).unwrap().len(), 1);
 }

@@ -6,6 +6,9 @@ use crate::base::offsets::Position;
 /// Maximum number of steps. Beyond it, the two closest ones are merged.
 const MAX_STEPS: usize = 16;
 
+/// A store time that is this much later than the clock was is not from that clock, in milliseconds.
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+
 /// A step of the clock into the future.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockStep {
@@ -68,12 +71,12 @@ impl ClockSteps {
     }
 
     /// Converts a store time in the segment at `base` to the clock as it is set now. A time that
-    /// the clock had not reached before a step is unchanged: a machine without a battery starts in
-    /// 1970, but its older records have true times.
+    /// was more than a year ahead of the clock before a step is unchanged: a machine without a
+    /// battery starts in 1970, but its older records have true times.
     #[must_use]
     pub fn correct(&self, base: Position, mut store_ms: i64) -> i64 {
         for step in &self.0 {
-            if base < step.position && store_ms <= step.before_ms {
+            if base < step.position && store_ms <= step.before_ms.saturating_add_unsigned(YEAR_MS) {
                 store_ms = store_ms.saturating_add_unsigned(step.size_ms).min(step.time_ms);
             }
         }

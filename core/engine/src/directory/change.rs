@@ -55,7 +55,7 @@ impl Directories {
         if new.role != Role::ReadOnly {
             disk.prepare_dir(&new.path)?;
         }
-        let id = registry.directories.iter().map(|other| other.id + 1).fold(new.id, u64::max);
+        let id = registry.next_id().max(new.id);
         let new = Directory { id, ..new };
         self.save_thresholds(&new, options)?;
         let new = Directory { thresholds: self.thresholds_of(new.id), ..new };
@@ -165,6 +165,7 @@ impl Directories {
         self.discard_preallocated();
         let removed = detach(&directory).and_then(|abandoned| {
             self.change(|registry| {
+                registry.min_id = registry.min_id.max(directory.id + 1);
                 registry.directories.retain(|other| other.id != directory.id);
                 registry.abandon(&abandoned);
             })
@@ -177,8 +178,8 @@ impl Directories {
         let finished = finish(&directory);
         let disk = self.disk_of(directory.id);
         let path = directory.path.clone();
-        // A probe would report the missing label as a failure of the disk.
-        let _probing = self.probing.lock();
+        // A probe that began earlier would report the missing label as a failure of the disk.
+        drop(self.probing.lock());
         // Without the label, an opening would take old segments for those of a broker.
         let clear = move || {
             if holds_segments(disk.as_ref(), &path)? { Ok(()) } else { disk.set_label(&path, None) }

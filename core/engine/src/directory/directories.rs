@@ -525,6 +525,7 @@ fn new_registry(options: &Options) -> Registry {
         directories: Vec::new(),
         lost: Vec::new(),
         doubtful: Vec::new(),
+        min_id: 0,
     }
 }
 

@@ -47,6 +47,8 @@ pub struct Registry {
     /// The segment directories, in the order in which they were given. Only their ids, roles and
     /// paths are saved.
     pub directories: Vec<Directory>,
+    /// No new directory gets a lower id. A removed one may still have its label.
+    pub(crate) min_id: u64,
     /// Ranges of the log that were lost with their directories. Their positions and queue offsets
     /// are never reused.
     pub(crate) lost: Vec<Range<u64>>,
@@ -68,6 +70,11 @@ impl Registry {
     #[must_use]
     pub(crate) fn find(&self, id: u64) -> Option<&Directory> {
         self.directories.iter().find(|directory| directory.id == id)
+    }
+
+    /// Returns the id for a new directory.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.directories.iter().map(|directory| directory.id + 1).fold(self.min_id, u64::max)
     }
 
     /// Adds lost ranges. The result is in order, and no two ranges touch.
@@ -121,6 +128,9 @@ impl Registry {
             writeln!(text, "directory {} {} {path}", directory.id, directory.role)
                 .expect("writing to a String cannot fail");
         }
+        if self.min_id > 0 {
+            writeln!(text, "min_id {}", self.min_id).expect("writing to a String cannot fail");
+        }
         for (name, ranges) in [("lost", &self.lost), ("doubtful", &self.doubtful)] {
             for Range { start, end } in ranges {
                 writeln!(text, "{name} {start} {end}").expect("writing to a String cannot fail");
@@ -171,11 +181,13 @@ impl Registry {
             segment_len,
             queue_file_len,
             directories: vec![],
+            min_id: 0,
             lost: vec![],
             doubtful: vec![],
         };
         for line in lines {
             match line.split_once(' ')? {
+                ("min_id", id) => registry.min_id = u64::from(id.parse::<u32>().ok()?),
                 ("lost", range) => registry.lost.push(lost_range(range)?),
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
                 _ => registry.directories.push(directory(line)?),
@@ -203,7 +215,7 @@ fn directory(line: &str) -> Option<Directory> {
     if words.next()? != "directory" {
         return None;
     }
-    // Ids start at 0, and a new directory gets the highest id plus 1.
+    // Ids start at 0, and grow by 1.
     let id = u64::from(words.next()?.parse::<u32>().ok()?);
     let role = words.next()?.parse().ok()?;
     Some(Directory::new(id, unescape(words.next()?)?, role))

@@ -56,8 +56,8 @@ impl Plan {
         let mut directories = Vec::new();
         let mut missing = Vec::new();
         for requested in requested {
-            let highest = registered.iter().chain(&directories).map(|directory| directory.id).max();
-            let new_id = highest.map_or(0, |id| id + 1);
+            let highest = directories.iter().map(|directory: &Directory| directory.id).max();
+            let new_id = highest.map_or(0, |id| id + 1).max(registry.map_or(0, Registry::next_id));
             let mut requested = requested.clone();
             if create && is_to_be_created(disk, registered, &requested)? {
                 disk.check_writable(&requested.path)?;

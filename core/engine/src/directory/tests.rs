@@ -30,6 +30,7 @@ fn registry(paths: &[&str]) -> Registry {
         directories,
         lost: Vec::new(),
         doubtful: Vec::new(),
+        min_id: 0,
     }
 }
 

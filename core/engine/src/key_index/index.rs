@@ -11,7 +11,7 @@ use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible};
 use crate::error::{ErrorKind, Result};
 use crate::key_index::active::{Active, ENTRY_CHUNK_BYTES};
 use crate::key_index::chain::KeyChain;
-use crate::key_index::file::{IndexFile, KeyIndexStorage, Shape, Summary};
+use crate::key_index::file::{END, IndexFile, KeyIndexStorage, Shape, Summary};
 use crate::key_index::hash::KeyKind;
 use crate::key_index::name::parse_index_name;
 
@@ -150,20 +150,17 @@ impl KeyIndex {
         self.full_ms.store(end_ms, Ordering::Relaxed);
     }
 
-    /// Durably deletes the index files that are not in the list.
-    pub(crate) fn remove_stray_files(&self) -> Result<()> {
+    /// Deletes index files that are not in the list, before the first new one is created.
+    pub(super) fn remove_stray_files(&self) -> Result<()> {
         if !self.has_stray_files.load(Ordering::Relaxed) {
             return Ok(());
         }
         let KeyIndexStorage { disk, dir, .. } = &self.storage;
         let listed = self.files();
-        let mut stray = index_files(disk.as_ref(), dir)?;
-        stray.retain(|&(number, _)| listed.iter().all(|file| file.number != number));
-        for &(number, _) in &stray {
-            disk.remove(&self.storage.location(number).path)?;
-        }
-        if !stray.is_empty() {
-            disk.sync_dir(dir)?;
+        for (number, _) in index_files(disk.as_ref(), dir)? {
+            if listed.iter().all(|file| file.number != number) {
+                disk.remove(&self.storage.location(number).path)?;
+            }
         }
         self.has_stray_files.store(false, Ordering::Relaxed);
         Ok(())
@@ -255,8 +252,15 @@ impl KeyIndex {
     /// Deletes the files wholly below `start`, the start of the log, except the last file. Returns
     /// their number.
     pub(crate) fn remove_before(&self, start: Position) -> Result<usize> {
-        if !self.is_writable() {
+        if self.storage.access == Access::Read {
             return Ok(0);
+        }
+        if !self.is_native {
+            // The index is switched off, and its old files must not stop retention.
+            return Ok(remove_unused_before(&self.storage, start).unwrap_or_else(|error| {
+                log::debug!("cannot delete old files of the key index: {error}");
+                0
+            }));
         }
         let removed: Vec<_> = {
             let mut files = self.files.write();
@@ -432,6 +436,22 @@ fn listed_files(
         files.push(Arc::new(file));
     }
     Ok(Some(files))
+}
+
+/// Like [`KeyIndex::remove_before`], for files of which only the headers are known.
+fn remove_unused_before(storage: &KeyIndexStorage, start: Position) -> Result<usize> {
+    let mut files = index_files(storage.disk.as_ref(), &storage.dir)?;
+    files.pop();
+    for (count, &(number, _)) in files.iter().enumerate() {
+        let path = storage.location(number).path;
+        let mut end = [0; 8];
+        storage.disk.open(&path, Access::Read)?.read_at(END, &mut end)?;
+        if u64::from_be_bytes(end) >= start.get() {
+            return Ok(count);
+        }
+        storage.disk.remove(&path)?;
+    }
+    Ok(files.len())
 }
 
 /// Returns the valid files that RocketMQ has written.

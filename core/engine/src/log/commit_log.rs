@@ -43,6 +43,8 @@ pub struct Log {
     pub(super) stranded: Mutex<Option<(Position, usize)>>,
     /// Segments that were replaced by copies, and whose files still exist.
     pub(super) unremoved: Mutex<Vec<Arc<Segment>>>,
+    /// The file of the watermarks may list failed segments that `saved` no longer does.
+    pub(super) has_forgotten_failed: AtomicBool,
     pub(super) poison: Poison,
     /// Bytes past `flushed` may be in the page cache but not on disk, because a flush failed in an
     /// earlier process. The next flush rewrites them.
@@ -104,6 +106,7 @@ impl Log {
             started: Mutex::default(),
             stranded: Mutex::default(),
             unremoved: Mutex::default(),
+            has_forgotten_failed: AtomicBool::new(false),
             poison: Poison::default(),
             suspect_tail: AtomicBool::new(false),
             gaps_are_lost: AtomicBool::new(false),

@@ -135,13 +135,18 @@ impl Log {
         let create = || self.directories.create_unnamed(failed.base(), used);
         let copy = self.directories.above_refuse(create)?;
         let has_failed_before = self.saved.lock().has_failed(copy.directory(), copy.base());
-        if has_failed_before {
-            // An earlier file with the same base failed in that directory, so this one would be
-            // ignored. That file may still exist, and must keep its mark.
-            self.create_elsewhere(&copy, used, cause)
-        } else {
-            Ok(copy)
+        if !has_failed_before {
+            return Ok(copy);
         }
+        // An earlier file with the same base failed in that directory, so this one would be
+        // ignored. That file may still exist, and must keep its mark while `failed` is in doubt.
+        if is_sick {
+            return self.create_elsewhere(&copy, used, cause);
+        }
+        if let Some(target) = self.directories.registry().find(copy.directory()) {
+            self.clear_failed(failed, target)?;
+        }
+        Ok(copy)
     }
 
     /// Copies `failed` to `copy`, and lets the log continue there.

@@ -1,6 +1,7 @@
 //! Saves the watermarks of the log, and which segment files must not be used.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::SavedWatermarks;
@@ -21,6 +22,7 @@ impl Log {
         // After `Log::restart_at`, there may be no segment that shows where the log is.
         let is_new = flushed == start && self.requires_acks();
         let flushed = if is_new { Position::ZERO } else { flushed };
+        let had_forgotten = self.has_forgotten_failed.swap(false, Ordering::AcqRel);
         let watermarks = {
             let mut saved = self.saved.lock();
             if self.no_appends().is_some() {
@@ -33,11 +35,11 @@ impl Log {
             saved.start = start;
             saved.encode()
         };
-        match file.as_mut() {
-            // The file has its blocks, but a copy-on-write file system needs new ones.
-            Some(file) => self.directories.write_with_reserve(|| file.write(&watermarks)),
-            None => Ok(()),
-        }
+        let Some(file) = file.as_mut() else { return Ok(()) };
+        // The file has its blocks, but a copy-on-write file system needs new ones.
+        let written = self.directories.write_with_reserve(|| file.write(&watermarks));
+        self.has_forgotten_failed.fetch_or(had_forgotten && written.is_err(), Ordering::AcqRel);
+        written
     }
 
     /// Returns true if a flush of the watermarks has failed. Checkpoints and retention cannot
@@ -80,8 +82,8 @@ impl Log {
         let id = directory.id;
         let base = segment.base();
         if !self.saved.lock().has_failed(id, base) {
-            // The file may still have a mark that was forgotten.
-            return self.save_watermarks(false);
+            let may_be_saved = self.has_forgotten_failed.load(Ordering::Acquire);
+            return if may_be_saved { self.save_watermarks(false) } else { Ok(()) };
         }
         let disk = self.directories.disk_of(id);
         let dir = directory.path.clone();
@@ -108,6 +110,7 @@ impl Log {
     pub(super) fn forget_failed(&self, failed: &Segment) {
         let entry = (failed.directory(), failed.base()..=failed.base());
         self.saved.lock().failed_segments.retain(|other| *other != entry);
+        self.has_forgotten_failed.store(true, Ordering::Release);
     }
 
     /// Has the file of `failed` deleted before its directory is used again.
@@ -128,6 +131,7 @@ impl Log {
             |id: u64, base| removed.iter().any(|old| (old.directory(), old.base()) == (id, base));
         let failed_segments = &mut self.saved.lock().failed_segments;
         failed_segments.retain(|(id, bases)| !has(*id, *bases.start()) || !has(*id, *bases.end()));
+        self.has_forgotten_failed.fetch_or(!removed.is_empty(), Ordering::AcqRel);
     }
 
     /// Deletes the file of `failed`, which a durable copy has replaced, if its disk allows that.

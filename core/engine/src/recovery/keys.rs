@@ -28,13 +28,11 @@ impl Survey {
             access,
         };
         if !self.options.key_index {
-            let index = KeyIndex::none(storage);
-            // Retention would never delete the files. Without a catalogue they are RocketMQ's.
             if found.is_some() && access == Access::Write {
-                index.remove_stray_files()?;
+                // Retention deletes the files that it lists.
                 self.remove_catalogue()?;
             }
-            return Ok(index);
+            return Ok(KeyIndex::none(storage));
         }
         let offset_table = self.offset_table.as_ref().filter(|_| is_table_valid);
         let fits = |catalogue: &Catalogue| {

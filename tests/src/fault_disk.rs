@@ -480,8 +480,10 @@ impl FaultDisk {
 
     /// Like [`FaultDisk::enter`], for a call that finds its file by `path`.
     fn enter_path(&self, operation: Operation, path: &Path) -> Result<()> {
+        // A call that waits for its disk has already found it.
+        let is_unmounted = self.is_unmounted(path);
         self.enter(operation, path)?;
-        if !self.is_unmounted(path) {
+        if !is_unmounted {
             return Ok(());
         }
         if matches!(operation, Operation::Create | Operation::Link) {
@@ -672,8 +674,9 @@ impl File for FaultFile {
     }
 
     fn link(&self, path: &Path) -> Result<()> {
+        let is_unmounted = self.disk.is_unmounted(path);
         self.enter(Operation::Link)?;
-        if self.disk.is_unmounted(path) {
+        if is_unmounted {
             return self.disk.enter_path(Operation::Link, path);
         }
         self.inner.link(path)?;

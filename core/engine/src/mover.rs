@@ -404,7 +404,7 @@ impl Mover {
             if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
                 continue;
             }
-            if !self.engine.directories.is_ready(id) {
+            if !self.engine.directories.becomes_ready(id) {
                 let text = "the directory cannot take a segment now";
                 work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
                 return true;

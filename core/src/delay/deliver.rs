@@ -37,6 +37,7 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
             return Ok(Next::Idle);
         }
         state.refresh()?;
+        state.set.limit_postponed(now_ms.saturating_add(RETRY_MS));
         let is_due = state.next_run(now_ms) == Next::Again;
         let before = engine.log.appended();
         if is_due {
@@ -121,7 +122,7 @@ impl ParkingState {
         }
         let next_ms = times.next_ms();
         if has_failed {
-            self.set.set_time(block, next_ms.min(now_ms.saturating_add(RETRY_MS)));
+            self.set.postpone(block, next_ms.min(now_ms.saturating_add(RETRY_MS)));
             return Ok(count);
         }
         self.set.set_time(block, next_ms);

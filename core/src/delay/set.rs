@@ -52,6 +52,8 @@ pub struct ParkedSet {
     blocks: BTreeMap<(u64, u64), (u64, i64)>,
     /// The blocks of delayed messages, by that time.
     by_time: BTreeSet<(i64, (u64, u64))>,
+    /// The blocks whose time is that of another attempt. Their messages may be due already.
+    postponed: BTreeSet<(u64, u64)>,
     /// Whether the set has changed since it was saved.
     pub is_dirty: bool,
 }
@@ -116,7 +118,23 @@ impl ParkedSet {
 
     /// Sets the time before which no message of a block is due.
     pub fn set_time(&mut self, block: (u64, u64), time_ms: i64) {
+        self.postponed.remove(&block);
         self.set(block, self.get(block).0, time_ms);
+    }
+
+    /// Sets the time at which a block is tried again. No snapshot has it: the clock may be wrong.
+    pub fn postpone(&mut self, block: (u64, u64), time_ms: i64) {
+        self.set_time(block, time_ms);
+        self.postponed.insert(block);
+    }
+
+    /// Moves all further attempts to `time_ms` or earlier, in case the clock was set back.
+    pub fn limit_postponed(&mut self, time_ms: i64) {
+        self.postponed.retain(|block| self.blocks.contains_key(block));
+        let late = self.postponed.iter().copied().filter(|&block| self.get(block).1 > time_ms);
+        for block in late.collect::<Vec<_>>() {
+            self.postpone(block, time_ms);
+        }
     }
 
     /// Returns a bit for each message of a block.
@@ -175,7 +193,10 @@ impl ParkedSet {
     pub fn encode(&self) -> Vec<u8> {
         let next = (0..=HALF).map(|lane| self.next(lane));
         let blocks = self.blocks.iter();
-        let blocks = blocks.flat_map(|(block, &(bits, ms))| [block.0, block.1, bits, ms as u64]);
+        let blocks = blocks.flat_map(|(block, &(bits, time_ms))| {
+            let time_ms = if self.postponed.contains(block) { UNKNOWN_MS } else { time_ms };
+            [block.0, block.1, bits, time_ms as u64]
+        });
         let words = [MAGIC, self.position.get()].into_iter().chain(next).chain(blocks);
         let mut bytes: Vec<_> = words.flat_map(u64::to_be_bytes).collect();
         bytes.extend(checksum(&bytes).to_be_bytes());

@@ -59,7 +59,7 @@ impl QueueWorld {
             LastingFault::ShutDown => {
                 self.conditions.failing.push(mount.clone());
                 self.conditions.shut_down.push(mount);
-                self.conditions.is_evicted = self.rng.bool();
+                self.conditions.is_evicted |= self.rng.bool();
             }
             LastingFault::BadSector => {
                 self.conditions.bad_sector = random_sector(&mut self.rng, &self.mem, &mount);

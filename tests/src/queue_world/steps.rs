@@ -114,7 +114,7 @@ impl QueueWorld {
                 let last = self.disk.fired().last().copied();
                 let has_written = !matches!(last, Some(Operation::Create | Operation::ReadAt));
                 let is_counted = self.queue().stat().unwrap().pushed > self.entries.len() as u64;
-                if (has_written || is_counted) && error.kind() != ErrorKind::Poisoned {
+                if is_counted || has_written && error.kind() != ErrorKind::Poisoned {
                     self.uncertain = entries;
                 }
             }

@@ -16,7 +16,7 @@ use super::maintenance::{repair, verify};
 use super::model::{JOBS, Kind, State};
 use super::policy::giving;
 use super::view::read_state;
-use super::world::{World, describe};
+use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{health, liveness};
 use crate::fault_disk::Conditions;
 use crate::small_store::files;
@@ -137,15 +137,22 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
             store.remove_directory(&dir)?;
             store.close()
         });
-    let is_stale = |path: &Path| segments.iter().all(|segment| segment.path != path);
-    if let Err(error) = &removed
-        && error.kind() == ErrorKind::Corrupt
-        && error.path().is_some_and(|path| is_stale(path) && !path.starts_with(&world.root))
+    let mut lost = segments.iter().filter(|segment| segment.path.starts_with(&dir));
+    if lost.any(|segment| count_files(world, &segment.path) > 0)
+        && (removed.is_err()
+            || !verify(&world.healthy_disk(), &world.clock, &world.root, None)?.is_sound())
     {
         return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
     }
     Liveness.require("remove the lost directory", removed)?;
     world.open().map(|()| true)
+}
+
+/// Returns the number of directories that have a file with the name of `segment`.
+fn count_files(world: &World, segment: &Path) -> usize {
+    let name = segment.file_name().unwrap_or_default();
+    let has_file = |dir: &&PathBuf| matches!(world.mem.stat(&dir.join(name)), Ok(Some(_)));
+    world.dirs.iter().filter(has_file).count()
 }
 
 /// Puts older copies in place of some files.
@@ -340,12 +347,7 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
         return Ok(());
     };
     world.note(format!("  {error}"));
-    let name = error.path().and_then(Path::file_name).unwrap_or_default();
-    let copies = world
-        .dirs
-        .iter()
-        .filter(|dir| world.mem.read(&dir.join(name)).is_ok_and(|bytes| bytes.is_some()));
-    if path.ends_with("marks") && copies.count() > 1 {
+    if path.ends_with("marks") && error.path().is_some_and(|other| count_files(world, other) > 1) {
         return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
     }
     let is_derived = DERIVED.iter().any(|name| path.starts_with(world.root.join(name)));
@@ -377,6 +379,11 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
     }
     // The error of a corrupt registry names this remedy.
     let options = options.adopt(path.ends_with(".spanlog/store"));
+    if options.adopt {
+        // A new registry cannot tell the removed ones from copies, so the operator empties them.
+        let removed = (0..MAX_DIRS).map(dir_path).filter(|dir| !world.dirs.contains(dir));
+        removed.for_each(|dir| world.erase(&dir));
+    }
     let is_repaired = match repair(world, &options) {
         Err(Stop::Failed(error)) if error.path() == Some(path) => false,
         outcome => Liveness.require("repair", outcome)?.is_sound(),

@@ -109,7 +109,7 @@ impl Fault {
             Self::DeadDisk => {
                 world.conditions.failing.push(mount.clone());
                 world.conditions.shut_down.push(mount);
-                world.conditions.is_evicted = world.rng.bool();
+                world.conditions.is_evicted |= world.rng.bool();
             }
             Self::BadSector => spoil_sector(world, &mount),
             Self::FrozenDisk => world.scheduler.set_delay(Some(Delay::Frozen(mount))),
@@ -169,6 +169,7 @@ fn spoil_sector(world: &mut World, mount: &Path) {
     if path.ends_with("floors") {
         world.model.lose_floors();
     }
+    world.has_bad_queue |= path.starts_with(world.root.join("consumequeue"));
     world.conditions.bad_sector = Some((path, at));
 }
 

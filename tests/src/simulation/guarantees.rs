@@ -232,10 +232,15 @@ impl World {
     }
 
     /// Checks the work that opening the store took.
-    fn check_reopening(&self, store: &Store) -> Checked {
+    fn check_reopening(&mut self, store: &Store) -> Checked {
         let Some(checkpoint) = self.checkpoint else { return Ok(()) };
         let recovery = store.recovery();
         let is_short = recovery.records == 0 || recovery.scanned_from.get() >= checkpoint;
+        if !is_short && self.has_bad_queue {
+            self.excuse("isolated-queue-slows-each-opening");
+            self.checkpoint = None;
+            return Ok(());
+        }
         ensure!(Reopening, is_short, "the checkpoint at {checkpoint} was not used: {recovery:?}");
         Ok(())
     }

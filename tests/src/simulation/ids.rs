@@ -93,7 +93,9 @@ fn why_unknown(world: &World, sent: &Sent) -> Checked<Option<&'static str>> {
         return Ok(None);
     }
     let is_deleted = sent.place(0).is_some() && sent.place(world.model.start).is_none();
-    if is_deleted && world.may_lack_ids {
+    // Cleaning copies a parked message, and deletes its first record.
+    let may_be_moved = sent.kind != Kind::Plain && world.model.start > 0;
+    if (is_deleted || may_be_moved) && world.may_lack_ids {
         return Ok(Some("deletion-under-faults-forgets-ids"));
     }
     if !world.may_fail() {

@@ -12,7 +12,7 @@ use spanlog::{CursorOptions, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, ensure};
-use super::maintenance::{BACKUP_ROOT, back_up, verify};
+use super::maintenance::{BACKUP_ROOT, back_up, check_sound, verify};
 use super::model::{JOBS, State};
 use super::overlap::Other;
 use super::view::{LIMITS, View};
@@ -70,8 +70,7 @@ fn run(world: &mut World) -> Checked {
     world.owner().delete_cursor(JOBS, AUDITOR)?;
     world.close()?;
     let verification = verify(&world.healthy_disk(), &world.clock, &world.root, None)?;
-    let findings = verification.findings();
-    ensure!(Damage, verification.is_sound(), "damage after a restore: {findings:?}");
+    check_sound(world, &verification)?;
     world.open()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
-use spanlog::repair::{RepairPlan, StoreCopy, Verification};
+use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Message, Options, Store};
 
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking, Offsets};
@@ -421,7 +421,6 @@ fn verify_beside(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let clock = Arc::clone(&world.clock);
     let work = || verify(&disk, &clock, &root, Some(&options));
     let verification = overlap::interrupting(world, Path::new("/"), other, work)??;
-    let findings = verification.findings();
     let faults = [
         Fault::FailingCall,
         Fault::FailingDisk,
@@ -430,8 +429,20 @@ fn verify_beside(world: &mut World, other: Option<Other<'_>>) -> Checked {
         Fault::UnmountedDisk,
     ];
     let is_unreadable = faults.into_iter().any(|fault| world.has(fault));
-    ensure!(Damage, verification.is_sound() || is_unreadable, "unexpected damage: {findings:?}");
-    Ok(())
+    if is_unreadable { Ok(()) } else { check_sound(world, &verification) }
+}
+
+/// Checks that a verification has found no damage.
+pub fn check_sound(world: &World, verification: &Verification) -> Checked {
+    if verification.is_sound() {
+        return Ok(());
+    }
+    let findings = verification.findings();
+    let mut damage = findings.iter().filter(|finding| finding.is_damage);
+    if world.model.has_lost_unsaved && damage.all(|found| found.kind == FindingKind::IndexEntry) {
+        return Err(Stop::KnownFault("crash-and-lost-segment-reuse-offsets"));
+    }
+    Err(Stop::Violated(Damage, format!("unexpected damage: {findings:?}")))
 }
 
 /// Repairs a store that has no damage, which must lose nothing.

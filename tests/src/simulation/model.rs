@@ -211,6 +211,8 @@ pub struct Model {
     pub durable: u64,
     /// True once records were destroyed.
     pub has_lost_records: bool,
+    /// True once some of them may have been appended after the last checkpoint of a killed store.
+    pub has_lost_unsaved: bool,
     /// True once the store was replaced by a copy of its backup.
     pub is_copy: bool,
 }
@@ -384,6 +386,7 @@ impl Model {
             }
         }
         self.has_lost_records = true;
+        self.has_lost_unsaved |= !range.is_empty() && unsaved < range.end.min(self.end);
         self.durable = 0;
         for message in &mut self.messages {
             message.is_abandoned |= message.kind != Kind::Plain;

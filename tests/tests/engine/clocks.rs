@@ -1,13 +1,15 @@
 //! An implausible clock deletes nothing, and keeps nothing forever.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, MemDisk};
 use spanlog::embedding::Task;
 use spanlog::report::Usage;
-use spanlog::{CursorOptions, Position, Store};
+use spanlog::{CursorOptions, Message, Position, Store};
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, open_at, options};
 
 const DAY_MS: i64 = 86_400_000;
@@ -208,4 +210,33 @@ fn a_clock_that_starts_in_1970_does_not_renew_earlier_messages() {
     assert!(!deletes(&store));
     clock.advance(DAY_MS);
     assert!(deletes(&store));
+}
+
+/// Regression test: the next attempt was ten seconds after a time that was years ahead.
+#[test]
+fn a_delivery_that_fails_under_a_wrong_clock_is_tried_again() {
+    for reopens in [false, true] {
+        let machine = Machine::default();
+        let mut store = machine.open(options());
+        store.append(&Message::new("later", 0, b"tea").delay(Duration::from_secs(60))).unwrap();
+        append(&store, 0..60);
+        store.flush().unwrap();
+        store.run(Task::Deliver).unwrap();
+        store.close().unwrap();
+        store = machine.open(options());
+        machine.clock.set(LATER_MS);
+        machine.shut_down(Path::new("/d0"));
+        store.run(Task::Deliver).unwrap();
+        machine.end_faults();
+        machine.clock.set(NOW_MS + DAY_MS);
+        if reopens {
+            store.close().unwrap();
+            store = machine.open(options());
+        }
+        for _ in 0..2 {
+            machine.probe_after(&store, 60_000);
+            store.run(Task::Deliver).unwrap();
+        }
+        assert_eq!(store.bounds("later", 0).unwrap().unwrap().max.get(), 1);
+    }
 }

@@ -494,3 +494,20 @@ fn a_failed_flush_of_the_watermarks_is_reported() {
     }
     assert!(failures > 0);
 }
+
+#[test]
+fn a_drain_waits_for_a_target_that_is_only_slow() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(two_directories().move_rate(0));
+    append(&store, 0..10);
+    assert_eq!(active(&store), Path::new(DIRS[0]));
+    scheduler.set_delay(Some(Delay::Slow(DIRS[1].into(), 3000)));
+    for number in 10..60 {
+        store.run(Task::Prepare).ok();
+        append(&store, number..number + 1);
+    }
+    store.drain(DIRS[0]).unwrap();
+    scheduler.set_delay(None);
+    check(&store, 0..60);
+}

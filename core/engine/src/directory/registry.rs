@@ -315,6 +315,7 @@ mod tests {
         let segment_len = 4096;
         let queue_file_len = 400;
         Registry {
+            min_id: 9,
             version: 1,
             store: 0xAB,
             segment_len,
@@ -328,7 +329,7 @@ mod tests {
     #[test]
     fn registry_and_labels_round_trip() {
         let text = registry().encode();
-        assert!(text.is_ascii() && text.lines().count() == 11, "{text}");
+        assert!(text.is_ascii() && text.lines().count() == 12, "{text}");
         assert_eq!(Registry::decode(&text, Path::new("f")).unwrap(), registry());
         assert_eq!(parse_label(&registry().label(7)), Some((0xAB, 7)));
         let outside = registry().label_outside(7, Path::new("/a b"));

@@ -69,6 +69,19 @@ impl Directories {
         self.drive(id).is_some_and(|drive| drive.is_ready())
     }
 
+    /// Like [`Directories::is_ready`], but first waits a while for the calls that a slow disk has
+    /// yet to finish.
+    pub(crate) fn becomes_ready(&self, id: u64) -> bool {
+        let Some(drive) = self.drive(id) else { return false };
+        for _ in 0..CALL_LIMIT.as_millis() / SLICE.as_millis() {
+            if !drive.is_online() || !drive.is_busy() || self.state.lock().is_closed {
+                break;
+            }
+            self.machine.pool.pause(SLICE);
+        }
+        drive.is_ready()
+    }
+
     /// Returns true if directory `id` is offline because a call has not returned.
     #[must_use]
     pub fn hangs(&self, id: u64) -> bool {

@@ -113,8 +113,13 @@ impl QueueWorld {
                 // or erase the data of an earlier failed push, which may then remain.
                 let last = self.disk.fired().last().copied();
                 let has_written = !matches!(last, Some(Operation::Create | Operation::ReadAt));
-                let is_counted = self.queue().stat().unwrap().pushed > self.entries.len() as u64;
-                if is_counted || has_written && error.kind() != ErrorKind::Poisoned {
+                let pushed = self.queue().stat().unwrap().pushed as usize;
+                let may_be_stored = match error.kind() {
+                    // Only the push whose flush has poisoned it.
+                    ErrorKind::Poisoned => pushed > self.entries.len() + self.uncertain.len(),
+                    _ => has_written || pushed > self.entries.len(),
+                };
+                if may_be_stored {
                     self.uncertain = entries;
                 }
             }

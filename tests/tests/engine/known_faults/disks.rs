@@ -188,6 +188,7 @@ fn a_failing_root_is_reported() {
     store.append(&with_id("first")).unwrap();
     store.close().unwrap();
     let store = machine.open(options());
+    assert!(!has_alarm(&store));
     machine.shut_down(Path::new(ROOT));
     machine.probe_after(&store, 60_000);
     let outcome = store.append(&with_id("second"));

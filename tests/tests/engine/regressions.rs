@@ -508,10 +508,10 @@ fn an_ack_of_dropped_records_is_saved() {
 #[test]
 fn a_key_index_file_that_cannot_be_created_causes_no_duplicate_entries() {
     let machine = Machine::default();
-    let options = options().index_slots(Some(4)).index_entries(Some(5));
+    let options = options().index_slots(Some(4)).index_entries(Some(101));
     let store = machine.open(options.clone());
-    for number in 0..9 {
-        store.append(&Message::new(TOPIC, number, b"tea").keys(&["key"])).unwrap();
+    for _ in 0..120 {
+        store.append(&Message::new(TOPIC, 0, b"tea").keys(&["key"])).unwrap();
     }
     store.close().unwrap();
     machine.mem.lose(&Path::new(ROOT).join(".spanlog/keys"));

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use spanlog::config::OnDamage;
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::embedding::Task;
 use spanlog::internal::record::checksum;
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Message, Store};
@@ -268,16 +267,17 @@ fn indexing_that_fails_again_and_again_reuses_no_offset() {
     let store = machine.open(options());
     let quiet = Message::new("quiet", 0, b"rare");
     store.append(&quiet).unwrap();
-    store.wait_indexed().unwrap();
     append(&store, 0..25);
-    store.trim(store.segments().unwrap()[1].base).unwrap();
+    store.wait_indexed().unwrap();
     store.append_many(&[quiet.clone(), quiet.clone()]).unwrap();
     append(&store, 25..80);
     store.flush().unwrap();
-    let bad_sector = Some((store.segments().unwrap()[1].path.clone(), 0));
+    let segments = store.segments().unwrap();
+    let bad_sector = Some((segments[2].path.clone(), 0));
     machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
     store.wait_indexed().unwrap_err();
-    store.run(Task::Checkpoint).unwrap();
+    store.trim(segments[1].base).ok();
+    assert_eq!(store.watermarks().unwrap().start, segments[1].base);
     store.wait_indexed().unwrap_err();
     assert_eq!(store.append(&quiet).unwrap().queue_offset.get(), 3);
 }

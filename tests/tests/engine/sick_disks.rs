@@ -500,14 +500,13 @@ fn a_drain_waits_for_a_target_that_is_only_slow() {
     let machine = Machine::default();
     let scheduler = machine.schedule();
     let store = machine.open(two_directories().move_rate(0));
-    append(&store, 0..10);
-    assert_eq!(active(&store), Path::new(DIRS[0]));
-    scheduler.set_delay(Some(Delay::Slow(DIRS[1].into(), 3000)));
-    for number in 10..60 {
-        store.run(Task::Prepare).ok();
-        append(&store, number..number + 1);
-    }
+    append(&store, 0..30);
+    store.flush().unwrap();
+    assert_eq!(active(&store), Path::new(DIRS[1]));
+    store.set_role(DIRS[0], Role::Retiring).unwrap();
+    scheduler.set_delay(Some(Delay::Slow(DIRS[1].into(), 5000)));
+    store.run(Task::Prepare).expect_err("the preallocation is given up, and keeps the disk busy");
     store.drain(DIRS[0]).unwrap();
     scheduler.set_delay(None);
-    check(&store, 0..60);
+    check(&store, 0..30);
 }

@@ -11,6 +11,7 @@ use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::Limits;
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::report::Usage;
 use spanlog::{ErrorKind, Options, Store};
@@ -363,4 +364,25 @@ fn a_read_only_opening_finds_segments_that_move_to_a_new_directory() {
             return;
         }
     }
+}
+
+/// Regression test: a move or a backup that had read only the first records gave their age to the
+/// whole segment.
+#[test]
+fn a_segment_that_is_half_read_does_not_expire_early() {
+    let disk = Arc::new(MemDisk::new());
+    let options = options().retention(Duration::from_secs(3600));
+    let clock = fixed_clock();
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options).unwrap();
+    append(&store, 0..5);
+    clock.advance(7_200_000);
+    append(&store, 5..60);
+    store.flush().unwrap();
+    let limits = Limits { step_bytes: 100, ..Limits::DEFAULT };
+    let backup = open(&Arc::new(MemDisk::with_limits(limits)), bare_options()).unwrap();
+    let mut copy = StoreCopy::new(&store, &backup).unwrap();
+    copy.step().unwrap();
+    assert_eq!(copy.records(), 1);
+    store.clean(None).unwrap();
+    check(&store, 0..60);
 }

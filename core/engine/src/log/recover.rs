@@ -151,10 +151,15 @@ impl Scan {
                 Content::Record(view) => {
                     visit(view)?;
                     self.last = Some((self.position, view.store_ms()));
-                    segment.set_last_store_ms(view.store_ms());
                     self.position += u64::from(view.size());
                 }
-                Content::Padding => self.position = segment.end(),
+                Content::Padding => {
+                    // Not earlier: retention would take the segment for as old as that record.
+                    if let Some((_, store_ms)) = self.last.filter(|last| segment.covers(last.0)) {
+                        segment.set_last_store_ms(store_ms);
+                    }
+                    self.position = segment.end();
+                }
                 Content::Unwritten => return Ok(Some(StopReason::Unwritten)),
                 Content::Damaged(damage) => return Ok(Some(StopReason::Damaged(damage))),
             }

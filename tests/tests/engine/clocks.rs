@@ -70,6 +70,18 @@ fn a_step_ahead_is_no_age_after_a_step_back_either() {
 }
 
 #[test]
+fn a_step_of_the_clock_does_not_date_later_messages_of_the_same_segment() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..5);
+    machine.clock.set(NOW_MS + DAY_MS);
+    assert!(!deletes(&store));
+    machine.clock.advance(10 * DAY_MS);
+    append(&store, 5..60);
+    assert!(!deletes(&store));
+}
+
+#[test]
 fn a_jump_that_was_corrected_does_not_date_the_next_one() {
     let disk = Arc::new(MemDisk::new());
     write(&disk, NOW_MS, 0..60);

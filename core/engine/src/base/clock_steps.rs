@@ -77,7 +77,9 @@ impl ClockSteps {
     pub fn correct(&self, base: Position, mut store_ms: i64) -> i64 {
         for step in &self.0 {
             if base < step.position && store_ms <= step.before_ms.saturating_add_unsigned(YEAR_MS) {
-                store_ms = store_ms.saturating_add_unsigned(step.size_ms).min(step.time_ms);
+                let corrected_ms = store_ms.saturating_add_unsigned(step.size_ms).min(step.time_ms);
+                // The segment may have got further records since the step.
+                store_ms = store_ms.max(corrected_ms);
             }
         }
         store_ms

@@ -15,6 +15,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::watermark::Published;
 use crate::directory::{Directories, SavedWatermarks, read_registry, registry_path};
+use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
 use crate::layout::{WATERMARKS, private_dir};
@@ -43,7 +44,7 @@ pub fn retry_reading<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
                 if matches!(
                     error.kind(),
                     ErrorKind::Offline | ErrorKind::Gone | ErrorKind::Corrupt | ErrorKind::Foreign
-                ) => {}
+                ) || is_not_found(&error) => {}
             outcome => return outcome,
         }
     }

@@ -1,6 +1,7 @@
 """A real slave follows spanlog, and the official client consumes from the slave."""
 
 import json
+import re
 import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ from rocketmq import SLAVE
 from server import HANG_TIMEOUT, wait_until
 
 PLAIN = "--peer-allow-plain=127.0.0.1"
+GET_ROUTEINFO_BY_TOPIC = 105
 
 
 def numbered(numbers, size):
@@ -21,11 +23,21 @@ def assert_consumed(client, slave, group, written):
     received = set()
 
     def has_all():
-        received.update(row["body"] for row in client.consume(slave.name_server, "orders", group))
+        rows = client.consume(slave.name_server, "orders", group, broker="broker-a-read")
+        received.update(row["body"] for row in rows)
         return len(received) >= len(written)
 
     wait_until(has_all, lambda: f"received {len(received)} of {len(written)} messages")
     assert sorted(received) == written
+
+
+def brokers_with_queues(name_server):
+    host, port = name_server.split(":")
+    with socket.create_connection((host, port)) as connection:
+        request = {"code": GET_ROUTEINFO_BY_TOPIC, "extFields": {"topic": "orders"}}
+        connection.sendall(frame(request))
+        # The body is not JSON: it has numbers as keys.
+        return set(re.findall(r'"brokerName":"([^"]+)"', receive(connection)[1].decode()))
 
 
 def test_slave_follows_one_leader_after_another(create_broker, create_node, client, group_options):
@@ -54,12 +66,19 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
     assert_consumed(client, slave, "before", written)
 
     first.kill()
+    has_dead_routes = slave.version == "5.5.0"
+    if has_dead_routes:
+        # Otherwise it would depend on timing whether the slave registers without a leader.
+        wait_until(lambda: "broker-a" in brokers_with_queues(slave.name_server))
     first.serve(*options, "--peer-listen", first.address)
     second.wait_for("leading")
     written += numbered(range(50, 60), 60_000)
     second.append(written[50:], "--shared")
     assert_consumed(client, slave, "after", written)
     assert_equal_logs(second, slave, segments=4)
+    # The known fault "failover-leaves-dead-routes". Once it is fixed, consume from all brokers.
+    expected = {"broker-a-read", "broker-a"} if has_dead_routes else {"broker-a-read"}
+    assert brokers_with_queues(slave.name_server) == expected
     # RocketMQ 5 copies the topics only once a minute.
     if slave.version == "4.9.7":
         second.run("append", "--shared", "--topic=invoices", "tea")

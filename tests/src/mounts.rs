@@ -95,11 +95,24 @@ fn create_image(dir: &Path, bytes: u64) -> Result<PathBuf, String> {
     Ok(image)
 }
 
+/// Keeps `mkfs.btrfs` and the unmounting of other tests apart: it examines each mounted loop
+/// device, and fails if one is detached meanwhile. Returns `None` if there are no such devices.
+fn lock_loop_devices(operation: libc::c_int) -> Option<File> {
+    let control = File::open("/dev/loop-control").ok()?;
+    // SAFETY: the descriptor is open.
+    let code = unsafe { libc::flock(control.as_raw_fd(), operation) };
+    assert_eq!(code, 0, "cannot lock the loop devices: {}", io::Error::last_os_error());
+    Some(control)
+}
+
 fn make_file_system(kind: Kind, device: &str) -> Result<(), String> {
     match kind {
         Kind::Ext4 => run("mkfs.ext4", &["-q", "-F", "-m", "0", device]),
         Kind::Ext2 => run("mkfs.ext2", &["-q", "-F", "-m", "0", device]),
-        Kind::Btrfs => run("mkfs.btrfs", &["-q", device]),
+        Kind::Btrfs => {
+            let _locked = lock_loop_devices(libc::LOCK_EX);
+            run("mkfs.btrfs", &["-q", device])
+        }
         Kind::Xfs => run("mkfs.xfs", &["-q", device]),
     }
 }
@@ -183,7 +196,9 @@ impl Mount {
     /// is open.
     pub fn mount_again(&self) {
         let image = self.dir.with_extension("image");
+        let locked = lock_loop_devices(libc::LOCK_SH);
         run_when_idle("umount", &[utf8(&self.dir)]).expect("cannot unmount the file system");
+        drop(locked);
         let outcome = match &self.device {
             Some((device, _)) => run("mount", &[device, utf8(&self.dir)]),
             None => run("mount", &["-o", "loop", utf8(&image), utf8(&self.dir)]),
@@ -275,6 +290,7 @@ impl Mount {
     /// Unmounts the file system and keeps the empty directory.
     pub fn unmount(&mut self) {
         if std::mem::take(&mut self.mounted) {
+            let _locked = lock_loop_devices(libc::LOCK_SH);
             // Lazy, because a failing test may still have files open.
             if let Err(error) = run("umount", &["-l", utf8(&self.dir)]) {
                 eprintln!("{error}");

@@ -98,6 +98,12 @@ impl World {
         self.snapshot = None;
     }
 
+    /// Returns true if `error` calls a segment corrupt of which an old file is left.
+    pub fn is_about_stale_segment(&self, error: &Error) -> bool {
+        let has_two_files = error.path().is_some_and(|path| count_files(self, path) > 1);
+        has_two_files && error.kind() == ErrorKind::Corrupt
+    }
+
     /// Replaces a file or a directory by its copy in a snapshot.
     fn copy_back(&self, snapshot: &Snapshot, path: &Path) -> Checked {
         let mut paths: Vec<_> =
@@ -179,6 +185,12 @@ pub fn use_older_copy(world: &mut World) -> Checked {
             world.lose(snapshot.end.min(world.model.end)..u64::MAX);
             // The store returns to the moment at which the log now ends.
             world.model.allow_older_journal();
+            match repair(world, &world.options.clone()) {
+                Err(Stop::Failed(error)) if world.is_about_stale_segment(&error) => {
+                    return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
+                }
+                outcome => drop(Liveness.require("repair", outcome)?),
+            }
         }
     }
     let options = world.options.clone();
@@ -347,7 +359,7 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
         return Ok(());
     };
     world.note(format!("  {error}"));
-    if path.ends_with("marks") && error.path().is_some_and(|other| count_files(world, other) > 1) {
+    if path.ends_with("marks") && world.is_about_stale_segment(&error) {
         return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
     }
     let is_derived = DERIVED.iter().any(|name| path.starts_with(world.root.join(name)));

@@ -128,6 +128,7 @@ impl World {
             // It may have reserved that offset, and would skip the message.
             self.backup = None;
         }
+        self.note_unsaved_deletions()?;
         self.check_dead_letters(&view)?;
         Jobs.require("read the cursor", self.check_lag(&reader, &view))?;
         self.check_reopening(&reader)?;
@@ -178,6 +179,20 @@ impl World {
             _ => false,
         };
         ensure!(Answers, has_cause, "no fault explains the error {error}");
+        Ok(())
+    }
+
+    /// Lets cursors pass the jobs that the owner has deleted. Other processes still find them if it
+    /// could not save the start of the log.
+    fn note_unsaved_deletions(&mut self) -> Checked {
+        let Some(owner) = self.processes.first() else { return Ok(()) };
+        let start = owner.store.watermarks()?.start.get();
+        let saved = self.model.start;
+        for job in self.model.of_topic(JOBS) {
+            if job.may_expire && job.place(saved).is_some_and(|place| place.position < start) {
+                job.ack = job.ack.max(Ack::Maybe);
+            }
+        }
         Ok(())
     }
 

@@ -115,6 +115,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         }
     }
     let delivery = outcome?;
+    let mut redriven = Vec::new();
     for stored in &delivery {
         let record = stored.decode_verified()?;
         let number = world.model.identify(&record)?;
@@ -122,8 +123,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         ensure!(Jobs, has_time, "job {number} is delivered after its time to live");
         world.note(format!("  process {process} takes {number}, attempt {}", stored.attempt()));
         if stored.decode()?.property(REDRIVEN).is_some() {
-            // The model only follows the original.
-            worker(world, process).cursor.ack(stored.lease())?;
+            redriven.push(stored.lease());
             continue;
         }
         let message = &mut world.model.messages[number];
@@ -138,6 +138,10 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         ensure!(Jobs, stored.attempt() <= most, "job {number} exceeds {most} attempts");
         let job = Job { number, lease: stored.lease(), attempt: stored.attempt() };
         worker(world, process).taken.push(job);
+    }
+    // The model only follows the originals. It must know all of them before a call can fail.
+    for lease in redriven {
+        worker(world, process).cursor.ack(lease)?;
     }
     Ok(!delivery.is_empty() || !delivery.missed().is_empty())
 }

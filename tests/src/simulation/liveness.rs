@@ -19,7 +19,10 @@ pub fn check_appends_resume(world: &mut World) -> Checked {
     world.end_faults();
     Liveness.require("probe the disks", world.owner().run(Task::Probe))?;
     match append_if_writable(world) {
-        Err(Stop::Failed(error)) if error.kind() == ErrorKind::Poisoned => {
+        // The call that learns of an earlier failed flush returns its error.
+        Err(Stop::Failed(error)) if world.owner().inspect()?.poisoned.is_some() => {
+            let has_failed_flush = matches!(error.kind(), ErrorKind::Poisoned | ErrorKind::Io);
+            ensure!(Liveness, has_failed_flush, "cannot append: {error}");
             world.check_error_has_cause(&error)?;
             world.check_guarantees()?;
             world.close()?;

@@ -348,6 +348,10 @@ impl World {
         match self.open_on(&copy, self.options.clone().shared(false).allow_offline(true)) {
             // The log ends in a directory whose role is read-only: see `spawn_owner`.
             Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => Ok(()),
+            Err(error) if self.is_about_stale_segment(&error) => {
+                self.excuse("stale-segment-stops-an-opening");
+                Ok(())
+            }
             opened => FailingDisk.require("open without the sick disk", opened).map(drop),
         }
     }

@@ -282,6 +282,29 @@ fn a_failover_uses_a_disk_that_has_recovered_since_the_last_probe() {
     check(&open(&Arc::new(machine.mem.crash(&mut || false)), two_directories()).unwrap(), 0..2);
 }
 
+/// The mark of the first failure outlives the process, and even the file.
+#[test]
+fn a_failover_returns_to_a_disk_on_which_the_segment_has_failed_before() {
+    let machine = Machine::default();
+    let store = machine.open(two_directories());
+    append(&store, 0..1);
+    let first = active(&store);
+    machine.mem.set_read_only(&first, true);
+    store.flush().unwrap();
+    let second = active(&store);
+    store.close().unwrap();
+    machine.mem.set_read_only(&first, false);
+
+    let store = machine.open(two_directories());
+    append(&store, 1..2);
+    store.flush().unwrap();
+    append(&store, 2..3);
+    machine.mem.set_read_only(&second, true);
+    store.flush().unwrap();
+    assert_eq!(active(&store), first);
+    check(&open(&Arc::new(machine.mem.crash(&mut || false)), two_directories()).unwrap(), 0..3);
+}
+
 /// Each disk then has a copy of the segment, and only the last one gets the later messages.
 #[test]
 fn a_failover_that_fails_on_every_disk_keeps_its_last_copy() {

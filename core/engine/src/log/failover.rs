@@ -93,7 +93,7 @@ impl Log {
         let used = used_bytes(source.as_ref()).unwrap_or(0);
         self.directories.revive_other_than(failed.directory());
         self.forget_removed();
-        let mut copy = self.replacement(failed, used, cause)?;
+        let mut copy = self.replacement(failed, failed, used, cause)?;
         loop {
             match self.copy(failed, source.as_ref(), &copy, end, staged) {
                 Ok(()) => return Ok(copy),
@@ -102,18 +102,25 @@ impl Log {
                 // A lack of process resources says nothing about the new directory.
                 Err(error) if is_out_of_resources(&error) => return Err(error),
                 // The new directory fails too. Another one may work.
-                Err(error) => copy = self.replacement(&copy, used, &error)?,
+                Err(error) => copy = self.replacement(failed, &copy, used, &error)?,
             }
         }
     }
 
     /// Takes the directory of `failed` offline because of `cause`. Returns a new, empty segment in
     /// another directory, with the same base, with space for `used` bytes, and without a file name.
+    /// `failed` is `source`, which the log uses, or a copy that was to replace it.
     ///
     /// # Errors
     /// If no other directory can take the segment, with the reason. The log is poisoned then.
-    fn replacement(&self, failed: &Segment, used: u64, cause: &Error) -> Result<Arc<Segment>> {
-        let copy = self.create_elsewhere(failed, used, cause);
+    fn replacement(
+        &self,
+        source: &Segment,
+        failed: &Segment,
+        used: u64,
+        cause: &Error,
+    ) -> Result<Arc<Segment>> {
+        let copy = self.create_elsewhere(source, failed, used, cause);
         copy.inspect_err(|error| {
             if !is_out_of_resources(error) {
                 self.forget_failed(failed);
@@ -122,7 +129,13 @@ impl Log {
     }
 
     /// Like [`Log::replacement`], but `failed` stays marked as such after an error.
-    fn create_elsewhere(&self, failed: &Segment, used: u64, cause: &Error) -> Result<Arc<Segment>> {
+    fn create_elsewhere(
+        &self,
+        source: &Segment,
+        failed: &Segment,
+        used: u64,
+        cause: &Error,
+    ) -> Result<Arc<Segment>> {
         let directory = failed.directory();
         // A follower also moves its last segment out of a draining directory, which is healthy.
         let is_sick = cause.kind() != ErrorKind::NotLeader;
@@ -133,20 +146,32 @@ impl Log {
         self.save_failed(failed, was_failing)?;
         // The copy only replaces a file, so a store that is full still needs it.
         let create = || self.directories.create_unnamed(failed.base(), used);
-        let copy = self.directories.above_refuse(create)?;
-        let has_failed_before = self.saved.lock().has_failed(copy.directory(), copy.base());
-        if !has_failed_before {
-            return Ok(copy);
+        loop {
+            let copy = self.directories.above_refuse(create)?;
+            let Err(error) = self.remove_earlier_file(source, &copy) else { return Ok(copy) };
+            if !is_sick || is_out_of_resources(&error) {
+                return Err(error);
+            }
+            self.directories.mark_failed(copy.directory(), &error);
         }
-        // An earlier file with the same base failed in that directory, so this one would be
-        // ignored. That file may still exist, and must keep its mark while `failed` is in doubt.
-        if is_sick {
-            return self.create_elsewhere(&copy, used, cause);
+    }
+
+    /// Removes an earlier file of `source` that has failed in the directory of `copy`, and its
+    /// mark, because of which recovery would ignore the copy.
+    fn remove_earlier_file(&self, source: &Segment, copy: &Segment) -> Result<()> {
+        if !self.saved.lock().has_failed(copy.directory(), copy.base()) {
+            return Ok(());
         }
-        if let Some(target) = self.directories.registry().find(copy.directory()) {
-            self.clear_failed(failed, target)?;
+        // A power failure could leave only that file.
+        let is_needed = !source.is_name_durable() && copy.exists()?;
+        if is_needed || source.directory() == copy.directory() {
+            let text = "the segment has failed here before, and its old file is still needed";
+            return Err(Error::new(ErrorKind::Io, text).at(copy.path()));
         }
-        Ok(copy)
+        match self.directories.registry().find(copy.directory()) {
+            Some(target) => self.clear_failed(source, target),
+            None => Ok(()),
+        }
     }
 
     /// Copies `failed` to `copy`, and lets the log continue there.

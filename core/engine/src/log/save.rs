@@ -77,7 +77,7 @@ impl Log {
     }
 
     /// Lets `segment` return to a directory in which its flush has failed: recovery would prefer
-    /// any other file to one there. Requires: the segment is durable, and in another directory.
+    /// any other file to one there. Requires: it has a durable name in another directory.
     pub(super) fn clear_failed(&self, segment: &Segment, directory: &Directory) -> Result<()> {
         let id = directory.id;
         let base = segment.base();

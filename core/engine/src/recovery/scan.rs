@@ -95,24 +95,24 @@ impl Survey {
         }
         let may_fit = self.partial || start < offset_table.position;
         let Some((last, _)) = offset_table.last.filter(|_| may_fit) else { return Ok(false) };
-        let Some(segment) = self.snapshot.find(last) else {
+        if self.snapshot.find(last).is_none() {
             return Ok(self.partial || self.is_lost(&(last..last + 1)));
-        };
-        let map = segment.map()?;
+        }
         let mut position = last;
-        for _ in 0..2 {
+        // A repair may have padded whole segments after that record.
+        while position < offset_table.position
+            && let Some(segment) = self.snapshot.find(position)
+        {
+            let map = segment.map()?;
             let rest = resident_from(&map, position - segment.base())?;
             position = match classify(rest, position.get()) {
-                Content::Record(view) => position + u64::from(view.size()),
+                Content::Record(view) if position == last => position + u64::from(view.size()),
                 Content::Padding => segment.end(),
                 _ => return Ok(false),
             };
             let between = position..offset_table.position;
             if position == offset_table.position || self.is_lost(&between) {
                 return Ok(true);
-            }
-            if position >= segment.end() {
-                break;
             }
         }
         Ok(false)

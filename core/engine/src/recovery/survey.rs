@@ -21,6 +21,7 @@ use crate::layout::{
 };
 use crate::log::read_acknowledged;
 use crate::options::{OptionScope, Options, Table};
+use crate::read::retry_reading;
 use crate::segment::{Budget, SegmentList};
 
 /// The files of a store, and the state that was saved when it was last open. Creating a survey
@@ -266,7 +267,8 @@ impl Survey {
         let root = find_root(view.as_ref(), root, &reading)?;
         let survey = |options: &Options| {
             let disk: Arc<dyn Disk> = view.clone();
-            ignoring_bad_files(&view, &root, || Self::new(&disk, clock, &root, options))
+            let once = || Self::new(&disk, clock, &root, options);
+            ignoring_bad_files(&view, &root, || retry_reading(once))
         };
         let survey = survey(&reading).or_else(|error| match error.kind() {
             // If the registry is corrupt, the options may name the directories.

@@ -160,8 +160,10 @@ pub fn populate(mapping: &MmapRaw, access: Access, start: usize, len: usize) -> 
 /// learn which ones it allows, and it may end the process at any other. A host can install one at
 /// any time.
 pub fn has_call_filter() -> bool {
-    // SAFETY: the request has no arguments.
-    unsafe { libc::prctl(libc::PR_GET_SECCOMP) != 0 }
+    // The C library passes four arguments on, even if the caller has given none.
+    const UNUSED: libc::c_ulong = 0;
+    // SAFETY: the request ignores its arguments.
+    unsafe { libc::prctl(libc::PR_GET_SECCOMP, UNUSED, UNUSED, UNUSED, UNUSED) != 0 }
 }
 
 /// Returns one bit for each `unit` bytes of a range of a mapping, which is set if they are in the

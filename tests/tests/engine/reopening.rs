@@ -126,3 +126,24 @@ fn an_emptied_queue_with_a_reserved_offset_causes_no_rebuild() {
     let reopened = open(&disk, options()).unwrap();
     assert_eq!(reopened.append(&quiet).unwrap().queue_offset.get(), 2);
 }
+
+/// Regression test: the checkpoint seemed to belong to another log until the next append.
+#[test]
+fn a_checkpoint_is_used_after_a_repair_has_padded_the_last_segment() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..90);
+    let mut segments = store.segments().unwrap();
+    store.close().unwrap();
+    disk.remove(&segments.pop().unwrap().path).unwrap();
+    let emptied = segments.pop().unwrap();
+    disk.write(&emptied.path, &vec![0; emptied.len_bytes as usize]);
+    let mut verification = Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+
+    let store = open(&disk, options()).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let reopened = open(&Arc::new(disk.kill()), options()).unwrap();
+    assert!(!reopened.recovery().rebuilt_queues);
+}

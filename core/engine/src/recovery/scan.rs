@@ -99,10 +99,14 @@ impl Survey {
             return Ok(self.partial || self.is_lost(&(last..last + 1)));
         }
         let mut position = last;
-        // A repair may have padded whole segments after that record.
-        while position < offset_table.position
-            && let Some(segment) = self.snapshot.find(position)
-        {
+        // Lost ranges may follow, and whole segments that a repair has padded.
+        while position < offset_table.position {
+            let lost = self.lost.iter().find(|lost| lost.contains(&position.get()));
+            if let Some(lost) = lost.filter(|_| position != last) {
+                position = Position::new(lost.end).min(offset_table.position);
+                continue;
+            }
+            let Some(segment) = self.snapshot.find(position) else { return Ok(false) };
             let map = segment.map()?;
             let rest = resident_from(&map, position - segment.base())?;
             position = match classify(rest, position.get()) {
@@ -110,12 +114,8 @@ impl Survey {
                 Content::Padding => segment.end(),
                 _ => return Ok(false),
             };
-            let between = position..offset_table.position;
-            if position == offset_table.position || self.is_lost(&between) {
-                return Ok(true);
-            }
         }
-        Ok(false)
+        Ok(position == offset_table.position)
     }
 
     /// Returns true if ranges of the log may be offline that the queues need, given the result of

@@ -366,29 +366,30 @@ fn a_read_only_opening_finds_segments_that_move_to_a_new_directory() {
     }
 }
 
-/// Regression test: it failed if the first segment had moved after two listings in a row.
+/// Regression test: it failed if two listings in a row had found a segment in both directories.
 #[test]
 fn a_verification_begins_while_segments_keep_moving() {
-    let machine = Machine::default();
-    let store = machine.open(bare_options().directory("/d0").directory("/d1").move_rate(0));
-    append(&store, 0..60);
-    store.flush().unwrap();
-    let disk = Arc::new(FaultDisk::new(machine.mem.clone()));
-    disk.set_scheduler(&Scheduler::new(&machine.clock, Rng::with_seed(0)));
-    let mut moves = 0;
-    let interrupt = move |path: &Path| {
-        let first = store.segments().unwrap().remove(0).path;
-        if moves < 3 && path == first {
-            let dir = first.parent().unwrap();
-            store.drain(dir).unwrap();
-            store.set_role(dir, Role::ReadWrite).unwrap();
-            moves += 1;
-        }
-    };
-    let begin = || Verification::on(disk, Arc::clone(&machine.clock), ROOT, &Options::new());
-    let mut verification = before_each_call(interrupt, begin).unwrap();
-    verification.run().unwrap();
-    assert!(verification.is_sound(), "{:?}", verification.findings());
+    for count in 0..16 {
+        let machine = Machine::default();
+        let store = machine.open(bare_options().directory("/d0").directory("/d1").move_rate(0));
+        append(&store, 0..20);
+        store.flush().unwrap();
+        let disk = Arc::new(FaultDisk::new(machine.mem.clone()));
+        disk.set_scheduler(&Scheduler::new(&machine.clock, Rng::with_seed(0)));
+        let mut moves = 0;
+        let move_to_next_directory = move |path: &Path| {
+            let source = if path == Path::new("/d0") { "/d1" } else { "/d0" };
+            if moves < count && DIRS.map(Path::new).contains(&path) {
+                store.drain(source).unwrap();
+                store.set_role(source, Role::ReadWrite).unwrap();
+                moves += 1;
+            }
+        };
+        let begin = || Verification::on(disk, Arc::clone(&machine.clock), ROOT, &Options::new());
+        let mut verification = before_each_call(move_to_next_directory, begin).unwrap();
+        verification.run().unwrap();
+        assert!(verification.is_sound(), "{count}: {:?}", verification.findings());
+    }
 }
 
 /// Regression test: a move or a backup that had read only the first records gave their age to the

@@ -323,8 +323,9 @@ impl QueueScan {
         };
         // A flipped bit in the size of an unused entry makes it point to the start of the log.
         let is_plausible = entry.position > Position::ZERO || offset == 0 || self.is_lmq;
-        let is_expired = entry.position < report.start() && self.next.is_none() && is_plausible;
-        if entry.is_filler() || is_expired || report.is_unreadable(entry.position) {
+        let is_expired = entry.position < report.start() && self.next.is_none();
+        let is_missing = is_expired || report.is_unreadable(entry.position);
+        if entry.is_filler() || is_missing && is_plausible {
             return;
         }
         // In an open store, the writer may have appended more records in the meantime.

@@ -8,12 +8,13 @@ use std::time::Duration;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::disk::Disk;
 use spanlog::embedding::Task;
+use spanlog::report::{Loss, LostMessages};
 use spanlog::{CursorOptions, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, ensure};
 use super::maintenance::{BACKUP_ROOT, back_up, check_sound, verify};
-use super::model::{JOBS, State};
+use super::model::{JOBS, Sent, State};
 use super::overlap::Other;
 use super::view::{LIMITS, View};
 use super::world::{World, describe};
@@ -116,13 +117,26 @@ fn restore(world: &mut World) -> Checked {
     let work = || store.restore(BACKUP_ROOT);
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
     // The caller checks that every message is back.
-    if !restored.missing.is_empty() && world.model.has_unused_offsets() {
+    let is_deleted =
+        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(world, row));
+    let is_unused = world.model.has_unused_offsets() || restored.missing.iter().all(is_deleted);
+    if !restored.missing.is_empty() && is_unused {
         world.excuse("restore-misses-unused-offsets");
         return Ok(());
     }
     let is_complete = restored.missing.is_empty();
     ensure!(Backup, is_complete, "a complete backup results in {restored:?}");
     Ok(())
+}
+
+/// Returns true if retention has deleted the messages at all offsets of `row`.
+fn were_deleted(world: &World, row: &LostMessages) -> bool {
+    let model = &world.model;
+    let is_in_queue = |sent: &&Sent| model.queues[sent.queue] == (row.topic.as_str(), row.queue);
+    let places = model.messages.iter().filter(is_in_queue).filter_map(|sent| sent.place(0));
+    let deleted = places.filter(|place| place.position < model.start);
+    let offsets: BTreeSet<_> = deleted.map(|place| place.offset).collect();
+    (row.offsets.start.get()..row.offsets.end.get()).all(|offset| offsets.contains(&offset))
 }
 
 fn append_and_run(world: &mut World) -> Checked {

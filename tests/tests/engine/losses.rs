@@ -711,3 +711,29 @@ fn an_interrupted_restore_of_a_part_of_the_last_segment_leaves_a_sound_store() {
         }
     }
 }
+
+/// After a kill, a lost directory may have had a segment of which the store knows no message.
+#[test]
+fn a_loss_without_messages_is_ended_by_an_empty_backup() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    back_up(&disk, &store, "/backup");
+    let store = abandon(&Arc::new(disk.kill()), DIRS[0]);
+    assert_eq!(store.losses().unwrap().len(), 1);
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+}
+
+/// The entry then points to the start of the log, which must not pass for a lost message.
+#[test]
+fn a_flipped_bit_in_an_unused_entry_is_found_beside_a_loss() {
+    let (disk, _) = create();
+    abandon(&disk, DIRS[0]).close().unwrap();
+    verify(&disk);
+    let queue = Path::new(ROOT).join(format!("consumequeue/{TOPIC}/0"));
+    let (path, len) = files(disk.as_ref(), &queue).into_iter().max().unwrap();
+    let size_of_last_entry = len - 11;
+    disk.flip(&path, size_of_last_entry, 0x10).unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &Options::new()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.findings().iter().any(|found| found.is_damage && found.path == path));
+}

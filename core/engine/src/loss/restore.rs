@@ -166,7 +166,8 @@ impl<'a> Restore<'a> {
             scanned = scanned.max(part.end);
         }
         self.install()?;
-        if !is_proven {
+        // Gaps without messages need nothing from the backup.
+        if !is_proven && losses.iter().any(|loss| loss.messages > 0) {
             let text = "the backup has no message in common with the store";
             return Err(Error::new(ErrorKind::Foreign, text).at(&backup.path));
         }

@@ -37,7 +37,7 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
             return Ok(Next::Idle);
         }
         state.refresh()?;
-        state.set.limit_postponed(now_ms.saturating_add(RETRY_MS));
+        state.set.limit_postponed(now_ms, RETRY_MS);
         let is_due = state.next_run(now_ms) == Next::Again;
         let before = engine.log.appended();
         if is_due {

@@ -128,12 +128,13 @@ impl ParkedSet {
         self.postponed.insert(block);
     }
 
-    /// Moves all further attempts to `time_ms` or earlier, in case the clock was set back.
-    pub fn limit_postponed(&mut self, time_ms: i64) {
+    /// Makes the attempts due that are more than `most_ms` ahead: the clock was set back.
+    pub fn limit_postponed(&mut self, now_ms: i64, most_ms: i64) {
         self.postponed.retain(|block| self.blocks.contains_key(block));
-        let late = self.postponed.iter().copied().filter(|&block| self.get(block).1 > time_ms);
+        let latest_ms = now_ms.saturating_add(most_ms);
+        let late = self.postponed.iter().copied().filter(|&block| self.get(block).1 > latest_ms);
         for block in late.collect::<Vec<_>>() {
-            self.postpone(block, time_ms);
+            self.postpone(block, now_ms);
         }
     }
 

@@ -466,6 +466,7 @@ fn segment_finding(fault: &Fault) -> Finding {
     let file_len = fault.found.len;
     let len = fault.error.limit().filter(|_| file_len > 0).unwrap_or(file_len);
     let range = Position::new(base)..Position::new(base.saturating_add(len));
+    let finding = finding.repairable_if(!fault.is_duplicate);
     finding.with_bytes(file_len..file_len.max(len)).with_range(range)
 }
 

@@ -95,6 +95,11 @@ impl QueueWorld {
         let outcome = self.queue().push(&body);
         self.note(format!("the faults end, push: {}", describe(&outcome)));
         if let Err(error) = &outcome {
+            // The error asks for that if held batches use all mappings.
+            if error.kind() == ErrorKind::Full && error.path().is_none() && !self.held.is_empty() {
+                self.release()?;
+                return self.check_resumes();
+            }
             let has_capacity = error.path() != Some(Path::new(ROOT)) || error.limit().is_none();
             let is_at_capacity = error.kind() == ErrorKind::Full && !has_capacity;
             let is_poisoned = error.kind() == ErrorKind::Poisoned;

@@ -14,6 +14,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::loss::AUDITOR;
 use super::maintenance::{repair, verify};
 use super::model::{JOBS, Kind, State};
+use super::moves::duplicate_names;
 use super::policy::giving;
 use super::view::read_state;
 use super::world::{MAX_DIRS, World, describe, dir_path};
@@ -185,16 +186,17 @@ pub fn use_older_copy(world: &mut World) -> Checked {
             world.lose(snapshot.end.min(world.model.end)..u64::MAX);
             // The store returns to the moment at which the log now ends.
             world.model.allow_older_journal();
-            match repair(world, &world.options.clone()) {
-                Err(Stop::Failed(error)) if world.is_about_stale_segment(&error) => {
-                    return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
-                }
-                outcome => drop(Liveness.require("repair", outcome)?),
-            }
         }
     }
     let options = world.options.clone();
-    repair_and_open(world, &options)
+    let has_stale_file = !duplicate_names(world).is_empty();
+    match repair_and_open(world, &options) {
+        // The file `marks` is from another time than the segments.
+        Err(Stop::Violated(Liveness, _)) if has_stale_file => {
+            Err(Stop::KnownFault("stale-segment-stops-an-opening"))
+        }
+        outcome => outcome,
+    }
 }
 
 fn use_older_root(world: &mut World, snapshot: &Snapshot) -> Checked {

@@ -3,9 +3,11 @@
 //! Nobody helps it, with two exceptions that its errors name: a poisoned store is reopened, and a
 //! store without a writable directory gets one.
 
-use spanlog::ErrorKind;
+use std::path::Path;
+
 use spanlog::config::Role;
 use spanlog::embedding::Task;
+use spanlog::{Error, ErrorKind};
 
 use super::Guarantee::{Health, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
@@ -19,10 +21,7 @@ pub fn check_appends_resume(world: &mut World) -> Checked {
     world.end_faults();
     Liveness.require("probe the disks", world.owner().run(Task::Probe))?;
     match append_if_writable(world) {
-        // The call that learns of an earlier failed flush returns its error.
-        Err(Stop::Failed(error)) if world.owner().inspect()?.poisoned.is_some() => {
-            let has_failed_flush = matches!(error.kind(), ErrorKind::Poisoned | ErrorKind::Io);
-            ensure!(Liveness, has_failed_flush, "cannot append: {error}");
+        Err(Stop::Failed(error)) if is_poisoned_by_faults(world, &error)? => {
             world.check_error_has_cause(&error)?;
             world.check_guarantees()?;
             world.close()?;
@@ -31,6 +30,19 @@ pub fn check_appends_resume(world: &mut World) -> Checked {
         }
         outcome => Liveness.require("append", outcome),
     }
+}
+
+/// Returns true if a flush has failed for good before the faults ended. The append that learns of
+/// that returns the error of the flush, if no other directory can take its segment.
+fn is_poisoned_by_faults(world: &World, error: &Error) -> Checked<bool> {
+    if error.kind() != ErrorKind::Io {
+        return Ok(error.kind() == ErrorKind::Poisoned);
+    }
+    let inspection = world.owner().inspect()?;
+    let is_other = |dir: &Path| error.path().is_some_and(|path| !path.starts_with(dir));
+    let mut disks = world.owner().disks()?.into_iter();
+    let has_other = disks.any(|disk| disk.role == Role::ReadWrite && is_other(&disk.path));
+    Ok(inspection.poisoned.is_some() && !has_other)
 }
 
 /// Appends durably. First gives the store a writable directory if the operator has left it none.

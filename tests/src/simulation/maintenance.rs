@@ -242,8 +242,7 @@ pub fn back_up(world: &mut World) -> Checked {
 
 /// Copies the store in a process that reads it. `other` runs in between.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
-    // Only a complete update sets the offsets.
-    let continues_first = world.backup.as_ref().is_some_and(|backup| backup.next.is_empty());
+    let is_resumed = world.backup.as_ref().is_some_and(|backup| !backup.is_complete);
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
@@ -261,9 +260,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("backup-fails-beside-retention"));
         }
-        Err(error)
-            if error.kind() == ErrorKind::Invalid && continues_first && world.model.is_copy =>
-        {
+        Err(error) if error.kind() == ErrorKind::Invalid && is_resumed && world.model.is_copy => {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("interrupted-backup-seems-foreign"));
         }

@@ -92,7 +92,7 @@ fn drain(world: &mut World) -> Checked {
 }
 
 /// Returns the names that files in several directories have.
-fn duplicate_names(world: &World) -> BTreeSet<OsString> {
+pub fn duplicate_names(world: &World) -> BTreeSet<OsString> {
     let mut seen = BTreeSet::new();
     let mut duplicates = BTreeSet::new();
     for dir in &world.dirs {

@@ -305,6 +305,24 @@ fn a_failover_returns_to_a_disk_on_which_the_segment_has_failed_before() {
     check(&open(&Arc::new(machine.mem.crash(&mut || false)), two_directories()).unwrap(), 0..3);
 }
 
+/// The segment ends up at its first path, whose old file the first failover wants to delete.
+#[test]
+fn a_segment_that_fails_over_twice_in_one_flush_is_kept() {
+    for nth in 1..6 {
+        let machine = Machine::default();
+        let store = machine.open(two_directories());
+        append(&store, 0..1);
+        store.flush().unwrap();
+        append(&store, 1..2);
+        machine.mem.remove(&store.segments().unwrap()[0].path).unwrap();
+        let operation = Some(Operation::SyncDir);
+        machine.disk.fail(Fault { operation, nth, failure: Failure::Io, persistent: false });
+        store.flush().unwrap();
+        let crashed = Arc::new(machine.mem.crash(&mut || false));
+        check(&open(&crashed, two_directories()).unwrap(), 0..2);
+    }
+}
+
 /// Each disk then has a copy of the segment, and only the last one gets the later messages.
 #[test]
 fn a_failover_that_fails_on_every_disk_keeps_its_last_copy() {

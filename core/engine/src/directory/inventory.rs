@@ -358,7 +358,8 @@ fn select_duplicate(
         (true, true) if same_bytes(disk, kept, &other)? => Ok(Ok(other)),
         (true, true) => {
             let text = format!(
-                "two directories contain different segments for the same position; the other is {}",
+                "two directories contain different segments for the same position: {} and {}",
+                kept.path.display(),
                 other.path.display()
             );
             let error = Error::new(ErrorKind::Corrupt, text).at(&kept.path);

@@ -76,7 +76,11 @@ impl Log {
         if copy.end() <= end {
             copy.close_file();
         }
-        self.remove_failed(failed);
+        // If the copy has failed too, the segment may be back at this path, in a new file.
+        let snapshot = self.snapshot();
+        if snapshot.find(failed.base()).is_none_or(|current| current.path() != failed.path()) {
+            self.remove_failed(failed);
+        }
         Ok(())
     }
 
@@ -109,18 +113,18 @@ impl Log {
 
     /// Takes the directory of `failed` offline because of `cause`. Returns a new, empty segment in
     /// another directory, with the same base, with space for `used` bytes, and without a file name.
-    /// `failed` is `source`, which the log uses, or a copy that was to replace it.
+    /// `failed` is `original`, which the log uses, or a copy that was to replace it.
     ///
     /// # Errors
     /// If no other directory can take the segment, with the reason. The log is poisoned then.
     fn replacement(
         &self,
-        source: &Segment,
+        original: &Segment,
         failed: &Segment,
         used: u64,
         cause: &Error,
     ) -> Result<Arc<Segment>> {
-        let copy = self.create_elsewhere(source, failed, used, cause);
+        let copy = self.create_elsewhere(original, failed, used, cause);
         copy.inspect_err(|error| {
             if !is_out_of_resources(error) {
                 self.forget_failed(failed);
@@ -131,7 +135,7 @@ impl Log {
     /// Like [`Log::replacement`], but `failed` stays marked as such after an error.
     fn create_elsewhere(
         &self,
-        source: &Segment,
+        original: &Segment,
         failed: &Segment,
         used: u64,
         cause: &Error,
@@ -148,28 +152,30 @@ impl Log {
         let create = || self.directories.create_unnamed(failed.base(), used);
         loop {
             let copy = self.directories.above_refuse(create)?;
-            let Err(error) = self.remove_earlier_file(source, &copy) else { return Ok(copy) };
-            if !is_sick || is_out_of_resources(&error) {
+            let Err(error) = self.remove_earlier_file(original, &copy) else { return Ok(copy) };
+            let dir = copy.path().parent().expect("a segment file is in a directory");
+            let is_of_target = error.path().is_some_and(|path| path.starts_with(dir));
+            if !is_sick || !is_of_target || is_out_of_resources(&error) {
                 return Err(error);
             }
             self.directories.mark_failed(copy.directory(), &error);
         }
     }
 
-    /// Removes an earlier file of `source` that has failed in the directory of `copy`, and its
-    /// mark, because of which recovery would ignore the copy.
-    fn remove_earlier_file(&self, source: &Segment, copy: &Segment) -> Result<()> {
+    /// Removes an earlier file of `original` that has failed in the directory of `copy`. Also
+    /// removes its mark, which would make recovery ignore the copy.
+    fn remove_earlier_file(&self, original: &Segment, copy: &Segment) -> Result<()> {
         if !self.saved.lock().has_failed(copy.directory(), copy.base()) {
             return Ok(());
         }
         // A power failure could leave only that file.
-        let is_needed = !source.is_name_durable() && copy.exists()?;
-        if is_needed || source.directory() == copy.directory() {
+        let is_needed = !original.is_name_durable() && copy.exists()?;
+        if is_needed || original.directory() == copy.directory() {
             let text = "the segment has failed here before, and its old file is still needed";
             return Err(Error::new(ErrorKind::Io, text).at(copy.path()));
         }
         match self.directories.registry().find(copy.directory()) {
-            Some(target) => self.clear_failed(source, target),
+            Some(target) => self.clear_failed(original, target),
             None => Ok(()),
         }
     }

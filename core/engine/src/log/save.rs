@@ -77,7 +77,8 @@ impl Log {
     }
 
     /// Lets `segment` return to a directory in which its flush has failed: recovery would prefer
-    /// any other file to one there. Requires: it has a durable name in another directory.
+    /// any other file to one there. Requires: it is in another directory, with a durable name
+    /// unless the old file is gone.
     pub(super) fn clear_failed(&self, segment: &Segment, directory: &Directory) -> Result<()> {
         let id = directory.id;
         let base = segment.base();

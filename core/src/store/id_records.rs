@@ -67,7 +67,9 @@ pub fn read_ids(
     };
     let directories = &engine.directories;
     let mut offline = Vec::new();
-    for segment in engine.log.snapshot().segments() {
+    let snapshot = engine.log.snapshot();
+    let first = snapshot.segments().partition_point(|segment| segment.end() <= range.start);
+    for segment in snapshot.segments()[first..].iter().take_while(|next| next.base() < range.end) {
         let part = range.start.max(segment.base())..range.end.min(segment.end());
         if !part.is_empty() && directories.hangs(segment.directory()) {
             offline.push(part);

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use spanlog::config::Role;
 use spanlog::disk::{Access, Disk};
 use spanlog::embedding::{Next, Task};
-use spanlog::{Durability, Error, ErrorKind, Message, Position, Receipt, Store};
+use spanlog::read::ReadStatus;
+use spanlog::{Durability, Error, ErrorKind, Message, Position, QueueOffset, Receipt, Store};
 
-use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
+use super::Guarantee::{Answers, Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, JOBS, KEYS, Kind, State};
+use super::model::{Ack, JOBS, KEYS, Kind, Sent, State};
 use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
@@ -319,7 +320,7 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
 
 fn read(world: &mut World) -> Checked {
     let process = world.any_process();
-    let outcome = world.check_handle(process);
+    let outcome = check_last_message(world, process).and_then(|()| world.check_handle(process));
     if !world.may_fail() && !world.has_few_maps() {
         FullDisk.require("read", outcome)?;
     } else {
@@ -333,6 +334,22 @@ fn read(world: &mut World) -> Checked {
         world.held.insert(0, (batch, copy));
         world.held.truncate(2);
     }
+    Ok(())
+}
+
+/// Checks that a queue does not seem to end before a durable message, which may not be indexed yet.
+fn check_last_message(world: &World, process: usize) -> Checked {
+    let store = &world.processes[process].store;
+    let flushed = store.watermarks()?.flushed.get();
+    let is_durable = |sent: &&Sent| sent.place(0).is_some_and(|place| place.end <= flushed);
+    let last = world.model.messages.iter().rfind(is_durable);
+    let Some(sent) = last.filter(|sent| !sent.is_abandoned) else { return Ok(()) };
+    let Some(place) = sent.place(world.model.start) else { return Ok(()) };
+    let (topic, queue) = world.model.queues[sent.queue];
+    let status = store.read(topic, queue, QueueOffset::new(place.offset), LIMITS)?.status();
+    let is_past_end =
+        matches!(status, ReadStatus::Empty | ReadStatus::AtEnd | ReadStatus::TooLarge);
+    ensure!(Answers, !is_past_end, "{topic}/{queue} is {status:?} at {place:?}");
     Ok(())
 }
 

@@ -63,21 +63,29 @@ impl Engine {
     /// before this call. If they cannot be indexed, readers see those before them.
     #[inline]
     pub fn index_queue(&self, queue: &ConsumeQueue, end: u64) {
-        let indexed = queue.bounds().max.get();
-        if indexed < end && indexed < queue.next() {
-            self.index_appended();
+        if let Err(error) = self.try_index_queue(queue, end) {
+            log::debug!("the latest messages of a queue are not readable yet: {error}");
         }
+    }
+
+    /// Like [`Engine::index_queue`], but returns the error of indexing.
+    #[inline]
+    pub(crate) fn try_index_queue(&self, queue: &ConsumeQueue, end: u64) -> Result<()> {
+        let indexed = queue.bounds().max.get();
+        if indexed < end && indexed < queue.next() { self.index_visible() } else { Ok(()) }
     }
 
     /// Makes sure that readers see everything that was appended before this call. If something
     /// cannot be indexed, readers see what is before it.
     pub fn index_appended(&self) {
-        // In a store opened read-only, the writing process indexes.
-        if !self.options.read_only
-            && let Err(error) = self.index_to(self.log.visible().end())
-        {
+        if let Err(error) = self.index_visible() {
             log::debug!("the latest messages are not readable yet: {error}");
         }
+    }
+
+    fn index_visible(&self) -> Result<()> {
+        // In a store opened read-only, the writing process indexes.
+        if self.options.read_only { Ok(()) } else { self.index_to(self.log.visible().end()) }
     }
 
     /// Adds everything below `end` to the consume queues. Flushes it first and waits for followers

@@ -58,9 +58,14 @@ pub(super) fn read_with(
     let Some(queue) = queue.filter(|queue| queue.had_messages()) else {
         return Ok(Batch::empty(engine, ReadStatus::NoQueue, QueueOffset::ZERO, Bounds::default()));
     };
-    engine.index_queue(queue, from.get().saturating_add(limits.max_messages as u64));
+    let end = from.get().saturating_add(limits.max_messages as u64);
+    let indexed = engine.try_index_queue(queue, end);
     // Loaded before the reader is created, so that the reader covers all records of the queue.
     let bounds = queue.bounds();
+    if from >= bounds.max {
+        // The queue does not end here if its later messages could not be indexed.
+        indexed?;
+    }
     let (status, next) = match bounds {
         Bounds { max: QueueOffset::ZERO, .. } => (ReadStatus::Empty, QueueOffset::ZERO),
         Bounds { max, .. } if from > max => (ReadStatus::TooLarge, max),

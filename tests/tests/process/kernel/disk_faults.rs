@@ -393,6 +393,14 @@ fn check_shut_down(cell: &Cell) {
         known_fault("dead-active-disk-stops-appends", outcome.is_ok());
         check_names(&outcome.unwrap_err(), &cell.sick());
         check_reads(cell, &store, &cell.sick());
+        if cell.kind == Kind::Xfs {
+            cell.wait_for(&store, |report| report.offline.is_some());
+        } else if cell.durability == Durability::Group {
+            store.run(Task::Probe).unwrap();
+            // A busy machine can make the disk seem slow, which is another reason.
+            let why = store.disks().unwrap().remove(0).offline.unwrap_or_default();
+            known_fault("dead-btrfs-seems-healthy", why.contains("fail"));
+        }
         if store.close().is_ok() {
             durable = cell.appended();
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use spanlog::Message;
 
+use super::Fault;
 use super::Guarantee::Survival;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, Model, Sent, State};
@@ -98,7 +99,7 @@ fn why_unknown(world: &World, sent: &Sent) -> Checked<Option<&'static str>> {
     if (is_deleted || may_be_moved) && world.may_lack_ids {
         return Ok(Some("deletion-under-faults-forgets-ids"));
     }
-    if !world.may_fail() {
+    if !world.may_fail() && !world.past_faults.contains(&Fault::FrozenDisk) {
         return Ok(None);
     }
     let is_offline = world.owner().disks()?.iter().any(|disk| disk.offline.is_some());

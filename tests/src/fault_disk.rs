@@ -405,6 +405,13 @@ impl FaultDisk {
         self.plan().below_mount_point.clone()
     }
 
+    /// Returns true if a mapping of the file exists.
+    #[must_use]
+    pub fn is_mapped(&self, file: &Path) -> bool {
+        let maps = self.plan().maps.clone();
+        maps.iter().any(|(path, map)| map.strong_count() > 0 && *path.lock().unwrap() == file)
+    }
+
     /// Returns the number of calls of `operation`.
     #[must_use]
     pub fn count(&self, operation: Operation) -> u64 {

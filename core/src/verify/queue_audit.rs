@@ -285,7 +285,9 @@ impl QueueScan {
             let entry = IndexEntry::decode(&raw);
             let is_valid = entry.is_some_and(|entry| {
                 // A filler expires too, together with the message that it was written for.
-                let is_expected = entry.position < report.start()
+                // Any other expired entry after a record would hide that record from readers.
+                let may_expire = self.next.is_none() || entry.is_filler();
+                let is_expected = may_expire && entry.position < report.start()
                     || entry.is_filler() && entry.fills_gap_before(next, segment_len);
                 is_expected || report.is_unreadable(entry.position)
             });

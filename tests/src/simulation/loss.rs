@@ -132,7 +132,12 @@ fn restore(world: &mut World) -> Checked {
 /// Returns true if retention has deleted the messages at all offsets of `row`.
 fn were_deleted(world: &World, row: &LostMessages) -> bool {
     let model = &world.model;
-    let is_in_queue = |sent: &&Sent| model.queues[sent.queue] == (row.topic.as_str(), row.queue);
+    let name = (row.topic.as_str(), row.queue);
+    if !model.queues.contains(&name) {
+        // The model does not follow the store's own records. This says that a deletion met a fault.
+        return world.may_lack_ids;
+    }
+    let is_in_queue = |sent: &&Sent| model.queues[sent.queue] == name;
     let places = model.messages.iter().filter(is_in_queue).filter_map(|sent| sent.place(0));
     let deleted = places.filter(|place| place.position < model.start);
     let offsets: BTreeSet<_> = deleted.map(|place| place.offset).collect();

@@ -302,8 +302,11 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
         return Ok(());
     }
     let active = active_segments(world)?.into_iter().rfind(|path| !is_healthy(path));
-    // With few mappings, that of the active segment may have been given up.
-    let may_be_uncached = world.conditions.is_evicted || world.has_few_maps();
+    // Group commits need no mapping, and with few of them the store may have given it up.
+    let is_mapped = active.as_ref().is_some_and(|path| world.processes[0].disk.is_mapped(path));
+    let may_be_uncached = world.conditions.is_evicted
+        || world.has_few_maps()
+        || (world.options.durability == Durability::Group && !is_mapped);
     let is_dead =
         |path: &PathBuf| world.conditions.shut_down.iter().any(|dir| path.starts_with(dir));
     if active.as_ref().is_some_and(is_dead) && may_be_uncached {

@@ -14,7 +14,7 @@ use spanlog::{
 };
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
-    ROOT, append, bare_options, files, fixed_clock, open, options, survivors, try_append,
+    ROOT, append, bare_options, files, fixed_clock, numbers, open, options, survivors, try_append,
 };
 
 const MESSAGES: u32 = 45;
@@ -422,4 +422,27 @@ fn a_power_failure_after_a_repair_and_cleaning_causes_no_rebuild() {
             assert!(!crashed.recovery().rebuilt_queues, "{record:?}, start {}", segment.base);
         }
     }
+}
+
+/// A filler points to the end of the previous segment. If it passes for a message that has expired,
+/// the queue seems to start after it.
+#[test]
+fn a_flipped_bit_in_a_filler_hides_no_message() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options().queue_file_size(2000)).unwrap();
+    let receipts: Vec<_> = (0..60).map(|number| try_append(&store, number).unwrap()).collect();
+    let segment = store.segments().unwrap().remove(1);
+    store.trim(segment.base).unwrap();
+    store.close().unwrap();
+    let mut kept = receipts.iter().step_by(3).filter(|receipt| receipt.position >= segment.base);
+    let victim = kept.nth(1).unwrap();
+    disk.flip(&segment.path, victim.position - segment.base + 100, 0x10).unwrap();
+    repair(&disk, "a corrupt record");
+    let before = numbers(&open(&disk, options()).unwrap(), 0).unwrap();
+
+    let path = Path::new("/store/consumequeue/orders/0/00000000000000000000");
+    let tag_code = 20 * victim.queue_offset.get() + 13;
+    disk.flip(path, tag_code, 0x10).unwrap();
+    assert_eq!(repair(&disk, "a corrupt filler").len(), 1);
+    assert_eq!(numbers(&open(&disk, options()).unwrap(), 0).unwrap(), before);
 }

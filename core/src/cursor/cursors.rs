@@ -352,7 +352,7 @@ impl Hold for Cursors {
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
         // Otherwise the cursors would not hold messages that were just appended.
-        engine.index_appended();
+        let stuck_at = engine.index_appended().is_err().then(|| engine.indexed());
         let Ok(mut entries) = self.all_current() else {
             return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
         };
@@ -365,7 +365,7 @@ impl Hold for Cursors {
                 fixed_queues: false,
                 ..entry.state().without_queues()
             });
-            holder(engine, &entry.topic, &entry.name, &state)
+            holder(engine, &entry.topic, &entry.name, &state, stuck_at)
         };
         entries.iter().zip(states).filter_map(of).collect()
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::retention::{Holder, Reason};
 
@@ -13,7 +13,15 @@ use crate::cursor::state::CursorState;
 
 /// Returns what a cursor keeps: the log from the first message that it has not acknowledged, or all
 /// of it if a queue cannot be read. Looking up positions may read files.
-pub fn holder(engine: &Engine, topic: &str, name: &str, state: &CursorState) -> Option<Holder> {
+///
+/// `stuck_at` is the position of a record that cannot be indexed, if there is one.
+pub fn holder(
+    engine: &Engine,
+    topic: &str,
+    name: &str,
+    state: &CursorState,
+    stuck_at: Option<Position>,
+) -> Option<Holder> {
     if !state.holds() {
         return None;
     }
@@ -24,7 +32,11 @@ pub fn holder(engine: &Engine, topic: &str, name: &str, state: &CursorState) -> 
             None if state.fixed_queues => return None,
             None => 0,
         };
-        queue.position_from(QueueOffset::new(floor)).unwrap_or(Some(start))
+        match queue.position_from(QueueOffset::new(floor)) {
+            Ok(None) if queue.bounds().max.get() < queue.next() => stuck_at,
+            Ok(first) => first,
+            Err(_) => Some(start),
+        }
     };
     // The jobs that are sent back must not displace the letters that are still to be sent.
     let letters = engine.queues.find(&dead_letter_topic(name), 0).filter(|_| state.is_redriving);

@@ -74,7 +74,7 @@ impl Member {
         engine.check_writable()?;
         options.validate()?;
         check_topic(topic)?;
-        engine.index_appended();
+        engine.index_if_possible();
         let initial = initial_state(engine, topic, &options);
         // The letters of an earlier cursor with this name may have been sent back.
         let initial = CursorState { dead_from: end_of_letters(engine, name), ..initial };

@@ -145,19 +145,24 @@ impl Member {
         let settings = delivery.settings;
         let mut is_ready = |state: &mut CursorState, queue: &ConsumeQueue| {
             let progress = state.queues.entry(queue.id()).or_default();
-            self.engine.index_queue(queue, progress.next().saturating_add(1));
+            let indexed = self.engine.index_queue(queue, progress.next().saturating_add(1));
             self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
             self.requeue_restored(queue, progress);
-            self.has_new_messages(queue, progress, settings) || settings.is_due(progress, now_ms)
+            // Reading the queue reports the error.
+            let has_failed = indexed.is_err() && settings.free_slots(progress) > 0;
+            has_failed
+                || self.has_new_messages(queue, progress, settings)
+                || settings.is_due(progress, now_ms)
         };
         let all = &self.engine.queues;
-        if self.options.queues.is_some() || !self.entry.queues.are_many(all) {
+        let are_many = self.options.queues.is_none() && self.entry.queues.are_many(all);
+        // Only indexing tells which of many queues have grown.
+        if !are_many || self.engine.index_appended().is_err() {
             let mut queues = self.queues();
             queues.retain(|queue| is_ready(state, queue));
             sort_queues(&mut queues, settings, state.served);
             return (queues, false);
         }
-        self.engine.index_appended();
         state.queues.activate(now_ms, |seen| self.entry.queues.grown_since(all, seen));
         let served = state.served.filter(|_| !settings.by_priority()).unwrap_or(u32::MAX);
         let later = served.checked_add(1).map(|first| first..=u32::MAX);

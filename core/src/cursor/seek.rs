@@ -54,14 +54,16 @@ pub fn targets(
     queues: &[Arc<ConsumeQueue>],
     seek: Seek,
 ) -> Result<Vec<(u32, u64)>> {
-    engine.index_appended();
     let each = |offset: &dyn Fn(&ConsumeQueue) -> Result<QueueOffset>| {
         let target = |queue: &Arc<ConsumeQueue>| Ok((queue.id(), offset(queue)?.get()));
         queues.iter().map(target).collect()
     };
     match seek {
         Seek::Start => each(&|queue| Ok(queue.bounds().min)),
-        Seek::End => each(&|queue| Ok(queue.bounds().max)),
+        Seek::End => each(&|queue| {
+            engine.index_queue(queue, u64::MAX)?;
+            Ok(queue.bounds().max)
+        }),
         Seek::Time { time_ms } => {
             engine.clock.check_unit("the time", time_ms)?;
             each(&|queue| offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower))
@@ -73,6 +75,7 @@ pub fn targets(
                 let text = format!("the cursor has no queue {queue} of topic {topic}");
                 Error::new(ErrorKind::Invalid, text)
             })?;
+            engine.index_queue(found, offset.get())?;
             check_within(found, offset)?;
             Ok(vec![(queue, offset.get())])
         }

@@ -74,7 +74,7 @@ impl Excerpt {
 impl CursorView<'_> {
     /// Returns the cursor's options, lag and counts.
     pub fn report(&self, delayed: &DelayedCounts) -> Result<CursorReport> {
-        self.engine.index_appended();
+        self.engine.index_if_possible();
         let mut tally = self.tally.lock();
         tally.validate(self.engine);
         let mut report = self.empty_report();
@@ -109,7 +109,6 @@ impl CursorView<'_> {
 
     pub(super) fn update_letters(&self, tally: &mut Tally) -> Result<()> {
         let from = self.state.lock().dead_from;
-        self.engine.index_appended();
         tally.letters.update(self.engine, (self.topic, self.name), from)
     }
 
@@ -178,7 +177,7 @@ impl CursorView<'_> {
 
     /// Returns the first jobs in a state, apart from those that are parked.
     pub fn list(&self, state: JobState, max: usize) -> Result<Vec<JobReport>> {
-        self.engine.index_appended();
+        self.engine.index_appended()?;
         if state == JobState::Dead {
             return self.list_dead(max);
         }

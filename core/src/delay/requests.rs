@@ -199,6 +199,7 @@ impl ParkingState {
         let (topic, id) = queue_of(lane);
         let first = QueueOffset::new(self.set.first(lane));
         let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
+        self.engine.index_queue(queue, u64::MAX)?;
         let from = queue.position_from(first)?.unwrap_or_default();
         let mut newest = KeyQuery::new().kind(kind);
         loop {

@@ -129,7 +129,8 @@ pub fn read_next(
 ) -> Result<Batch> {
     let mut batch = read(from)?;
     let end = batch.bounds().max;
-    while batch.is_empty() && from < batch.next() && batch.next() < end {
+    // The last read begins at `end`, because later messages may not have been indexed before it.
+    while batch.is_empty() && from < batch.next() && from < end {
         from = batch.next();
         // First, because the next batch may need its mappings.
         drop(batch);

@@ -504,7 +504,7 @@ impl Journal {
         if !self.is_usable() {
             return Ok(());
         }
-        self.engine.index_appended();
+        self.engine.index_appended()?;
         let next = next_offset(&self.engine);
         self.with(|state| {
             let moment = state.content.moment;

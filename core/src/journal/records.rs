@@ -95,7 +95,9 @@ impl Incoming {
     /// node that can get them from another one, [`INCOMPLETE`] takes their place.
     pub fn read(&mut self, engine: &Engine, mut apply: impl FnMut(Vec<Change>, u64)) -> Result<()> {
         let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Ok(()) };
-        engine.index_queue(queue, u64::MAX);
+        if let Err(error) = engine.index_queue(queue, u64::MAX) {
+            log::debug!("the latest changes of cursors and state are not readable yet: {error}");
+        }
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::new();
         let gap = || {

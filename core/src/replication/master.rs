@@ -168,7 +168,7 @@ pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -
         let has_input = received.is_ok() && master.stream.as_ref().is_some_and(Stream::has_input);
         if !has_input || log.appended().since(log.flushed()) >= FLUSH_BYTES {
             received.and(log.flush_to(log.appended()))?;
-            engine.index_appended();
+            engine.index_if_possible();
             engine.notify_appended();
             master.acknowledge(log.flushed())?;
             // Not earlier, because storing the next record may fail on every connection.

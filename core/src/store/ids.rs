@@ -144,7 +144,7 @@ impl Window {
     fn load(engine: &Engine) -> Result<Self> {
         let end = engine.log.appended();
         engine.make_visible(end)?;
-        engine.index_appended();
+        engine.index_if_possible();
         let now_ms = engine.clock.now_ms();
         let mut window = Self {
             epoch_ms: now_ms.saturating_sub(engine.clock.steady_ms()),

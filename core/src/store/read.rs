@@ -107,7 +107,7 @@ impl LocalStore {
 
     pub(crate) fn bounds(&self, topic: &str, queue: u32) -> Result<Option<Bounds>> {
         let Some(queue) = self.engine.queues.find(topic, queue) else { return Ok(None) };
-        self.engine.index_queue(queue, u64::MAX);
+        self.engine.index_queue(queue, u64::MAX)?;
         Ok(queue.had_messages().then(|| queue.bounds()))
     }
 

@@ -53,7 +53,7 @@ impl LocalStore {
 
     pub(crate) fn queues(&self) -> Result<Vec<QueueReport>> {
         // Like a read, the list includes what was appended before the call.
-        self.engine.index_appended();
+        self.engine.index_if_possible();
         Ok(self.readable_queues())
     }
 

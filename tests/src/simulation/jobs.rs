@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spanlog::{Cursor, ErrorKind, Lease};
 
-use super::Guarantee::Jobs;
+use super::Guarantee::{Answers, Jobs};
 use super::guarantees::{Checked, ensure};
 use super::model::{Ack, CURSOR, JOBS, REDRIVEN};
 use super::view::LIMITS;
@@ -105,6 +105,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         participant.worker = Some(Worker { cursor, taken: Vec::new() });
     }
     let now_ms = world.clock.now_ms();
+    let flushed = world.owner().watermarks()?.flushed.get();
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
     world.update_deadlines();
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
@@ -115,6 +116,10 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         }
     }
     let delivery = outcome?;
+    let has_nothing = delivery.is_empty() && delivery.missed().is_empty();
+    if has_nothing {
+        check_no_job_is_new(world, flushed)?;
+    }
     let mut redriven = Vec::new();
     for stored in &delivery {
         let record = stored.decode_verified()?;
@@ -143,7 +148,19 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     for lease in redriven {
         worker(world, process).cursor.ack(lease)?;
     }
-    Ok(!delivery.is_empty() || !delivery.missed().is_empty())
+    Ok(!has_nothing)
+}
+
+/// Checks that a poll without a result has not overlooked a job that is before `flushed`.
+fn check_no_job_is_new(world: &mut World, flushed: u64) -> Checked {
+    let start = world.owner().watermarks()?.start.get();
+    for job in world.model.of_topic(JOBS) {
+        let Some(place) = job.place(start) else { continue };
+        let is_certain = job.allowed.len() == 1 && !job.is_abandoned && place.end <= flushed;
+        let is_new = is_certain && job.attempts == 0 && job.ack == Ack::No;
+        ensure!(Answers, !is_new, "a poll finds nothing, although {place:?} is a new job");
+    }
+    Ok(())
 }
 
 fn finish(

@@ -349,6 +349,10 @@ fn check_last_message(world: &World, process: usize) -> Checked {
     let Some(sent) = last.filter(|sent| !sent.is_abandoned) else { return Ok(()) };
     let Some(place) = sent.place(world.model.start) else { return Ok(()) };
     let (topic, queue) = world.model.queues[sent.queue];
+    if let Ok(bounds) = store.bounds(topic, queue) {
+        let has_it = bounds.is_some_and(|bounds| place.offset < bounds.max.get());
+        ensure!(Answers, has_it, "{topic}/{queue} has {bounds:?}, without {place:?}");
+    }
     let status = store.read(topic, queue, QueueOffset::new(place.offset), LIMITS)?.status();
     let is_past_end =
         matches!(status, ReadStatus::Empty | ReadStatus::AtEnd | ReadStatus::TooLarge);

@@ -12,7 +12,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::Pool;
 use spanlog::repair::Verification;
 use spanlog::report::DirectoryReport;
-use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, ReadLimits, Store};
+use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::scheduler::Delay;
@@ -321,21 +321,6 @@ fn a_segment_that_fails_over_twice_in_one_flush_is_kept() {
         let crashed = Arc::new(machine.mem.crash(&mut || false));
         check(&open(&crashed, two_directories()).unwrap(), 0..2);
     }
-}
-
-#[test]
-fn a_message_that_cannot_be_indexed_does_not_seem_absent() {
-    let machine = Machine::default();
-    let store = machine.open(two_directories());
-    append(&store, 0..3);
-    store.wait_indexed().unwrap();
-    let offset = try_append(&store, 3).unwrap().queue_offset;
-    let dead = active(&store);
-    append(&store, 4..30);
-    store.flush().unwrap();
-    machine.shut_down(&dead);
-    let error = store.read(small_store::TOPIC, 0, offset, ReadLimits::new()).unwrap_err();
-    assert!(error.path().unwrap().starts_with(dead), "{error}");
 }
 
 /// Each disk then has a copy of the segment, and only the last one gets the later messages.

@@ -55,37 +55,49 @@ impl Engine {
             self.notify_indexed();
             self.notifiers.checkpoint.keep_active();
             self.notifiers.probe.keep_active();
-            outcome
+            // The batch may have failed after the target.
+            if self.indexed() >= target { Ok(()) } else { outcome }
         })
     }
 
     /// Makes sure that readers see the messages of a queue below offset `end` that were appended
-    /// before this call. If they cannot be indexed, readers see those before them.
+    /// before this call.
+    ///
+    /// # Errors
+    /// Those of [`Engine::index_to`], if they affect one of these messages. Readers then see those
+    /// before it, and the end of the queue's bounds is not its true end.
     #[inline]
-    pub fn index_queue(&self, queue: &ConsumeQueue, end: u64) {
-        if let Err(error) = self.try_index_queue(queue, end) {
-            log::debug!("the latest messages of a queue are not readable yet: {error}");
+    pub fn index_queue(&self, queue: &ConsumeQueue, end: u64) -> Result<()> {
+        let indexed = queue.bounds().max.get();
+        if indexed >= end || indexed >= queue.next() {
+            return Ok(());
+        }
+        let wanted = end.min(queue.next());
+        match self.index_appended() {
+            Err(error) if queue.bounds().max.get() < wanted => Err(error),
+            _ => Ok(()),
         }
     }
 
-    /// Like [`Engine::index_queue`], but returns the error of indexing.
-    #[inline]
-    pub(crate) fn try_index_queue(&self, queue: &ConsumeQueue, end: u64) -> Result<()> {
-        let indexed = queue.bounds().max.get();
-        if indexed < end && indexed < queue.next() { self.index_visible() } else { Ok(()) }
+    /// Makes sure that readers see everything that was appended before this call.
+    ///
+    /// # Errors
+    /// Those of [`Engine::index_to`]. Readers then see what is before the cause.
+    pub fn index_appended(&self) -> Result<()> {
+        let end = self.log.visible().end();
+        // In a store opened read-only, the writing process indexes.
+        if self.options.read_only || self.indexed() >= end {
+            return Ok(());
+        }
+        self.index_to(end)
     }
 
-    /// Makes sure that readers see everything that was appended before this call. If something
-    /// cannot be indexed, readers see what is before it.
-    pub fn index_appended(&self) {
-        if let Err(error) = self.index_visible() {
+    /// Like [`Engine::index_appended`], for work that has to continue beside a failing disk, and
+    /// that draws no conclusion from the absence of a message.
+    pub fn index_if_possible(&self) {
+        if let Err(error) = self.index_appended() {
             log::debug!("the latest messages are not readable yet: {error}");
         }
-    }
-
-    fn index_visible(&self) -> Result<()> {
-        // In a store opened read-only, the writing process indexes.
-        if self.options.read_only { Ok(()) } else { self.index_to(self.log.visible().end()) }
     }
 
     /// Adds everything below `end` to the consume queues. Flushes it first and waits for followers
@@ -179,6 +191,7 @@ impl Engine {
         let mut position = self.indexed().max(reader.start());
         let mut records = 0;
         let mut last = None;
+        let mut outcome = Ok(());
         let pending = &self.indexer.pending;
         let queues = &self.queues;
         let keys = &self.keys;
@@ -189,7 +202,14 @@ impl Engine {
             }
             let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
                 Some(chunk) => chunk,
-                None => indexing.index_from_log(&self.log, queues, keys, position)?,
+                None => match indexing.index_from_log(&self.log, queues, keys, position) {
+                    Ok(chunk) => chunk,
+                    Err(error) => {
+                        // The records before it still become readable.
+                        outcome = Err(error);
+                        break;
+                    }
+                },
             };
             debug_assert!(chunk.end >= position, "the log is indexed in order");
             position = chunk.end;
@@ -202,7 +222,7 @@ impl Engine {
             queues.raise_min(reader.start())?;
         }
         self.indexer.publish(position, last);
-        Ok(())
+        outcome
     }
 
     /// Adds up to `batches` batches of indexed records to the key index.

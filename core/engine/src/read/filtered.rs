@@ -58,12 +58,9 @@ fn read_matching(
     max_checked: u64,
     is_wanted: impl Fn(&MessageView<'_>) -> bool,
 ) -> Result<Batch> {
-    // The last message may be the only match.
-    if let Some(queue) = engine.queues.find(queue.0, queue.1) {
-        engine.index_queue(queue, u64::MAX);
-    }
     let is_wanted = |record: &[u8]| MessageView::parse(record).ok().map(|view| is_wanted(&view));
-    read_with(engine, queue, from, limits, |batch, queue| {
+    // The last message may be the only match.
+    read_with(engine, queue, from.get()..u64::MAX, limits, |batch, queue| {
         let to = batch.bounds().max.min(batch.next() + max_checked);
         let mut step = FIRST_STEP;
         let mut entries: Vec<(QueueOffset, Option<IndexEntry>)> = Vec::new();

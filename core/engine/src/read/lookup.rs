@@ -80,10 +80,11 @@ impl Default for KeyQuery {
 
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
+    engine.index_appended()?;
     query_in(engine, topic, key, query, Position::ZERO..Position::MAX_STORED)
 }
 
-/// Like [`query`], but may omit the records that do not begin in `range`.
+/// Like [`query`], but may omit the records that do not begin in `range` or are not indexed.
 pub fn query_in(
     engine: &Engine,
     topic: &str,
@@ -94,9 +95,6 @@ pub fn query_in(
     if query.max_messages == 0 {
         let text = "max_messages is 0: it must be at least 1";
         return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
-    }
-    if engine.indexed() < range.end.min(engine.log.visible().end()) {
-        engine.index_appended();
     }
     let lacks_keys = || engine.keys.indexed() < range.end.min(engine.indexed());
     if lacks_keys() {

@@ -23,7 +23,8 @@ pub fn read_queue(
     from: QueueOffset,
     limits: ReadLimits,
 ) -> Result<Batch> {
-    read_with(engine, queue, from, limits, |batch, queue| {
+    let end = from.get().saturating_add(limits.max_messages as u64);
+    read_with(engine, queue, from.get()..end, limits, |batch, queue| {
         // Also limit the entries by the byte limit: a queue may have hundreds of millions.
         let max_entries = (limits.max_messages as u64).min(limits.max_bytes / MIN_RECORD_BYTES + 1);
         let count = max_entries.min(batch.bounds.max - from);
@@ -41,12 +42,12 @@ pub fn read_queue(
     })
 }
 
-/// Reads a queue. `fill` adds the messages, and is only called if there are any from `from` on. It
-/// returns the status of a batch that is still empty.
+/// Reads a queue at some of the `offsets`. `fill` adds the messages, and is only called if there are
+/// any. It returns the status of a batch that is still empty.
 pub(super) fn read_with(
     engine: &Engine,
     (topic, queue): (&str, u32),
-    from: QueueOffset,
+    offsets: Range<u64>,
     limits: ReadLimits,
     fill: impl FnOnce(&mut Batch, &ConsumeQueue) -> Result<ReadStatus>,
 ) -> Result<Batch> {
@@ -58,8 +59,8 @@ pub(super) fn read_with(
     let Some(queue) = queue.filter(|queue| queue.had_messages()) else {
         return Ok(Batch::empty(engine, ReadStatus::NoQueue, QueueOffset::ZERO, Bounds::default()));
     };
-    let end = from.get().saturating_add(limits.max_messages as u64);
-    let indexed = engine.try_index_queue(queue, end);
+    let from = QueueOffset::new(offsets.start);
+    let indexed = engine.index_queue(queue, offsets.end);
     // Loaded before the reader is created, so that the reader covers all records of the queue.
     let bounds = queue.bounds();
     if from >= bounds.max {

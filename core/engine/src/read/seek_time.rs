@@ -79,6 +79,7 @@ fn seek(
     let Some(queue) = engine.queues.find(topic, queue) else {
         return Ok(QueueOffset::ZERO);
     };
+    engine.index_queue(queue, u64::MAX)?;
     let bounds = queue.bounds();
     let mut seeker = Seeker {
         queues: &engine.queues,

@@ -1,0 +1,146 @@
+//! Messages that are appended and not indexed yet, above all if their disk dies in between. Nothing
+//! may take the end of the index for the end of a queue.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use spanlog::internal::read_next;
+use spanlog::jobs::Seek;
+use spanlog::read::{Boundary, KeyQuery, TagFilter};
+use spanlog::{Cursor, CursorOptions, Error, Message, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::Conditions;
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{self, NOW_MS, TOPIC};
+
+/// Two of them fill a segment.
+const BODY: [u8; 1600] = [b'x'; 1600];
+
+fn append(store: &Store, queue: u32) -> QueueOffset {
+    store.append(&Message::new(TOPIC, queue, &BODY)).unwrap().queue_offset
+}
+
+fn last_segment(store: &Store) -> PathBuf {
+    store.segments().unwrap().pop().unwrap().path
+}
+
+/// A store with three segments that are not indexed. The disk of the second one is dead. Queue 0 has
+/// two messages in each of the others, and a cursor.
+struct Stuck {
+    machine: Machine,
+    store: Store,
+    cursor: Cursor,
+    dead: PathBuf,
+}
+
+impl Stuck {
+    /// The offset of the first message after the dead disk.
+    const AT: QueueOffset = QueueOffset::new(2);
+
+    fn new() -> Self {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options());
+        let cursor = store.cursor(TOPIC, "team", CursorOptions::new().queues(vec![0])).unwrap();
+        for queue in [0, 0, 1, 1, 0, 0] {
+            append(&store, queue);
+        }
+        store.flush().unwrap();
+        let segments = store.segments().unwrap();
+        assert_eq!(segments.len(), 3);
+        let dead = segments[1].path.parent().unwrap().to_owned();
+        machine.shut_down(&dead);
+        Self { machine, store, cursor, dead }
+    }
+
+    #[track_caller]
+    fn check_error<T: std::fmt::Debug>(&self, outcome: Result<T, Error>) {
+        let error = outcome.unwrap_err();
+        assert!(error.path().unwrap().starts_with(&self.dead), "{error}");
+    }
+
+    /// Acknowledges the jobs of one poll, and returns their number.
+    fn work(&self) -> Result<usize, Error> {
+        let delivery = self.cursor.poll(ReadLimits::new(), Duration::ZERO)?;
+        for job in &delivery {
+            self.cursor.ack(job.lease())?;
+        }
+        Ok(delivery.len())
+    }
+}
+
+#[test]
+fn the_messages_before_a_dead_disk_are_readable() {
+    let stuck = Stuck::new();
+    let batch = stuck.store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    assert_eq!(batch.next(), Stuck::AT);
+}
+
+#[test]
+fn the_messages_after_a_dead_disk_are_readable() {
+    let stuck = Stuck::new();
+    stuck.machine.probe_after(&stuck.store, 60_000);
+    let outcome = stuck.store.read(TOPIC, 0, Stuck::AT, ReadLimits::new());
+    known_fault("dead-disk-stops-indexing", outcome.is_ok());
+}
+
+#[test]
+fn a_message_that_cannot_be_indexed_does_not_seem_absent() {
+    let stuck = Stuck::new();
+    let store = &stuck.store;
+    stuck.check_error(store.read(TOPIC, 0, Stuck::AT, ReadLimits::new()));
+    stuck.check_error(store.bounds(TOPIC, 0));
+    stuck.check_error(store.offset_at(TOPIC, 0, NOW_MS + 1, Boundary::Lower));
+    stuck.check_error(store.query(TOPIC, "key", &KeyQuery::new()));
+    let tags = TagFilter::parse("other").unwrap();
+    let read = |from| store.read_filtered(TOPIC, 0, from, &tags, ReadLimits::new());
+    stuck.check_error(read_next(QueueOffset::ZERO, read));
+}
+
+#[test]
+fn a_cursor_reports_the_jobs_that_cannot_be_indexed() {
+    let stuck = Stuck::new();
+    assert_eq!(stuck.work().unwrap(), 2);
+    stuck.check_error(stuck.work());
+    stuck.check_error(stuck.cursor.seek(Seek::End));
+    stuck.check_error(stuck.cursor.seek(Seek::Offset { queue: 0, offset: Stuck::AT + 1 }));
+    stuck.machine.end_faults();
+    stuck.machine.probe_after(&stuck.store, 60_000);
+    assert_eq!(stuck.work().unwrap(), 2);
+}
+
+/// Unlike a dead disk, a bad sector does not keep its segment from being deleted.
+#[test]
+fn a_cursor_holds_the_jobs_that_cannot_be_indexed() {
+    let machine = Machine::default();
+    let store = machine.open(small_store::options().retention(Duration::from_secs(1)));
+    let _cursor = store.cursor(TOPIC, "team", CursorOptions::new()).unwrap();
+    append(&store, 0);
+    let bad_sector = Some((last_segment(&store), 0));
+    for _ in 0..5 {
+        append(&store, 0);
+    }
+    store.flush().unwrap();
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    machine.clock.advance(60_000);
+    let plan = store.plan_clean(true).unwrap();
+    assert!(plan.decisions[0].text.contains("cursor team"), "{plan:?}");
+}
+
+#[test]
+fn a_search_by_time_includes_the_latest_message() {
+    let store = Machine::default().open(small_store::options());
+    let offset = append(&store, 0);
+    assert_eq!(store.offset_at(TOPIC, 0, NOW_MS + 1, Boundary::Lower).unwrap(), offset + 1);
+}
+
+#[test]
+fn a_read_continues_from_deleted_messages_to_the_latest_one() {
+    let store = Machine::default().open(small_store::options());
+    for queue in [0, 0, 1] {
+        append(&store, queue);
+    }
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    append(&store, 0);
+    let read = |from| store.read(TOPIC, 0, from, ReadLimits::new().max_messages(1));
+    assert_eq!(read_next(QueueOffset::ZERO, read).unwrap().len(), 1);
+}

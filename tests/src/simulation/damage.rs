@@ -2,6 +2,8 @@
 //!
 //! The operator only follows the errors and the documentation, and then expects the store to open.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -179,6 +181,7 @@ pub fn use_older_copy(world: &mut World) -> Checked {
             let path = world.root.join(DERIVED[world.rng.usize(..DERIVED.len())]);
             world.note(format!("older copy of {}", path.display()));
             world.copy_back(&snapshot, &path)?;
+            return repair_and_open(world, &world.options.clone());
         }
         _ => {
             world.note("older copies of the segments");
@@ -189,13 +192,25 @@ pub fn use_older_copy(world: &mut World) -> Checked {
         }
     }
     let options = world.options.clone();
-    let has_stale_file = !duplicate_names(world).is_empty();
+    let duplicates = duplicate_names(world);
     match repair_and_open(world, &options) {
         // The file `marks` is from another time than the segments.
-        Err(Stop::Violated(Liveness, _)) if has_stale_file => {
+        Err(Stop::Violated(Liveness, _)) if is_any_damaged(world, &duplicates)? => {
             Err(Stop::KnownFault("stale-segment-stops-an-opening"))
         }
         outcome => outcome,
+    }
+}
+
+/// Returns true if a verification objects to a segment with one of the `names`.
+fn is_any_damaged(world: &World, names: &BTreeSet<OsString>) -> Checked<bool> {
+    let is_named = |path: &Path| names.iter().any(|name| path.ends_with(name));
+    match verify(&world.healthy_disk(), &world.clock, &world.root, None) {
+        Ok(verification) => {
+            Ok(verification.findings().iter().any(|found| found.is_damage && is_named(&found.path)))
+        }
+        Err(Stop::Failed(error)) => Ok(error.path().is_some_and(is_named)),
+        Err(violation) => Err(violation),
     }
 }
 

@@ -13,6 +13,9 @@ use crate::fault_disk::{self, Conditions, Failure, SECTOR_BYTES};
 use crate::scheduler::Delay;
 use crate::small_store::files;
 
+/// The time of a clock that has restarted in 1970.
+const RESTART_MS: i64 = 60_000;
+
 listed! {
     /// A fault. Those from `FailingCall` to `ClockYearsAhead` last for several steps.
     Fault {
@@ -217,9 +220,12 @@ fn step_clock(world: &mut World, fault: Fault) {
         world.ahead_ms = Some(step_ms);
     } else if fault == Fault::ClockStep {
         world.drift_ms += step_ms.abs();
+    } else if fault == Fault::Clock1970 && world.clock.now_ms() < true_ms / 2 {
+        // It is in 1970 already, so this is an ordinary step back.
+        world.drift_ms += (world.clock.now_ms() - RESTART_MS).abs();
     }
     world.set_skew(match fault {
-        Fault::Clock1970 => 60_000 - true_ms,
+        Fault::Clock1970 => RESTART_MS - true_ms,
         Fault::ClockYearsAhead => 20 * 365 * 24 * HOUR_MS,
         _ => step_ms,
     });

@@ -32,6 +32,8 @@ pub struct Backup {
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
+    /// The start of the log of the store before the last update, if that stopped early.
+    interrupted_start: Option<u64>,
     /// The end of the log of the store when the last update ended.
     pub source_end: u64,
 }
@@ -182,7 +184,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false, source_end: 0 }
+        Self { disk, next: Vec::new(), is_complete: false, interrupted_start: None, source_end: 0 }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
@@ -242,13 +244,16 @@ pub fn back_up(world: &mut World) -> Checked {
 
 /// Copies the store in a process that reads it. `other` runs in between.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
-    let is_resumed = world.backup.as_ref().is_some_and(|backup| !backup.is_complete);
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let start = world.model.start;
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
+    let interrupted_start = backup.interrupted_start;
+    let has_succeeded = matches!(copied, Ok(Ok(())));
+    backup.interrupted_start = if has_succeeded { None } else { interrupted_start.or(Some(start)) };
+    let is_overtaken = interrupted_start.is_some_and(|earlier| earlier < world.model.start);
     backup.is_complete = false;
     backup.source_end = world.model.end;
     world.backup = Some(backup);
@@ -260,7 +265,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("backup-fails-beside-retention"));
         }
-        Err(error) if error.kind() == ErrorKind::Invalid && is_resumed && world.model.is_copy => {
+        Err(error) if error.kind() == ErrorKind::Invalid && is_overtaken && world.model.is_copy => {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("interrupted-backup-seems-foreign"));
         }

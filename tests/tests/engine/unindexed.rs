@@ -24,8 +24,8 @@ fn last_segment(store: &Store) -> PathBuf {
     store.segments().unwrap().pop().unwrap().path
 }
 
-/// A store with three segments that are not indexed. The disk of the second one is dead. Queue 0 has
-/// two messages in each of the others, and a cursor.
+/// A store with three segments that are not indexed. The disk of the second one is dead. Queue 0
+/// has two messages in each of the others, and a cursor.
 struct Stuck {
     machine: Machine,
     store: Store,

@@ -42,8 +42,8 @@ pub fn read_queue(
     })
 }
 
-/// Reads a queue at some of the `offsets`. `fill` adds the messages, and is only called if there are
-/// any. It returns the status of a batch that is still empty.
+/// Reads a queue at some of the `offsets`. `fill` adds the messages, and is only called if there
+/// are any. It returns the status of a batch that is still empty.
 pub(super) fn read_with(
     engine: &Engine,
     (topic, queue): (&str, u32),

@@ -385,16 +385,6 @@ export interface QueueOptions {
    */
   thresholds?: Thresholds | string;
   /**
-   * Whether several processes may have the queue open for writing. One of them serves the others,
-   * and another one takes over when it ends. Default: as saved, or `false`.
-   */
-  shared?: boolean;
-  /**
-   * Time after which a call fails with the error `unresponsive` if the owner of a shared queue has
-   * not answered. Default: `20s`; range: `100ms` to `1d`.
-   */
-  ownerTimeout?: Duration;
-  /**
    * Whether to only look at the records that the queue has when it is opened. This takes no lock
    * and changes no file: new readers are not saved, and pushes and acknowledgements fail. Default:
    * `false`.

@@ -131,8 +131,6 @@
  *   on_full=refuse (refuse, drop-oldest, block=DURATION)
  *   durability=async (none, async, async=DURATION,NUMBER, group, each)
  *   thresholds=clean:75%,force:85%,refuse:90%
- *   shared=false
- *   owner_timeout=20s (100ms to 1d)
  *   read_only=false
  *   create=true
  *   background=true
@@ -149,10 +147,10 @@
  * THREADS. Any thread can call any function with any handle at any time. Closing or freeing a
  * handle waits for running calls that use it, except for watches.
  *
- * FORK. With the option shared, a child process can use the stores, queues, cursors, watches and
- * readers that it has inherited: it becomes another client, and gets its own descriptors. Without
- * that option they return SPANLOG_STATUS_CLOSED, as verifications always do. Closing or freeing a
- * handle in the child does not affect the parent. The bodies of inherited records are valid only
+ * FORK. With the option shared, a child process can use the stores, cursors and watches that it has
+ * inherited: it becomes another client, and gets its own descriptors. Without that option they
+ * return SPANLOG_STATUS_CLOSED, as queues, readers and verifications always do. Closing or freeing
+ * a handle in the child does not affect the parent. The bodies of inherited records are valid only
  * as long as the parent keeps the records.
  *
  * PROCESS. The library installs no signal handlers, and starts threads only for open stores and

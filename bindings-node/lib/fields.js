@@ -38,7 +38,7 @@ const QUEUE = [
   'directories',
   // Generated from QueueOptions::LIST (fields):
   'placement', 'segmentSize', 'capacity', 'maxRecord', 'maxMaps', 'onFull', 'durability',
-  'thresholds', 'shared', 'ownerTimeout', 'readOnly', 'create', 'background',
+  'thresholds', 'readOnly', 'create', 'background',
   // End of the generated lines.
 ].join(' ');
 const NESTED = { directories: DIRECTORY, thresholds: THRESHOLDS };

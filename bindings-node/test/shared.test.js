@@ -1,10 +1,10 @@
 'use strict';
-// Stores and queues that several processes share.
+// Stores that several processes share.
 
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const { test } = require('node:test');
-const { open, openQueue } = require('spanlog');
+const { open } = require('spanlog');
 const { start } = require('./child');
 const { folder } = require('./folder');
 
@@ -28,17 +28,4 @@ test('a waiting worker gets the job of an owner that was killed', async () => {
   const job = await waiting;
   assert.deepEqual([job.text(), job.attempt], ['wash', 2]);
   await store.close();
-});
-
-test('a waiting reader gets the record of a client that was killed', async () => {
-  const root = folder();
-  const queue = openQueue(root, { shared: true });
-  queue.push('wash');
-  const client = await started(`
-    const queue = spanlog.openQueue(root, { shared: true });
-    const kept = [queue, await queue.reader()[Symbol.asyncIterator]().next()]`, root);
-  const waiting = queue.reader()[Symbol.asyncIterator]().next();
-  client.kill('SIGKILL');
-  assert.equal((await waiting).value.text(), 'wash');
-  await queue.close();
 });

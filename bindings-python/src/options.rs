@@ -116,6 +116,10 @@ pub fn set_options(
     for (name, value) in keywords.into_iter().flatten() {
         let name: PyBackedStr = name.extract()?;
         let Some(option) = list.iter().find(|option| option.name == &*name) else {
+            if name == "shared" {
+                // The error of the core says what can be shared.
+                set(&name, "true").map_err(into_exception)?;
+            }
             let text = format!("{function}() got an unexpected keyword argument {:?}", &*name);
             return Err(PyTypeError::new_err(text));
         };

@@ -56,10 +56,6 @@ use crate::reports;
 ///         above `refuse`, pushes that need a new file fail. The default ones apply only without a
 ///         `capacity`: with one, a disk counts only when it is nearly out of space. Default: as
 ///         saved, or "clean:75%,force:85%,refuse:90%".
-///     shared: Whether several processes may have the queue open for writing. One of them serves
-///         the others, and another one takes over when it ends. Default: as saved, or False.
-///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
-///         shared queue has not answered. In seconds. Default: 20; range: 0.1 to 86400.
 ///     read_only: Whether to only look at the records that the queue has when it is opened. This
 ///         takes no lock and changes no file: new readers are not saved, and pushes and
 ///         acknowledgements fail. Default: False.
@@ -88,8 +84,7 @@ impl Queue {
         // Generated from QueueOptions::LIST (signature):
         text_signature = "(root, *, directories=None, placement=None, segment_size=None, \
             capacity=None, max_record=None, max_maps=None, on_full=None, durability=None, \
-            thresholds=None, shared=None, owner_timeout=None, read_only=None, create=None, \
-            background=None)"
+            thresholds=None, read_only=None, create=None, background=None)"
         // End of the generated lines.
     )]
     fn new(
@@ -103,9 +98,8 @@ impl Queue {
         set_options("Queue", QueueOptions::LIST, options, |name, value| given.set(name, value))?;
         given.directories = parse_directories(directories)?;
         let queue = call(py, || spanlog::Queue::open(root, given))?;
-        let is_shared = queue.options().shared;
         crate::logging::wait_for_delivery(py);
-        Ok(Self(Arc::new(Handle::new("queue", queue, is_shared))))
+        Ok(Self(Arc::new(Handle::new("queue", queue, false))))
     }
 
     /// Pushes one record.

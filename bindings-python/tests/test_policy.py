@@ -39,18 +39,19 @@ def test_cursor_keeps_its_options(tmp_path: Path) -> None:
         assert not store.cursors()[0].ordered
 
 
-@pytest.mark.parametrize("kind", [spanlog.Store, spanlog.Queue])
-def test_configure_accepts_the_options_in_force(
-    tmp_path: Path, kind: type[spanlog.Store | spanlog.Queue]
-) -> None:
-    with kind(tmp_path, segment_size="64KiB", shared=True) as owner:
-        with kind(tmp_path, shared=True, owner_timeout=77) as client:
-            for handle, capacity in ((owner, "1GiB"), (client, "2GiB")):
-                assert handle.configure(**handle.options()) == []
-                changes = handle.configure(**handle.options() | {"capacity": capacity})
-                assert [change.name for change in changes] == ["capacity"]
-                with pytest.raises(spanlog.InvalidError, match="fixed at creation"):
-                    handle.configure(segment_size="128KiB")
+def test_configure_accepts_the_options_in_force(tmp_path: Path) -> None:
+    with (
+        spanlog.Store(tmp_path / "store", segment_size="64KiB", shared=True) as owner,
+        spanlog.Store(tmp_path / "store", shared=True, owner_timeout=77) as client,
+        spanlog.Queue(tmp_path / "queue", segment_size="64KiB") as queue,
+    ):
+        handles: list[spanlog.Store | spanlog.Queue] = [owner, client, queue]
+        for number, handle in enumerate(handles, 1):
+            assert handle.configure(**handle.options()) == []
+            changes = handle.configure(**handle.options() | {"capacity": f"{number}GiB"})
+            assert [change.name for change in changes] == ["capacity"]
+            with pytest.raises(spanlog.InvalidError, match="fixed at creation"):
+                handle.configure(segment_size="128KiB")
 
 
 def test_options_in_force_do_not_cancel_a_pending_change(tmp_path: Path) -> None:

@@ -65,7 +65,7 @@ Exit codes:
   14  closed        the store was closed
   15  not_leader    the store is not the leader; nothing was written
   16  unreplicated  too few followers have acknowledged the message in time
-  17  unresponsive  the owner of a shared store or queue has not answered in time
+  17  unresponsive  the owner of a shared store has not answered in time
  130  interrupted by SIGINT or SIGTERM; the store was closed cleanly
 
 Errors are written to standard error, as text or with --json as one object:

@@ -118,8 +118,8 @@ impl Cause {
                  and run `spanlog config --shared`, or give it the option shared",
             ),
             (ErrorKind::Locked, true) => Some(
-                "commands work beside a program that shares the queue: stop the program once and \
-                 run `spanlog queue config --shared`, or give it the option shared",
+                "only `spanlog queue stat`, `verify` and `peek` without --wait work while a \
+                 program has the queue open",
             ),
             (ErrorKind::Corrupt, true) => {
                 Some("`spanlog queue pop --skip-damaged` continues past corrupt records")

@@ -14,5 +14,5 @@ pub use spanlog_engine::{record, retention};
 pub use crate::handle::{PerProcess, read_next};
 pub use crate::journal::write_file as write_journal;
 pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
-pub use crate::sharing::{is_interrupted, wait_in_slices};
 pub use crate::spelling::respell_options;
+pub use crate::timer::{is_interrupted, wait_in_slices};

@@ -245,20 +245,15 @@ pub(crate) fn saved_options<T: Table>(disk: &dyn Disk, root: &Path) -> Result<Op
 }
 
 /// Sets the option `shared` to its saved value unless it is given. Opening reports any error.
-pub(crate) fn share_as_saved<T: Table>(
-    disk: &dyn Disk,
-    root: &Path,
-    options: &mut T,
-) -> Result<()> {
-    let is_shared = |options: &T| options.text("shared").as_deref() == Some("true");
+pub(crate) fn share_as_saved(disk: &dyn Disk, root: &Path, options: &mut Options) {
     if options.marks().of("shared").is_none()
-        && !is_shared(options)
-        && saved_options(disk, root).is_ok_and(|saved| saved.as_ref().is_some_and(is_shared))
+        && !options.shared
+        && let Ok(Some(saved)) = saved_options::<Options>(disk, root)
+        && saved.shared
     {
-        options.put("shared", "true")?;
+        options.shared = true;
         options.marks_mut().mark("shared", false);
     }
-    Ok(())
 }
 
 /// Returns `options` with the values that are saved at `root` now, given or not. A process that
@@ -269,7 +264,7 @@ pub(crate) fn with_saved<T: Table>(disk: &dyn Disk, root: &Path, options: &T) ->
     changed.unwrap_or_else(|| options.clone())
 }
 
-/// Checks that a shared store or queue may start threads.
+/// Checks that a shared store may start threads.
 pub(crate) fn check_shared(shared: bool, background: bool) -> Result<()> {
     let text = "option background is false: it must be true if the option shared is set";
     if shared && !background { Err(Error::new(ErrorKind::Invalid, text)) } else { Ok(()) }

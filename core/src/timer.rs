@@ -37,7 +37,7 @@ thread_local! {
 /// Runs `calls` so that the host can interrupt their waits for other processes and for space, for
 /// example after a signal.
 ///
-/// While a call in this thread waits for the owner of a shared store or queue, it calls
+/// While a call in this thread waits for the owner of a shared store, it calls
 /// `is_interrupted` about ten times per second. If that returns true, the call fails with
 /// [`ErrorKind::Unresponsive`]. A push that blocks in a full queue fails with [`ErrorKind::Full`].
 pub fn interruptible<T>(is_interrupted: fn() -> bool, calls: impl FnOnce() -> T) -> T {

@@ -49,8 +49,8 @@ Calls that take the next record or message wait until there is one, unless they 
 Closing a store, queue or cursor ends the loops over it.
 
 Objects may be used from any thread. Calls that wait or process many messages release the global
-interpreter lock. After a fork, the child can use a store or queue that was open only if it is
-shared.
+interpreter lock. After a fork, the child can use a store that was open only if it is shared, and
+no record queue.
 
 Arguments of the wrong type raise TypeError; numbers that are out of range raise ValueError or
 OverflowError.

@@ -586,8 +586,6 @@ class Queue:
         on_full: str | None = None,
         durability: str | None = None,
         thresholds: Thresholds | str | None = None,
-        shared: bool | None = None,
-        owner_timeout: _Duration | str | None = None,
         read_only: bool | None = None,
         create: bool | None = None,
         background: bool | None = None,

@@ -141,7 +141,7 @@ class ClosedError(SpanlogError, ValueError):
 class ForkedError(ClosedError):
     """The store or queue was opened before this process was forked; only the parent can use it.
 
-    Open it with `shared=True`, or after the fork.
+    Open it after the fork, or use a store with `shared=True`.
     """
 
 

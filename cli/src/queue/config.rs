@@ -13,13 +13,11 @@ use crate::output::Output;
 use crate::queue::opening::QueueArgs;
 
 const INIT_HELP: &str = "\
-The options are saved with the queue, and `spanlog queue config` changes them. The queue is shared
-unless you give --shared=false, so that all commands work while a program has it open.";
+The options are saved with the queue, and `spanlog queue config` changes them.";
 
 const CONFIG_HELP: &str = "\
-Options that are not given stay as they are. If a program shares the queue, the change takes effect
-there at once. In JSON the output is one object: root, options, changes (each with name, old, new,
-needs_reopen).";
+Options that are not given stay as they are. A change fails while a program has the queue open. In
+JSON the output is one object: root, options, changes (each with name, old, new, needs_reopen).";
 
 /// The arguments of `spanlog queue init`.
 #[derive(Args, Debug)]
@@ -44,9 +42,8 @@ pub fn init(args: &InitArgs, output: &mut Output) -> Outcome<()> {
         return Err(exists("queue", "spanlog queue config", root));
     }
     let options = flags.options()?;
-    let is_shared = options.shared || !flags.given.has("shared");
     directory::grant(root, &options.directories)?;
-    let queue = Queue::open(root, options.shared(is_shared))?;
+    let queue = Queue::open(root, options)?;
     queue.close()?;
     show(&queue, &[], output)
 }
@@ -63,14 +60,12 @@ pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
     if flags.given.only(true).is_empty() && changes.directories.is_empty() {
         return show(&read_only()?, &[], output);
     }
-    let is_shared = args.queue.saved().shared;
-    let queue = Queue::open(root, options.clone().background(is_shared))?;
+    let queue = Queue::open(root, options.clone().background(false))?;
     let new_paths = NewPaths::find(root, &changes.directories);
     directory::grant(root, &changes.directories)?;
-    let mut made = queue.configure(&changes)?;
+    let made = queue.configure(&changes)?;
     new_paths.warn("queue", "spanlog queue init");
     queue.close()?;
-    made.iter_mut().for_each(|change| change.needs_reopen &= is_shared);
     if output.is_json() || made.is_empty() {
         return show(&read_only()?, &made, output);
     }

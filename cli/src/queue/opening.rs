@@ -61,11 +61,10 @@ impl<F: Flags> QueueArgs<F> {
         Ok(Queue::open(&self.root, self.options.options()?.read_only(true))?)
     }
 
-    /// Opens an existing queue. Unless it is shared, background threads are disabled: they would
-    /// preallocate segments that are not needed.
+    /// Opens an existing queue without background threads: they would preallocate segments that are
+    /// not needed.
     pub fn open_existing(&self) -> Outcome<Queue> {
-        let mut options = self.options.options()?.create(false);
-        options.background = options.shared || self.saved().shared;
+        let options = self.options.options()?.create(false).background(false);
         Ok(Queue::open(&self.root, options)?)
     }
 

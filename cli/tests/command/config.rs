@@ -191,13 +191,16 @@ fn cursor_is_configured_while_a_program_uses_it() {
 }
 
 #[test]
-fn queue_is_configured_while_a_program_uses_it() {
+fn queue_is_configured_between_two_runs_of_a_program() {
     let cli = Cli::new();
     cli.run("queue init --segment-size 4KiB --capacity 16KiB").text();
-    let program = Queue::open(cli.path("store"), QueueOptions::new()).unwrap();
+    let start = || Queue::open(cli.path("store"), QueueOptions::new()).unwrap();
+    let program = start();
     while program.push(&[0; 1000]).is_ok() {}
+    assert_eq!(cli.run("queue config --capacity 32KiB --json").error(9)["code"], "locked");
+    program.close().unwrap();
     cli.run("queue config --capacity 32KiB").text();
-    program.push(&[0; 1000]).unwrap();
+    start().push(&[0; 1000]).unwrap();
     assert_eq!(cli.run("queue config --json").object()["options"]["capacity"], "32KiB");
 }
 

@@ -145,16 +145,11 @@ fn looking_changes_nothing() {
 /// Regression test: `peek` created a reader that never acknowledged, so the queue filled up for
 /// good.
 #[test]
-fn looking_at_a_shared_queue_leaves_no_reader() {
+fn looking_at_an_open_queue_leaves_no_reader() {
     let cli = Cli::new();
-    let options = QueueOptions::new().segment_size(4096).shared(true);
-    let [owner, client] =
-        [(); 2].map(|()| Queue::open(cli.path("store"), options.clone()).unwrap());
+    let owner = Queue::open(cli.path("store"), QueueOptions::new().segment_size(4096)).unwrap();
     owner.push(b"tea").unwrap();
-    assert_eq!(cli.run("queue peek --shared").text(), "tea\n");
-    assert_eq!(cli.run("queue peek --wait 1ms --shared").code, 3);
-    for queue in [&owner, &client] {
-        assert_eq!(&*queue.peek().unwrap().unwrap().body, b"tea");
-    }
+    assert_eq!(cli.run("queue peek").text(), "tea\n");
+    assert_eq!(&*owner.peek().unwrap().unwrap().body, b"tea");
     assert_eq!(owner.stat().unwrap().readers, []);
 }

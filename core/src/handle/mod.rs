@@ -1,5 +1,5 @@
 //! The public handles. Each one reaches the implementation for its process, and passes its calls to
-//! the local one, or to the owner of a shared store or queue.
+//! the local one, or to the owner of a shared store.
 //!
 //! `operations.rs` defines the other methods of `Store`.
 

@@ -103,7 +103,7 @@ impl Observer {
         if options.shared && !self.has_read_files {
             let arguments = encode(arguments)?;
             let request = Request::Operation(name, Bytes(&arguments));
-            if let Some(report) = ask_owner(&self.root, "store", options.owner_timeout, &request)? {
+            if let Some(report) = ask_owner(&self.root, options.owner_timeout, &request)? {
                 return Ok(report);
             }
         }

@@ -56,7 +56,7 @@ impl<T> PerProcess<T> {
         }
         let Some(reopen) = &self.reopen else {
             let text = "the handle was opened before a fork and belongs to the parent process: \
-                        set the option shared, or open it after the fork";
+                        open it after the fork, or use a store with the option shared";
             return Err(Error::new(ErrorKind::Closed, text));
         };
         if self.is_closed.load(Ordering::Acquire) {

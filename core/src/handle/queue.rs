@@ -1,7 +1,7 @@
 //! [`Queue`], the handle of a record queue.
 
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,18 +14,10 @@ use spanlog_engine::layout::with_remedy;
 use spanlog_engine::options::{Origin, Table};
 
 use crate::finding::VerificationReport;
-use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::handle::reader::QueueReader;
-use crate::options::{check_shared, share_as_saved, with_saved};
-use crate::queue::{
-    LocalQueue, QueueBatch, QueueOptions, QueueRecord, QueueRecovery, QueueStat, find_root,
-    has_threads,
-};
-use crate::sharing::{
-    QueueRequest, RemoteQueue, SentOptions, ask_owner, is_interruptible, push_briefly, repeat_push,
-    with_long_call,
-};
+use crate::options::with_saved;
+use crate::queue::{LocalQueue, QueueBatch, QueueOptions, QueueRecord, QueueRecovery, QueueStat};
 
 #[cfg(doc)]
 use {
@@ -43,9 +35,10 @@ const DEFAULT_READER: &str = "default";
 /// are kept. [`Queue::pop`], [`Queue::ack_up_to`] and the like use the reader `default`;
 /// [`Queue::reader`] returns others.
 ///
-/// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open, unless
-/// it is [shared](QueueOptions::shared). Dropping the last clone closes the queue, but only
-/// [`Queue::close`] returns errors. Sharing and `fork` work as for a [`Store`](crate::Store).
+/// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open for
+/// writing, and the calls of a forked child fail with [`ErrorKind::Closed`]. Several processes can
+/// use a [shared](crate::Options::shared) store instead. Dropping the last clone closes the queue,
+/// but only [`Queue::close`] returns errors.
 ///
 /// ```
 /// use std::time::Duration;
@@ -65,17 +58,10 @@ const DEFAULT_READER: &str = "default";
 /// ```
 #[derive(Clone, Debug)]
 pub struct Queue {
-    inner: Arc<PerProcess<QueueBackend>>,
-    disk: Arc<dyn Disk>,
-    root: PathBuf,
+    inner: Arc<PerProcess<LocalQueue>>,
     /// The options with which the queue was opened.
     options: QueueOptions,
-    recovery: QueueRecovery,
-    /// Set if the handle is read-only and shared. It then asks the owner for statistics.
-    owner_timeout: Option<Duration>,
 }
-
-type QueueBackend = Backend<LocalQueue, RemoteQueue>;
 
 impl Queue {
     /// Opens the queue at `root`. Creates it if it does not exist, unless [`QueueOptions::create`]
@@ -114,64 +100,25 @@ impl Queue {
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,
         root: impl AsRef<Path>,
-        mut options: QueueOptions,
-    ) -> Result<Self> {
-        let root = root.as_ref();
-        if options.background || options.read_only {
-            share_as_saved(disk.as_ref(), root, &mut options)?;
-        }
-        check_shared(options.shared && !options.read_only, options.background)?;
-        if options.shared && !options.read_only {
-            return Self::open_shared(disk, clock, root, options).map_err(with_remedy);
-        }
-        let owner_timeout = options.shared.then_some(options.owner_timeout);
-        let local = LocalQueue::open(Arc::clone(&disk), clock, root, options.clone());
-        let local = local.map_err(with_remedy)?;
-        Ok(Self {
-            options: QueueOptions { segment_size: local.queue.options.segment_size, ..options },
-            disk,
-            root: local.queue.root.clone(),
-            recovery: local.recovery.clone(),
-            inner: Arc::new(PerProcess::new(Local(local))),
-            owner_timeout,
-        })
-    }
-
-    fn open_shared(
-        disk: Arc<dyn Disk>,
-        clock: Arc<Clock>,
-        root: &Path,
         options: QueueOptions,
     ) -> Result<Self> {
-        let root = find_root(disk.as_ref(), root, &options)?;
-        let remote = RemoteQueue::open(&disk, &clock, &root, &options, false)?;
-        let recovery = remote.call(QueueRequest::Recovery)?;
-        let stat: QueueStat = remote.call(QueueRequest::Stat)?;
-        let options = QueueOptions { segment_size: stat.segment_size, ..options };
-        let reopen = {
-            let disk = Arc::clone(&disk);
-            let root = root.clone();
-            let options = options.clone();
-            move || RemoteQueue::open(&disk, &clock, &root, &options, true).map(Remote)
-        };
-        let inner = Arc::new(PerProcess::shared(Remote(remote), reopen));
-        Ok(Self { inner, disk, root, options, recovery, owner_timeout: None })
+        let opened = LocalQueue::open(disk, clock, root.as_ref(), options.clone());
+        let local = opened.map_err(with_remedy)?;
+        let options = QueueOptions { segment_size: local.queue.options.segment_size, ..options };
+        Ok(Self { inner: Arc::new(PerProcess::new(local)), options })
     }
 
     /// Returns the options in force: the saved ones as they are now, and those of this opening.
     #[must_use]
     pub fn options(&self) -> QueueOptions {
         let options = match self.inner.existing() {
-            Some(Local(local)) if !self.options.read_only => local.queue.live.options(),
-            _ => {
-                let saved = with_saved(self.disk.as_ref(), &self.root, &self.options);
-                QueueOptions { shared: self.options.shared, ..saved }
-            }
+            Some(local) if !self.options.read_only => local.queue.live.options(),
+            _ => with_saved(self.inner.first().queue.disk.as_ref(), self.root(), &self.options),
         };
         options.marked_in_force()
     }
 
-    /// Changes saved options, durably and for all processes, and returns the changes. Those that
+    /// Changes saved options, durably, and returns the changes. Those that
     /// are not given stay as they are. Given directories get their roles and thresholds, and new
     /// ones are added.
     ///
@@ -183,36 +130,9 @@ impl Queue {
     ///   shows what is in force.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
-        let backend = self.backend()?;
-        let changes = &changes.changes_from(&self.options())?;
-        match backend {
-            Local(local) => local.queue.configure(changes, Origin::Configuration),
-            Remote(remote) => {
-                remote.call(QueueRequest::Configure(Box::new(SentOptions::new(changes, |_| true)?)))
-            }
-        }
-    }
-
-    /// Returns the implementation for this process. That of a shared queue is local once this
-    /// handle is the owner.
-    #[inline]
-    fn backend(&self) -> Result<Backend<&LocalQueue, &RemoteQueue>> {
-        Ok(match self.inner.get()? {
-            Local(local) => Local(local),
-            Remote(remote) => remote.client.owned().map_or(Remote(remote), Local),
-        })
-    }
-
-    #[inline]
-    fn push_slices(&self, bodies: &[&[u8]]) -> Result<Position> {
-        let queue = match self.backend()? {
-            Local(local) => &local.queue,
-            Remote(remote) => return remote.push(bodies),
-        };
-        if queue.live.blocks() && is_interruptible() {
-            return repeat_push(|waited| push_briefly(queue, bodies, waited));
-        }
-        queue.push(bodies, Duration::MAX)
+        let local = self.inner.get()?;
+        let changes = changes.changes_from(&self.options())?;
+        local.queue.configure(&changes, Origin::Configuration)
     }
 
     /// Pushes one record and returns the position of its end, in bytes.
@@ -245,7 +165,7 @@ impl Queue {
     /// ```
     #[inline]
     pub fn push(&self, body: &[u8]) -> Result<Position> {
-        self.push_slices(&[body])
+        self.inner.get()?.push(&[body])
     }
 
     /// Pushes several records atomically and returns the position of the end of the last one. After
@@ -264,7 +184,7 @@ impl Queue {
     /// ```
     pub fn push_many<P: AsRef<[u8]>>(&self, bodies: &[P]) -> Result<Position> {
         let bodies: Vec<&[u8]> = bodies.iter().map(AsRef::as_ref).collect();
-        self.push_slices(&bodies)
+        self.inner.get()?.push(&bodies)
     }
 
     /// Returns a handle of the reader `name`. Creates the reader if it does not exist; it then
@@ -291,16 +211,8 @@ impl Queue {
     /// # Ok::<(), spanlog::Error>(())
     /// ```
     pub fn reader(&self, name: &str) -> Result<QueueReader> {
-        if let Local(local) = self.inner.get()? {
-            return Ok(QueueReader(PerProcess::new(Local(local.reader(name)?))));
-        }
-        // The owner of a shared queue leases records like any client.
-        let name = name.to_owned();
-        let open = move |queue: &QueueBackend| match queue {
-            Remote(remote) => remote.reader(&name).map(Remote),
-            Local(_) => unreachable!("the queue is shared in every process"),
-        };
-        self.inner.open_dependent(open).map(QueueReader)
+        let reader = self.inner.get()?.reader(name)?;
+        Ok(QueueReader(PerProcess::new(reader)))
     }
 
     /// Removes a reader, so that the queue no longer keeps records for it. Its handles fail with
@@ -312,10 +224,7 @@ impl Queue {
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the removal cannot be saved. The reader exists
     ///   again once the queue is reopened.
     pub fn remove_reader(&self, name: &str) -> Result<()> {
-        match self.backend()? {
-            Local(local) => local.remove_reader(name),
-            Remote(remote) => remote.call(QueueRequest::RemoveReader(name)),
-        }
+        self.inner.get()?.remove_reader(name)
     }
 
     /// Pops the next record of the reader `default`: see [`QueueReader::pop`].
@@ -362,10 +271,7 @@ impl Queue {
         if self.stat()?.readers.iter().any(|reader| reader.name == DEFAULT_READER) {
             return self.reader(DEFAULT_READER)?.peek();
         }
-        match self.backend()? {
-            Local(local) => local.peek_oldest(),
-            Remote(remote) => remote.call(QueueRequest::PeekOldest),
-        }
+        self.inner.get()?.peek_oldest()
     }
 
     /// Acknowledges all records up to `end` for the reader `default`: see
@@ -396,10 +302,7 @@ impl Queue {
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn flush(&self) -> Result<()> {
-        match self.backend()? {
-            Local(local) => local.flush(),
-            Remote(remote) => remote.call(QueueRequest::Flush),
-        }
+        self.inner.get()?.flush()
     }
 
     /// Waits until there is space for the pushes that failed with `Full`. Returns false if
@@ -411,10 +314,7 @@ impl Queue {
     /// # Errors
     /// `Closed` if the queue was closed, or is closed during the wait.
     pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
-        match self.backend()? {
-            Local(local) => local.wait_space(timeout),
-            Remote(remote) => remote.client.wait(timeout, QueueRequest::WaitSpace),
-        }
+        self.inner.get()?.wait_space(timeout)
     }
 
     /// Returns a descriptor for `poll` or `epoll` that is readable whenever [`Queue::wait_space`]
@@ -423,28 +323,15 @@ impl Queue {
     /// # Errors
     /// `Closed` if the queue was closed; `Io` if the operating system cannot create the descriptor.
     pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
-        match self.inner.get()? {
-            Local(local) => local.space_fd(),
-            Remote(remote) => remote.space_fd(),
-        }
+        self.inner.get()?.space_fd()
     }
 
-    /// Returns statistics of the queue and its readers. A queue opened with `read_only` and
-    /// `shared` asks the owner, if there is one.
+    /// Returns statistics of the queue and its readers.
     ///
     /// # Errors
-    /// In a shared queue, the errors of a call to the owner: see [`Store`](crate::Store).
+    /// `Closed` in a forked child.
     pub fn stat(&self) -> Result<QueueStat> {
-        let local = match self.backend()? {
-            Local(local) => local,
-            Remote(remote) => return remote.call(QueueRequest::Stat),
-        };
-        if let Some(timeout) = self.owner_timeout
-            && let Some(stat) = ask_owner(self.root(), "queue", timeout, &QueueRequest::Stat)?
-        {
-            return Ok(stat);
-        }
-        Ok(local.stat())
+        Ok(self.inner.get()?.stat())
     }
 
     /// Reads and checks all records kept. This changes nothing, but can take long. Ranges without
@@ -455,22 +342,19 @@ impl Queue {
     /// * [`ErrorKind::Closed`](crate::ErrorKind::Closed): the queue was closed.
     /// * [`ErrorKind::Io`](crate::ErrorKind::Io): a disk operation failed.
     pub fn verify(&self) -> Result<VerificationReport> {
-        match self.backend()? {
-            Local(local) => local.verify(),
-            Remote(remote) => with_long_call(Duration::MAX, || remote.call(QueueRequest::Verify)),
-        }
+        self.inner.get()?.verify()
     }
 
     /// Returns what [`Queue::open`] found and recovered.
     #[must_use]
     pub fn recovery(&self) -> &QueueRecovery {
-        &self.recovery
+        &self.inner.first().recovery
     }
 
     /// Returns the root directory of the queue.
     #[must_use]
     pub fn root(&self) -> &Path {
-        &self.root
+        &self.inner.first().queue.root
     }
 
     /// Does the work of the background threads that is due: preallocates a segment, and flushes
@@ -482,10 +366,7 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * Any error of a flush: see [`Queue::flush`].
     pub fn run(&self) -> Result<Next> {
-        match self.inner.get()? {
-            Local(local) => local.run(),
-            Remote(_) => Err(has_threads()),
-        }
+        self.inner.get()?.run()
     }
 
     /// Flushes and closes the queue.
@@ -501,8 +382,7 @@ impl Queue {
     /// opened.
     pub fn close(&self) -> Result<()> {
         match self.inner.close() {
-            Some(Local(local)) => local.close(),
-            Some(Remote(remote)) => remote.close(),
+            Some(local) => local.close(),
             None => Ok(()),
         }
     }
@@ -510,9 +390,8 @@ impl Queue {
 
 #[cfg(test)]
 impl Queue {
-    /// Returns the state of a queue that is not shared.
+    /// Returns the state of the queue.
     pub(crate) fn local(&self) -> Result<&Arc<crate::queue::RecordQueue>> {
-        let Local(local) = self.inner.get()? else { panic!("the queue is shared") };
-        Ok(&local.queue)
+        Ok(&self.inner.get()?.queue)
     }
 }

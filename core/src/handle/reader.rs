@@ -3,7 +3,6 @@
 use std::fmt;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
-use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::Position;
@@ -12,11 +11,9 @@ use spanlog_engine::error::Result;
 #[cfg(doc)]
 use spanlog_engine::error::{Error, ErrorKind};
 
-use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::messages::until_closed;
 use crate::handle::per_process::PerProcess;
 use crate::queue::{LocalReader, QueueBatch, QueueRecord, ReaderStat};
-use crate::sharing::{ReaderRequest, RemoteReader};
 
 /// A named reader of a [`Queue`](crate::Queue). It pops records in the order in which they were
 /// pushed.
@@ -28,12 +25,8 @@ use crate::sharing::{ReaderRequest, RemoteReader};
 /// handle does not remove the reader: the queue keeps its unacknowledged records until
 /// [`Queue::remove_reader`](crate::Queue::remove_reader). A handle can outlive the queue; its calls
 /// then fail with [`ErrorKind::Closed`].
-///
-/// In a [shared](crate::QueueOptions::shared) queue, each record is delivered to one of the
-/// processes that use the reader. A process acknowledges and rewinds only the records that it
-/// popped. If it ends, the others get those that it has not acknowledged.
 #[derive(Clone)]
-pub struct QueueReader(pub(super) PerProcess<Backend<LocalReader, Arc<RemoteReader>>>);
+pub struct QueueReader(pub(super) PerProcess<LocalReader>);
 
 impl fmt::Debug for QueueReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -45,10 +38,7 @@ impl QueueReader {
     /// Returns the name of the reader.
     #[must_use]
     pub fn name(&self) -> &str {
-        match self.0.first() {
-            Local(reader) => reader.name(),
-            Remote(remote) => &remote.name,
-        }
+        self.0.first().name()
     }
 
     /// Pops the next record. If there is none, waits for one until `timeout` elapses and then
@@ -152,27 +142,14 @@ impl QueueReader {
         timeout: Duration,
     ) -> Result<usize> {
         batch.clear();
-        let mut pop = || self.take_or_wait(batch, max_records, max_bytes, timeout);
-        match self.0.get()? {
-            Local(_) => pop(),
-            Remote(remote) => remote.handle.client.within(timeout, pop),
-        }
-    }
-
-    fn take_or_wait(
-        &self,
-        batch: &mut QueueBatch,
-        max_records: usize,
-        max_bytes: u64,
-        timeout: Duration,
-    ) -> Result<usize> {
+        let reader = self.0.get()?;
         let deadline = if timeout.is_zero() { None } else { Some(Deadline::after(timeout)) };
-        while self.take(batch, max_records, max_bytes, true)? == 0 {
+        while reader.take(batch, max_records, max_bytes, true)? == 0 {
             let left = deadline.map_or(Duration::ZERO, |deadline| deadline.remaining());
             if left.is_zero() || max_records == 0 {
                 break;
             }
-            self.wait(left)?;
+            reader.wait(left)?;
         }
         debug_assert!(batch.len() <= max_records, "a pop respects its limit");
         Ok(batch.len())
@@ -184,7 +161,7 @@ impl QueueReader {
     /// Same as [`QueueReader::pop`].
     pub fn peek(&self) -> Result<Option<QueueRecord>> {
         let mut batch = QueueBatch::new();
-        self.take(&mut batch, 1, u64::MAX, false)?;
+        self.0.get()?.take(&mut batch, 1, u64::MAX, false)?;
         Ok(batch.get(0))
     }
 
@@ -200,10 +177,7 @@ impl QueueReader {
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the acknowledgement cannot be saved. It is
     ///   effective until the queue is reopened.
     pub fn ack_up_to(&self, end: Position) -> Result<()> {
-        match self.0.get()? {
-            Local(reader) => reader.ack_up_to(end),
-            Remote(remote) => remote.ack_up_to(end),
-        }
+        self.0.get()?.ack_up_to(end)
     }
 
     /// Moves back to the first unacknowledged record. If records from there on were dropped, the
@@ -212,10 +186,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn rewind(&self) -> Result<()> {
-        match self.0.get()? {
-            Local(reader) => reader.rewind(),
-            Remote(remote) => remote.rewind(),
-        }
+        self.0.get()?.rewind()
     }
 
     /// Returns the reader's positions, and how much it has not popped or acknowledged.
@@ -223,10 +194,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn stat(&self) -> Result<ReaderStat> {
-        match self.0.get()? {
-            Local(reader) => reader.stat(),
-            Remote(remote) => remote.call(ReaderRequest::Stat),
-        }
+        self.0.get()?.stat()
     }
 
     /// Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
@@ -239,10 +207,7 @@ impl QueueReader {
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
     pub fn skip_damaged(&self) -> Result<Option<Range<Position>>> {
-        match self.0.get()? {
-            Local(reader) => reader.skip_damaged(),
-            Remote(remote) => remote.skip_damaged(),
-        }
+        self.0.get()?.skip_damaged()
     }
 
     /// Blocks until there is a record to pop or until `timeout` elapses. Returns true if there is
@@ -252,10 +217,7 @@ impl QueueReader {
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, even during the
     /// call.
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        match self.0.get()? {
-            Local(reader) => reader.wait(timeout),
-            Remote(remote) => remote.handle.wait(timeout, ReaderRequest::Wait),
-        }
+        self.0.get()?.wait(timeout)
     }
 
     /// Returns a file descriptor for `poll` or `epoll`. It is readable while there are
@@ -267,10 +229,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
-        match self.0.get()? {
-            Local(reader) => reader.event_fd(),
-            Remote(remote) => remote.handle.event_fd(),
-        }
+        self.0.get()?.event_fd()
     }
 
     /// Resets the descriptor of [`QueueReader::event_fd`]. It is readable again once there is a
@@ -279,24 +238,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn clear_event(&self) -> Result<()> {
-        match self.0.get()? {
-            Local(reader) => reader.rearm(),
-            Remote(remote) => remote.rearm(),
-        }
-    }
-
-    #[inline]
-    fn take(
-        &self,
-        batch: &mut QueueBatch,
-        max_records: usize,
-        max_bytes: u64,
-        advance: bool,
-    ) -> Result<usize> {
-        match self.0.get()? {
-            Local(reader) => reader.take(batch, max_records, max_bytes, advance),
-            Remote(remote) => remote.take(batch, max_records, max_bytes, advance),
-        }
+        self.0.get()?.rearm()
     }
 }
 
@@ -304,13 +246,9 @@ impl QueueReader {
 impl AsFd for QueueReader {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self.0.get() {
-            Ok(Local(reader)) => reader.as_fd(),
-            Ok(Remote(remote)) => remote.handle.as_fd(),
+            Ok(reader) => reader.as_fd(),
             // The caller gets this error from its next call.
-            Err(_) => match self.0.first() {
-                Local(reader) => reader.descriptor(),
-                Remote(remote) => remote.handle.descriptor(),
-            },
+            Err(_) => self.0.first().descriptor(),
         }
     }
 }

@@ -141,7 +141,7 @@ impl Store {
         mut options: Options,
     ) -> Result<Self> {
         if options.background || options.read_only {
-            share_as_saved(disk.as_ref(), root.as_ref(), &mut options)?;
+            share_as_saved(disk.as_ref(), root.as_ref(), &mut options);
         }
         let opened = StoreBackend::open(&disk, &clock, root.as_ref(), &options, false)?;
         if !options.shared {

@@ -112,7 +112,7 @@ impl<'a> Argument<'a> for &'a CursorOptions {
 }
 
 impl<'a> Argument<'a> for &'a Options {
-    type Sent = SentOptions<Options>;
+    type Sent = SentOptions;
 
     fn to_sent(self) -> Result<Self::Sent> {
         SentOptions::new(self, |_| true)

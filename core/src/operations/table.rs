@@ -155,7 +155,7 @@ impl Operation {
                 if self.asks_owner && options.read_only && options.shared {
                     local.engine.check_open()?;
                     let timeout = options.owner_timeout;
-                    let ask = |request| ask_owner(store.root(), "store", timeout, &request);
+                    let ask = |request| ask_owner(store.root(), timeout, &request);
                     if let Some(response) = self.send(&arguments()?, ask)? {
                         return Ok(response);
                     }

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::disk::{Map, PinnedMap, Slice};
@@ -25,13 +24,11 @@ pub struct QueueBatch {
     maps: Vec<PinnedMap>,
     /// The body of each record is a range of the mapping with this index.
     records: Vec<QueueRecord<(usize, Range<u64>)>>,
-    /// The bodies of a batch from another process, which has no mappings.
-    copies: Vec<Slice>,
     body_bytes: u64,
 }
 
 /// A popped record. Its body stays valid as long as the record exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueRecord<P = Slice> {
     /// Position of the start of the record, in bytes.
@@ -83,9 +80,6 @@ impl QueueBatch {
     #[must_use]
     pub fn get(&self, index: usize) -> Option<QueueRecord> {
         let record = self.records.get(index)?;
-        if let Some(copy) = self.copies.get(index) {
-            return Some(record.with_body(copy.clone()));
-        }
         let (map, range) = &record.body;
         let body = self.maps[*map].slice(range.clone(), Published::all());
         Some(record.with_body(body.expect("popped records can be read")))
@@ -99,17 +93,8 @@ impl QueueBatch {
     /// Removes all records and releases their segments.
     pub fn clear(&mut self) {
         self.maps.clear();
-        self.copies.clear();
         self.records.clear();
         self.body_bytes = 0;
-    }
-
-    /// Adds a record that another process has sent.
-    pub(crate) fn add_copy(&mut self, record: QueueRecord) {
-        debug_assert!(self.maps.is_empty(), "a batch has either copies or mappings");
-        self.records.push(record.with_body(Default::default()));
-        self.body_bytes += record.body.len() as u64;
-        self.copies.push(record.body);
     }
 
     /// Adds the record that was just read into `frames`.
@@ -118,7 +103,6 @@ impl QueueBatch {
     /// `Io` if the process has no memory for a copy of a body that spans several segments.
     #[inline]
     pub(super) fn add(&mut self, head: &FrameHead, frames: &ReadBuffer) -> Result<()> {
-        debug_assert!(self.copies.is_empty(), "a batch has either copies or mappings");
         let at = match frames.mapped_body() {
             Some((map, at)) => {
                 if !self.maps.last().is_some_and(|last| Arc::ptr_eq(last, map)) {
@@ -155,9 +139,6 @@ impl<'a> Iterator for QueueBatchIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let index = self.indexes.next()?;
         let record = &self.batch.records[index];
-        if let Some(copy) = self.batch.copies.get(index) {
-            return Some(record.with_body(&**copy));
-        }
         let (map, range) = &record.body;
         let body = self.batch.maps[*map].bytes(range.clone(), Published::all());
         Some(record.with_body(body.expect("popped records can be read")))
@@ -189,7 +170,7 @@ impl QueueRecord {
 
 impl<P> QueueRecord<P> {
     #[inline]
-    pub(crate) fn with_body<T>(&self, body: T) -> QueueRecord<T> {
+    fn with_body<T>(&self, body: T) -> QueueRecord<T> {
         QueueRecord { position: self.position, end: self.end, number: self.number, body }
     }
 }

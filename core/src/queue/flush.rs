@@ -196,8 +196,7 @@ impl RecordQueue {
             return Err(error);
         }
         self.meta.lock().set_synced(version);
-        // The next owner of a shared queue needs an inode for its socket.
-        if !file.overwrites_in_place() || self.options.shared {
+        if !file.overwrites_in_place() {
             self.directories.refill_reserve();
         }
         self.free_below.fetch_max(self.ring.number_of(start.position), Ordering::AcqRel);

@@ -18,10 +18,11 @@ use crate::queue::batch::QueueRecord;
 use crate::queue::frame::RecordBoundary;
 use crate::queue::local_reader::LocalReader;
 use crate::queue::open::{self, QueueRecovery};
-use crate::queue::options::QueueOptions;
+use crate::queue::options::{OnFull, QueueOptions};
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::{QueueStat, ReaderStat};
+use crate::timer::{WAIT_SLICE, is_interrupted, is_interruptible};
 
 /// A record queue with its lock and its threads. Dropping it closes the queue.
 #[derive(Debug)]
@@ -53,6 +54,33 @@ impl LocalQueue {
         };
         local.start_threads()?;
         Ok(local)
+    }
+
+    #[inline]
+    pub fn push(&self, bodies: &[&[u8]]) -> Result<Position> {
+        if self.queue.live.blocks() && is_interruptible() {
+            return self.push_interruptibly(bodies);
+        }
+        self.queue.push(bodies, Duration::MAX)
+    }
+
+    /// Waits for space in slices, between which the caller can interrupt it.
+    fn push_interruptibly(&self, bodies: &[&[u8]]) -> Result<Position> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let left = match self.queue.live.on_full() {
+                OnFull::Block(timeout) => timeout.saturating_sub(waited),
+                _ => Duration::ZERO,
+            };
+            match self.queue.push(bodies, left.min(WAIT_SLICE)) {
+                Err(error) if error.kind() == ErrorKind::Full && left > WAIT_SLICE => {}
+                outcome => return outcome,
+            }
+            if is_interrupted() {
+                return Err(Error::new(ErrorKind::Full, "interrupted while waiting for space"));
+            }
+            waited += WAIT_SLICE;
+        }
     }
 
     pub fn reader(&self, name: &str) -> Result<LocalReader> {
@@ -155,7 +183,8 @@ impl LocalQueue {
         queue.check_open()?;
         queue.check_writable()?;
         if queue.options.background {
-            return Err(has_threads());
+            let text = "cannot run the background work: the queue was opened with threads for it";
+            return Err(Error::new(ErrorKind::Invalid, text));
         }
         let next_flush = queue.maintain(queue.clock.now_ms())?;
         match queue.prepare() {
@@ -245,10 +274,4 @@ impl RecordQueue {
             .with_bytes(from - base..to - base)
             .with_range(from..to)
     }
-}
-
-/// Returns the error for a caller that runs the background work of a queue with threads.
-pub fn has_threads() -> Error {
-    let text = "cannot run the background work: the queue was opened with threads for it";
-    Error::new(ErrorKind::Invalid, text)
 }

@@ -22,8 +22,8 @@ use crate::queue::report::ReaderStat;
 /// A handle of a reader. [`QueueReader`](crate::QueueReader) documents the methods.
 #[derive(Clone, Debug)]
 pub struct LocalReader {
-    pub queue: Arc<RecordQueue>,
-    pub reader: Arc<Waiter<Reader>>,
+    queue: Arc<RecordQueue>,
+    reader: Arc<Waiter<Reader>>,
 }
 
 impl LocalReader {
@@ -160,7 +160,7 @@ impl LocalReader {
 
     /// Returns where the next existing record starts. This is past the reader's position if records
     /// were dropped and not reported yet.
-    pub fn next_kept(&self) -> Result<RecordBoundary> {
+    fn next_kept(&self) -> Result<RecordBoundary> {
         let mut meta = self.queue.meta.lock();
         let start = meta.start;
         Ok(meta.progress(&self.reader)?.next.max(start))
@@ -250,7 +250,7 @@ impl LocalReader {
 }
 
 /// Returns the error for an acknowledgement at `end` by a reader that pops at `next`.
-pub fn not_popped(end: Position, next: Position) -> Error {
+fn not_popped(end: Position, next: Position) -> Error {
     let error = Error::new(ErrorKind::Invalid, "no popped record ends at this position");
     error.with_offset(end.get()).with_limit(next.get())
 }

@@ -5,13 +5,13 @@
 //! every reader has acknowledged all records of a segment, its file is renamed and reused, or
 //! removed if it is not needed.
 //!
-//! [`RecordQueue`] is the shared state. `open`, `push`, `preallocate`, `flush`, `shrink`, `read`
-//! and `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`]
-//! are what the public handles and `sharing` call.
+//! `RecordQueue` is the shared state. `open`, `push`, `preallocate`, `flush`, `shrink`, `read`
+//! and `readers` each add one activity to it. [`LocalQueue`] and [`LocalReader`] are what the
+//! public handles call.
 //!
 //! # Lock order
 //!
-//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`, `Reader::leases`, `Reader::frames`,
+//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`, `Reader::frames`,
 //! the turn of `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then
 //! the engine's locks of directories and segments. Unlike an append to the commit log, a push may
 //! flush while it holds `tail`.
@@ -21,7 +21,6 @@ mod configure;
 mod eviction;
 mod flush;
 pub(crate) mod frame;
-mod lease;
 mod live;
 mod local;
 mod local_reader;
@@ -43,12 +42,11 @@ mod tail;
 mod tests;
 
 pub use batch::{QueueBatch, QueueBatchIter, QueueRecord};
-pub(crate) use lease::LeasingReader;
-pub(crate) use local::{LocalQueue, has_threads};
-pub(crate) use local_reader::{LocalReader, not_popped};
+pub(crate) use local::LocalQueue;
+pub(crate) use local_reader::LocalReader;
 pub use meta::{MAX_READER_NAME_BYTES, MAX_READERS, Meta};
 pub use open::QueueRecovery;
-pub(crate) use open::find_root;
 pub use options::{OnFull, QueueDurability, QueueOptions};
+#[cfg(test)]
 pub(crate) use record_queue::RecordQueue;
 pub use report::{QueueStat, ReaderStat};

@@ -69,7 +69,13 @@ pub fn open(
 ) -> Result<Opened> {
     let root = find_root(disk.as_ref(), root, &options)?;
     // Lock first: a second process must not change anything.
-    let lock = disk.lock(&root.join(LOCK))?;
+    let lock = match disk.lock(&root.join(LOCK)) {
+        Err(error) if error.kind() == ErrorKind::Locked => {
+            let text = "the queue is already open: processes can only share a store";
+            return Err(Error::new(ErrorKind::Locked, text).at(&root.join(LOCK)));
+        }
+        outcome => outcome?,
+    };
     let opened = load(RecordQueue::new(&disk, clock, root, options.clone())?, Some(lock))?;
     opened.queue.directories.warn_of_ignored(&options);
     Ok(opened)
@@ -83,7 +89,7 @@ pub fn open_read_only(
     given: QueueOptions,
 ) -> Result<Opened> {
     let disk: Arc<dyn Disk> = ReadOnlyDisk::new(disk);
-    let options = given.clone().create(false).shared(false).background(false).capacity(0);
+    let options = given.clone().create(false).background(false).capacity(0);
     let root = find_root(disk.as_ref(), root, &options)?;
     let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
     let opened = retry_reading(|| load(new()?, None))?;
@@ -125,7 +131,7 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
 }
 
 /// Checks the options and returns the canonical path of the root. Creates it if necessary.
-pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
+fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
     let not_found = || Error::new(ErrorKind::Invalid, "the queue does not exist").at(root);
     let (registry, _) = read_saved(disk, root, &mut options.clone())?;
     refuse_segment_directory(disk, root)?;
@@ -207,7 +213,6 @@ impl RecordQueue {
         mut options: QueueOptions,
     ) -> Result<Self> {
         let budget = Budget::new(options.max_maps);
-        let is_shared = options.shared;
         let (registry, policy) = read_saved(disk.as_ref(), &root, &mut options)?;
         let given = complete(&mut options, policy.as_ref())?;
         let has_capacity = given.iter().any(|(name, _)| name == "capacity");
@@ -228,7 +233,6 @@ impl RecordQueue {
             options.validate()?;
         }
         directories.begin_policy(policy, given, &options, options.engine_options())?;
-        options.shared = is_shared;
 
         let interval_ms = match options.durability {
             QueueDurability::Async { interval, .. } => millis(interval),

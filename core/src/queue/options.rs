@@ -179,12 +179,6 @@ option_table! {
     /// pushes that need a new file fail. The default ones apply only without a `capacity`: with
     /// one, a disk counts only when it is nearly out of space.
     thresholds: Thresholds = "clean:75%,force:85%,refuse:90%";
-    /// Whether several processes may have the queue open for writing. One of them serves the
-    /// others, and another one takes over when it ends.
-    shared: bool = "false" in Reopen;
-    /// Time after which a call fails with the error `unresponsive` if the owner of a shared queue
-    /// has not answered.
-    owner_timeout: Duration = "20s" from "100ms" to "1d" in Opening;
     /// Whether to only look at the records that the queue has when it is opened. This takes no lock
     /// and changes no file: new readers are not saved, and pushes and acknowledgements fail.
     read_only: bool = "false" in Opening;

@@ -1,6 +1,5 @@
-//! The state of one named reader: what its handles share, its positions and its leases.
+//! The state of one named reader: what its handles share, and its positions.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +9,6 @@ use spanlog_engine::base::waiting::Waiter;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::{Error, ErrorKind};
 
-use crate::queue::batch::QueueRecord;
 use crate::queue::frame::RecordBoundary;
 use crate::queue::read_buffer::ReadBuffer;
 
@@ -21,8 +19,6 @@ pub struct Reader {
     pub name: Box<str>,
     /// Locked during each call that reads or moves the reader.
     pub frames: Mutex<ReadBuffer>,
-    /// Locked before `frames`. Only used if the queue is shared.
-    pub leases: Mutex<Leases>,
     seen: AtomicU64,
     /// Readable while the condition is met. Created with the first handle.
     pub event: OnceLock<EventFd>,
@@ -35,7 +31,6 @@ impl Reader {
         Self {
             name: name.into(),
             frames: Mutex::default(),
-            leases: Mutex::default(),
             seen: AtomicU64::new(0),
             event: OnceLock::new(),
             is_polled: AtomicBool::new(false),
@@ -100,17 +95,6 @@ impl ReaderPositions {
     pub fn name(&self) -> &str {
         &self.reader.condition().name
     }
-}
-
-/// The records of a reader that were popped and not acknowledged, by number.
-#[derive(Debug, Default)]
-pub struct Leases {
-    /// Records in process. The body identifies the client.
-    pub held: BTreeMap<u64, QueueRecord<u64>>,
-    /// Records whose client has ended or rewound. They are delivered first.
-    pub returned: BTreeMap<u64, QueueRecord<u64>>,
-    /// Number of clients that ever opened the reader.
-    pub clients: u64,
 }
 
 /// Returns the error of all calls on a reader that was removed.

@@ -1,4 +1,4 @@
-//! The options that a client of a shared store or queue gives, on their way to the owner.
+//! The options that a client of a shared store gives, on their way to the owner.
 
 use std::path::{self, Path};
 
@@ -9,12 +9,14 @@ use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, OptionScope, Setting, Table};
 
-/// Returns the options with which a client takes over the store or queue at `root`. They change
+use crate::options::Options;
+
+/// Returns the options with which a client takes over the store at `root`. They change
 /// nothing: those that it gave took effect when it joined.
 ///
 /// # Errors
 /// `Invalid` if the store no longer exists, or any error of reading its registry.
-pub fn takeover_options<T: Table>(disk: &dyn Disk, root: &Path, options: &T) -> Result<T> {
+pub fn takeover_options(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Options> {
     if read_registry(disk, root)?.is_none() {
         return Err(Error::new(ErrorKind::Invalid, "the store was deleted").at(root));
     }
@@ -22,13 +24,13 @@ pub fn takeover_options<T: Table>(disk: &dyn Disk, root: &Path, options: &T) -> 
 }
 
 /// Options of which only the given values and the directories are sent.
-pub struct SentOptions<T>(pub T);
+pub struct SentOptions(pub Options);
 
-impl<T: Table> SentOptions<T> {
+impl SentOptions {
     /// Prepares the given options whose scope is `selected`. Paths are made absolute, because the
     /// owner has another working directory.
-    pub fn new(options: &T, selected: fn(OptionScope) -> bool) -> Result<Self> {
-        let mut sent = T::from_settings(&options.given_settings(selected))?;
+    pub fn new(options: &Options, selected: fn(OptionScope) -> bool) -> Result<Self> {
+        let mut sent = Options::from_settings(&options.given_settings(selected))?;
         let exists = |path: &Path| OsDisk::new().stat(path).is_ok_and(|stat| stat.is_some());
         for list in options.directory_list() {
             for mut directory in list.split(&exists)? {
@@ -49,16 +51,16 @@ impl<T: Table> SentOptions<T> {
     }
 }
 
-impl<T: Table> Serialize for SentOptions<T> {
+impl Serialize for SentOptions {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         (self.0.given_settings(|_| true), self.0.directory_list()).serialize(serializer)
     }
 }
 
-impl<'de, T: Table> Deserialize<'de> for SentOptions<T> {
+impl<'de> Deserialize<'de> for SentOptions {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
         let (settings, directories) = <(Vec<Setting>, Vec<DirectoryOptions>)>::deserialize(from)?;
-        let mut options = T::from_settings(&settings).map_err(D::Error::custom)?;
+        let mut options = Options::from_settings(&settings).map_err(D::Error::custom)?;
         for directory in directories {
             options.directories_mut().push(directory);
         }

@@ -1,5 +1,5 @@
-//! A process's access to a shared store or record queue. A [`Client`] finds the owner, or becomes
-//! it, and restores its [`Handle`]s in each new owner.
+//! A process's access to a shared store. A [`Client`] finds the owner, or becomes it, and restores
+//! its [`Handle`]s in each new owner.
 
 use std::any::Any;
 use std::cell::LazyCell;
@@ -52,8 +52,6 @@ pub struct Client {
     pub root: PathBuf,
     /// The file system of the socket and its lock.
     pub disk: OsDisk,
-    /// "store" or "queue".
-    noun: &'static str,
     /// Identifies the connections of this client.
     id: u64,
     /// The option `owner_timeout`.
@@ -106,18 +104,12 @@ impl Client {
     /// # Errors
     /// Those of `opener`; `Version` if the owner runs another release; `Io` if the socket cannot be
     /// used; `Unresponsive` if the owner does not answer within `timeout`.
-    pub fn open(
-        root: PathBuf,
-        noun: &'static str,
-        timeout: Duration,
-        opener: Opener,
-    ) -> Result<Arc<Self>> {
+    pub fn open(root: PathBuf, timeout: Duration, opener: Opener) -> Result<Arc<Self>> {
         let disk = OsDisk::for_store(&root)?;
         disk.make_dir(&private_dir(&root))?;
         let client = Arc::new(Self {
             root,
             disk,
-            noun,
             id: random_number(),
             timeout,
             opener,
@@ -144,7 +136,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Returns the store or queue if this client is its owner.
+    /// Returns the store if this client is its owner.
     #[inline]
     pub fn owned<T: Service>(&self) -> Option<&T> {
         let root: &dyn Any = self.owner.get()?.server.root.as_ref();
@@ -165,7 +157,7 @@ impl Client {
         mutex.lock(LazyCell::new(|| self.timer()))
     }
 
-    /// Calls the store or queue. If the owner ends before it answers, the request is repeated.
+    /// Calls the store. If the owner ends before it answers, the request is repeated.
     pub fn call<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
         self.call_with(&|_| encode(request))
     }
@@ -274,7 +266,7 @@ impl Client {
             if none_if_ended(&self.root, frame.send(&socket, &keep_waiting))?.is_none() {
                 continue;
             }
-            let response = wait_for_result(&socket, &self.disk, &self.root, self.noun, timer);
+            let response = wait_for_result(&socket, &self.disk, &self.root, timer);
             if response.as_ref().is_ok_and(|response| response.kind == DECLINED) {
                 continue;
             }
@@ -299,7 +291,7 @@ impl Client {
             if let Some(socket) = self.idle.lock().pop() {
                 return Ok(Some(socket));
             }
-            let denied = match try_connect(&self.disk, &self.root, self.noun, self.id, timer) {
+            let denied = match try_connect(&self.disk, &self.root, self.id, timer) {
                 Ok(Some(socket)) if !self.may_be_owner() => return Ok(Some(socket)),
                 Ok(_) => None,
                 // Another user may have left the socket behind. Only the lock shows that.
@@ -339,9 +331,9 @@ impl Client {
 
     fn become_owner(&self, lock: Lock) -> Result<()> {
         let root = (self.opener)(&self.root, self.was_connected.load(Ordering::Relaxed))?;
-        let server = Arc::new(Server::new(root, self.noun, lock));
+        let server = Arc::new(Server::new(root, lock));
         let connections = Connections::start(&server, &self.disk, &self.root)?;
-        log::info!("this process is the owner of the {}: {}", self.noun, self.root.display());
+        log::info!("this process is the owner of the store: {}", self.root.display());
         let session = server.session(self.id);
         let owner = self.owner.get_or_init(|| Owner { server, connections, session });
         // Closing may have stopped waiting for this call.
@@ -374,7 +366,7 @@ impl Client {
             match self.connect(&self.timer()) {
                 Ok(socket) => return socket,
                 Err(error) if error.kind() == ErrorKind::Closed => break,
-                Err(error) => log::warn!("cannot take over the {}: {error}", self.noun),
+                Err(error) => log::warn!("cannot take over the store: {error}"),
             }
             // Callers that poll a descriptor get the error from their next call.
             self.raise_handles();
@@ -396,7 +388,7 @@ impl Client {
     /// Fails with `Closed` if the client was closed.
     pub fn check_open(&self) -> Result<()> {
         if self.is_closing.load(Ordering::SeqCst) {
-            return Err(Error::new(ErrorKind::Closed, format!("the {} was closed", self.noun)));
+            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
         }
         Ok(())
     }
@@ -462,17 +454,11 @@ fn none_if_ended<T>(root: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
 }
 
 /// Returns a new connection, or `None` if no owner accepts one before `timer` ends.
-fn try_connect(
-    disk: &OsDisk,
-    root: &Path,
-    noun: &str,
-    id: u64,
-    timer: &Timer<'_>,
-) -> Result<Option<Socket>> {
+fn try_connect(disk: &OsDisk, root: &Path, id: u64, timer: &Timer<'_>) -> Result<Option<Socket>> {
     let keep_waiting = || timer.is_running();
     let socket = none_if_ended(root, Socket::connect(disk, &socket_path(root)))?;
     let Some(socket) = socket.flatten() else { return Ok(None) };
-    let hello = Frame::new(HELLO, id, encode(&(VERSION, noun))?);
+    let hello = Frame::new(HELLO, id, encode(&VERSION)?);
     // An owner that cannot serve the connection sends the reason before it closes it.
     none_if_ended(root, hello.send(&socket, &keep_waiting))?;
     let response = none_if_ended(root, Frame::receive_response(&socket, &keep_waiting))?;
@@ -486,19 +472,17 @@ fn wait_for_result(
     socket: &Socket,
     disk: &OsDisk,
     root: &Path,
-    noun: &str,
     timer: &Timer<'_>,
 ) -> io::Result<Frame> {
     // A refused connection is no sign of failure: an owner that is closing completes its calls.
-    let probe = || drop(try_connect(disk, root, noun, random_number(), timer));
+    let probe = || drop(try_connect(disk, root, random_number(), timer));
     Frame::receive_response(socket, &|| timer.is_running_or_renewed(probe))
 }
 
-/// Sends one request to the owner of a store or queue, without becoming a client. Returns `None` if
+/// Sends one request to the owner of a store, without becoming a client. Returns `None` if
 /// there is no owner.
 pub fn ask_owner<T: DeserializeOwned>(
     root: &Path,
-    noun: &str,
     timeout: Duration,
     request: &impl Serialize,
 ) -> Result<Option<T>> {
@@ -506,12 +490,12 @@ pub fn ask_owner<T: DeserializeOwned>(
     let is_closed = AtomicBool::new(false);
     let timer = Timer::start(root, timeout, &is_closed);
     let keep_waiting = || timer.is_running();
-    let Some(socket) = try_connect(disk, root, noun, random_number(), &timer)? else {
+    let Some(socket) = try_connect(disk, root, random_number(), &timer)? else {
         timer.check()?;
         return Ok(None);
     };
     let sent = Frame::new(CALL, ROOT, encode(request)?).send(&socket, &keep_waiting);
-    let response = sent.and_then(|()| wait_for_result(&socket, disk, root, noun, &timer));
+    let response = sent.and_then(|()| wait_for_result(&socket, disk, root, &timer));
     let response = none_if_ended(root, response)?;
     let Some(response) = response.filter(|response| response.kind != DECLINED) else {
         timer.check()?;
@@ -523,7 +507,7 @@ pub fn ask_owner<T: DeserializeOwned>(
 /// Tells a new owner about the state of a handle.
 pub type Restore = Box<dyn Fn(&Handle) -> Result<()> + Send + Sync>;
 
-/// Refers to a cursor, watch or reader in the owner, and stays valid when the owner changes.
+/// Refers to a cursor or watch in the owner, and stays valid when the owner changes.
 /// Dropping it closes the object.
 pub struct Handle {
     pub client: Arc<Client>,

@@ -1,5 +1,4 @@
-//! Sharing a store or a record queue between processes. It wraps the local implementations, which
-//! do not know of it.
+//! Sharing a store between processes. It wraps the local implementation, which does not know of it.
 //!
 //! One process is the *owner*: it has the files open and runs a server on a Unix socket. The others
 //! are *clients* and send it their calls. When the owner ends, a client takes over, and the clients
@@ -11,15 +10,12 @@
 //!
 //! # Lock order
 //!
-//! The locks of a remote cursor or reader, `Server::ownership`, a session, then the locks of the
-//! local store or queue.
+//! The locks of a remote cursor, `Server::ownership`, a session, then the locks of the local store.
 
 mod changes;
 mod client;
 mod connections;
 mod cursor;
-mod queue;
-mod reader;
 mod server;
 mod socket;
 mod space;
@@ -29,13 +25,9 @@ mod trust;
 mod watch;
 mod wire;
 
-pub use crate::timer::{
-    interruptible, is_interrupted, is_interruptible, wait_in_slices, with_long_call,
-};
+pub use crate::timer::{interruptible, with_long_call};
 pub use changes::SentOptions;
 pub use client::{Client, Handle, ask_owner};
 pub use cursor::{CursorRequest, OpenRequest, RemoteCursor, SentCursorOptions};
-pub use queue::{QueueRequest, RemoteQueue, push_briefly, repeat_push};
-pub use reader::{ReaderRequest, RemoteReader};
 pub use store::{RemoteStore, Request};
 pub use watch::WatchRequest;

@@ -71,12 +71,10 @@ pub struct OpenHandle {
     event: Option<Arc<()>>,
 }
 
-/// Serves a store or a record queue.
+/// Serves a store.
 #[derive(Debug)]
 pub struct Server {
     pub root: Arc<dyn Service>,
-    /// "store" or "queue".
-    noun: &'static str,
     /// The lock that makes this process the owner, or `None` once it closes. Calls hold it shared.
     ownership: RwLock<Option<Lock>>,
     sessions: Mutex<HashMap<u64, Weak<Session>>>,
@@ -85,21 +83,17 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(root: Arc<dyn Service>, noun: &'static str, lock: Lock) -> Self {
+    pub fn new(root: Arc<dyn Service>, lock: Lock) -> Self {
         let ownership = RwLock::new(Some(lock));
-        Self { root, noun, ownership, sessions: Mutex::default(), events: Arc::default() }
+        Self { root, ownership, sessions: Mutex::default(), events: Arc::default() }
     }
 
     /// Checks the first request of a connection.
     pub fn check_hello(&self, payload: &[u8]) -> Result<()> {
-        let (version, noun): (&str, &str) = decode(payload)?;
+        let version: &str = decode(payload)?;
         if version != VERSION {
             let text = format!("the owner runs spanlog {VERSION}, expected {version}");
             return Err(Error::new(ErrorKind::Version, text));
-        }
-        if noun != self.noun {
-            let text = format!("the directory contains a {}, not a {noun}", self.noun);
-            return Err(Error::new(ErrorKind::Invalid, text));
         }
         Ok(())
     }
@@ -193,7 +187,7 @@ impl Server {
         }
     }
 
-    /// Completes the running calls, closes the store or queue, and lets a client take over. Calls
+    /// Completes the running calls, closes the store, and lets a client take over. Calls
     /// `remove_socket` before that, unless clients have open handles.
     pub fn close(&self, remove_socket: impl FnOnce()) -> Result<()> {
         // Locked first: a client that has just connected can still take a message until then.

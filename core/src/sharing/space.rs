@@ -1,27 +1,26 @@
-//! The descriptor with which a client waits for space in a store or queue.
+//! The descriptor with which a client waits for space in a store.
 
 use std::os::fd::BorrowedFd;
 use std::sync::{Arc, OnceLock};
 
-use serde::Serialize;
 use spanlog_engine::directory::SpaceSignal;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 
 use crate::sharing::client::{Client, Handle};
+use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 
-/// Returns the descriptor of the handle in `cell`, which `request` opens on first use.
+/// Returns the descriptor of the handle in `cell`, which is opened on first use.
 pub fn space_fd<'a>(
     cell: &'a OnceLock<Arc<Handle>>,
     client: &Arc<Client>,
-    request: &impl Serialize,
 ) -> Result<BorrowedFd<'a>> {
     client.check_open()?;
     if let Some(handle) = cell.get() {
         return handle.event_fd();
     }
-    let handle = Handle::with_event(client, request)?;
+    let handle = Handle::with_event(client, &OpenRequest::Space)?;
     cell.get_or_init(|| handle).event_fd()
 }
 

@@ -27,7 +27,6 @@ use crate::host::table::Call;
 use crate::options::{Options, with_saved};
 use crate::sharing::changes::{SentOptions, takeover_options};
 use crate::sharing::client::{Client, Handle};
-use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 use crate::sharing::space::space_fd;
 use crate::sharing::wire::WaitTime;
@@ -77,13 +76,13 @@ pub enum Request<'a> {
     WaitSpace(WaitTime),
     UpdateState(StateUpdate<'a>, Call),
     ScanState(&'a str, Option<&'a str>, usize),
-    Configure(Box<SentOptions<Options>>),
+    Configure(Box<SentOptions>),
     /// Returns the warning about the order of the thresholds, if there is one.
     ThresholdWarning,
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
     /// The options with which a client opens the store. Returns [`Joined`].
-    Join(Box<SentOptions<Options>>),
+    Join(Box<SentOptions>),
 }
 
 /// What a client learns about the store when it opens it.
@@ -210,7 +209,7 @@ impl RemoteStore {
                 Ok(Arc::new(open_as_owner(&disk, &clock, root, options.clone(), was_open)?))
             }
         };
-        let client = Client::open(root, "store", options.owner_timeout, Box::new(opener))?;
+        let client = Client::open(root, options.owner_timeout, Box::new(opener))?;
         let options = options.clone();
         let clock = Arc::clone(clock);
         let ids = unique_ids(&options.for_engine(), &clock);
@@ -326,7 +325,7 @@ impl RemoteStore {
     }
 
     pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
-        space_fd(&self.space, &self.client, &OpenRequest::Space)
+        space_fd(&self.space, &self.client)
     }
 
     pub fn prepare(&self, message: &Message<'_>) -> Result<String> {

@@ -20,7 +20,7 @@ use crate::encoding::{decode, encode};
 use crate::sharing::socket::{KeepWaiting, Socket};
 use crate::timer::WAIT_SLICE;
 
-/// The first request of a connection: the client's [`VERSION`], and "store" or "queue".
+/// The first request of a connection: the client's [`VERSION`].
 pub const HELLO: u8 = 0;
 /// Opens a handle, unless it is open.
 pub const OPEN: u8 = 1;
@@ -39,7 +39,7 @@ pub const UNKNOWN: u8 = 7;
 /// Response: the owner is closing, and has not executed the request. The connection ends.
 pub const DECLINED: u8 = 8;
 
-/// Id of the store or queue itself.
+/// Id of the store itself.
 pub const ROOT: u64 = 0;
 
 /// The encoding of requests follows their Rust types, so all processes need the same release.

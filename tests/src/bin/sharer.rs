@@ -1,14 +1,14 @@
-//! Opens a shared store or queue and works until it is killed.
+//! Opens a shared store and works until it is killed.
 //!
-//! `sharer store DIR` and `sharer queue DIR` put, take and acknowledge jobs, and print each step.
-//! `sharer own DIR` opens a store and a queue in DIR, and then only serves them.
+//! `sharer store DIR` puts, takes and acknowledges jobs, and prints each step.
+//! `sharer own DIR` opens a store in DIR, and then only serves it.
 //! `sharer hold DIR` takes one job and forks a child, which lives until standard input is closed.
 
 use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, ReadLimits, Result, Store};
+use spanlog::{CursorOptions, Message, Options, ReadLimits, Result, Store};
 
 const ONE: ReadLimits = ReadLimits::new().max_messages(1).max_bytes(1);
 const SHORT: Duration = Duration::from_millis(10);
@@ -17,12 +17,6 @@ fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
     if args[1] == "own" {
         return be_owner(Path::new(&args[2]));
-    }
-    if args[1] == "queue" {
-        return queue(&Queue::open(
-            &args[2],
-            QueueOptions::new().segment_size(1 << 16).shared(true),
-        )?);
     }
     let store = Store::open(&args[2], Options::new().segment_size(1 << 20).shared(true))?;
     let options = CursorOptions::new().visibility(Duration::from_secs(3600));
@@ -44,21 +38,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn queue(queue: &Queue) -> Result<()> {
-    for body in bodies() {
-        queue.push(body.as_bytes())?;
-        print("put", body.as_bytes());
-        if let Some(record) = queue.pop(SHORT)? {
-            print("got", &record.body);
-            queue.ack_up_to(record.end)?;
-        }
-    }
-    Ok(())
-}
-
 fn be_owner(dir: &Path) -> Result<()> {
     let _store = Store::open(dir.join("store"), Options::new().segment_size(1 << 20).shared(true))?;
-    let _queue = Queue::open(dir.join("queue"), QueueOptions::new().shared(true))?;
     print("owner", b"");
     drop(std::io::stdin().read(&mut [0]));
     Ok(())

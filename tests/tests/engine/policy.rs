@@ -263,18 +263,6 @@ fn queue_of_an_earlier_release_opens_on_a_full_disk_with_its_capacity() {
 }
 
 #[test]
-fn client_of_a_queue_changes_options_through_the_owner() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = |options| Queue::open(dir.path(), options).unwrap();
-    let owner = open(QueueOptions::new().shared(true).segment_size(4096));
-    let client = open(QueueOptions::new().capacity(8 * 4096));
-    assert_eq!(owner.stat().unwrap().capacity_segments, 8);
-    owner.configure(&QueueOptions::new().capacity(16 * 4096)).unwrap();
-    owner.close().unwrap();
-    assert_eq!(client.stat().unwrap().capacity_segments, 16);
-}
-
-#[test]
 fn restart_undoes_nothing_that_an_operator_did() {
     for is_client in [false, true] {
         let dir = tempfile::tempdir().unwrap();
@@ -517,7 +505,7 @@ fn refused_new_directories_are_not_left_behind() {
             let mut options = Options::new().shared(is_shared);
             options.directories = list.to_vec();
             Store::open(&root, options).unwrap_err();
-            let mut options = QueueOptions::new().shared(is_shared);
+            let mut options = QueueOptions::new();
             options.directories = list.to_vec();
             Queue::open(&root, options).unwrap_err();
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "{refused}");

@@ -330,10 +330,8 @@ fn a_member_of_the_group_cannot_make_the_owner_use_its_other_directories() {
     let Some(machine) = Machine::new() else { return };
     let shared = machine.create_dir("shared", ROOT, STAFF, 0o2770);
     let protected = machine.create_dir("protected", ROOT, 0, 0o700);
-    let open_queue =
-        || Queue::open(shared.join("queue"), QueueOptions::new().shared(true)).unwrap();
     run_as(ROOT, 0o002, || {
-        let _owners = (open(&shared.join("store")), open_queue());
+        let _owner = open(&shared.join("store"));
         run_as(STRANGER, 0o022, || {
             let client = open(&shared.join("store"));
             fill(&client, "orders");
@@ -341,7 +339,6 @@ fn a_member_of_the_group_cannot_make_the_owner_use_its_other_directories() {
                 client.add_directory(&DirectoryOptions::new(&protected)),
                 client.configure(&Options::new().directory(&protected)).map(drop),
                 client.restore(&protected).map(drop),
-                open_queue().configure(&QueueOptions::new().directory(&protected)).map(drop),
             ] {
                 let error = outcome.unwrap_err();
                 assert!(error.message().contains("rights of another user"), "{error}");

@@ -26,7 +26,7 @@ use crate::retention::Directory;
 /// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
 const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
 
-/// The result of applying the options of a client of a shared store or queue.
+/// The result of applying the options of a client of a shared store.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Joined {
     changes: Vec<OptionChange>,

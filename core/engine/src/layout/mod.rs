@@ -82,7 +82,7 @@ pub const ACKNOWLEDGED: &str = "acknowledged";
 /// `.spanlog/`.
 pub(crate) const SAVED: &str = "saved";
 
-/// The socket on which the owner of a shared store or queue serves, under `.spanlog/`.
+/// The socket on which the owner of a shared store serves, under `.spanlog/`.
 pub(crate) const SOCKET: &str = "socket";
 
 /// Marks a store whose deletion has begun, under `.spanlog/`.

@@ -434,6 +434,12 @@ pub fn split(text: &OsStr) -> Result<(&str, &OsStr)> {
 
 /// Returns the description of the option `name`.
 pub fn find(list: &'static [OptionInfo], name: &str) -> Result<&'static OptionInfo> {
-    let info = list.iter().find(|info| info.name == name);
-    info.ok_or_else(|| Error::new(ErrorKind::Invalid, format!("unknown option {name}")))
+    if let Some(info) = list.iter().find(|info| info.name == name) {
+        return Ok(info);
+    }
+    let error = Error::new(ErrorKind::Invalid, format!("unknown option {name}"));
+    if name == "shared" {
+        return Err(error.with_advice("processes can only share a store"));
+    }
+    Err(error)
 }

@@ -33,20 +33,6 @@ fn children_use_an_inherited_store_as_clients() {
 }
 
 #[test]
-fn children_use_an_inherited_queue_as_clients() {
-    let dir = tempdir().unwrap();
-    let queue = Queue::open(&dir, QueueOptions::new().shared(true)).unwrap();
-    let reader = queue.reader("default").unwrap();
-    queue.push(b"parent").unwrap();
-    assert!(succeeds_in_child(|| {
-        queue.push(b"child").unwrap();
-        let record = reader.pop(NOW).unwrap().unwrap();
-        reader.ack_up_to(record.end).is_ok() && *record.body == *b"parent"
-    }));
-    assert_eq!(queue::pop_all(&queue), ["child"]);
-}
-
-#[test]
 fn a_child_does_not_reopen_a_closed_store() {
     let dir = tempdir().unwrap();
     let store = open(&dir);
@@ -86,7 +72,8 @@ fn every_handle_that_is_not_shared_fails_in_a_child() {
     assert_eq!(kind(Queue::open(queue.root(), QueueOptions::new())), ErrorKind::Locked);
     assert_eq!(bodies(&store), ["parent"]);
     assert_eq!(take(&cursor, NOW), Some((0, 1)));
-    assert_eq!(queue::pop_all(&queue), ["parent"]);
+    assert_eq!(text(&queue.pop(NOW).unwrap().unwrap().body), "parent");
+    assert_eq!(queue.stat().unwrap().pushed, 1);
 }
 
 #[cfg(target_os = "linux")]

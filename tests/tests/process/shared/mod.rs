@@ -1,12 +1,10 @@
-//! Stores and record queues with the option `shared`. The first handle is the owner, and further
-//! ones are clients even in the same process.
+//! Stores with the option `shared`. The first handle is the owner, and further ones are clients
+//! even in the same process.
 
 mod forks;
-mod known_faults;
 mod owner_faults;
 mod owner_limits;
 mod processes;
-mod queue;
 mod store;
 
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use spanlog::config::DirectoryOptions;
-use spanlog::{Queue, QueueOptions};
 use tempfile::tempdir;
 
 use super::processes::{kill, start_owner};
@@ -59,8 +58,6 @@ fn calls_fail_while_the_owner_is_suspended_and_work_afterwards() {
     let impatient = options().owner_timeout(SHORT);
     let store = answered(|| Store::open(&root, impatient.clone()));
     let observer = Store::open(&root, impatient.clone().read_only(true)).unwrap();
-    let queue_options = QueueOptions::new().shared(true).owner_timeout(SHORT);
-    let queue = answered(|| Queue::open(dir.path().join("queue"), queue_options.clone()));
     let cursor = answered(|| store.cursor("jobs", "workers", CursorOptions::new()));
     let suspended = Suspended::new(&owner);
     let kinds = [
@@ -70,7 +67,7 @@ fn calls_fail_while_the_owner_is_suspended_and_work_afterwards() {
         kind(cursor.poll(ReadLimits::new(), NOW)),
         kind(observer.metrics()),
         // More than the socket can buffer.
-        kind(queue.push(&vec![0; 1 << 20])),
+        kind(store.append(&Message::new("jobs", 0, &vec![0; 1 << 19]))),
         kind(Store::open(&root, impatient)),
     ];
     assert_eq!(kinds, [ErrorKind::Unresponsive; 7]);
@@ -85,15 +82,11 @@ fn a_wait_ends_with_its_timeout_although_another_thread_waits_for_the_owner() {
     let owner = start_owner(dir.path());
     let store = open(dir.path().join("store"));
     let cursor = workers(&store);
-    let queue = Queue::open(dir.path().join("queue"), QueueOptions::new().shared(true)).unwrap();
-    let reader = queue.reader("default").unwrap();
     put(&store, "job");
     let suspended = Suspended::new(&owner);
     thread::scope(|scope| {
         let patient = scope.spawn(|| take(&cursor, LONG));
-        let popped = scope.spawn(|| reader.pop(SHORT).unwrap().is_some());
         assert_eq!(take(&cursor, SHORT), None);
-        assert!(!popped.join().unwrap());
         drop(suspended);
         assert_eq!(patient.join().unwrap(), Some((0, 1)));
     });
@@ -262,17 +255,6 @@ fn a_job_that_was_not_received_keeps_its_attempt() {
     let was_lost = lose_first_delivery(dir.path());
     let client = open(&dir);
     assert_eq!(take(&workers(&client), NOW), Some((0, 1)));
-    assert!(was_lost.load(Ordering::Relaxed));
-}
-
-#[test]
-fn a_record_that_was_not_received_is_delivered_again() {
-    let dir = tempdir().unwrap();
-    let open = || Queue::open(&dir, QueueOptions::new().shared(true)).unwrap();
-    let owner = open();
-    owner.push_many(&["first", "second"]).unwrap();
-    let was_lost = lose_first_delivery(dir.path());
-    assert_eq!(queue::pop_all(&open()), ["first", "second"]);
     assert!(was_lost.load(Ordering::Relaxed));
 }
 

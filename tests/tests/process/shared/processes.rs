@@ -1,11 +1,10 @@
-//! Real processes that share a store or a queue, and are killed at random moments.
+//! Real processes that share a store, and are killed at random moments.
 
 use std::collections::{HashSet, VecDeque};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 
-use spanlog::{Queue, QueueOptions};
 use spanlog_tests::rounds::rounds;
 use tempfile::tempdir;
 
@@ -21,7 +20,7 @@ pub fn kill(mut child: Child) {
     assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGKILL), "a call has failed");
 }
 
-/// Starts a process that is the owner of `dir/store` and `dir/queue`.
+/// Starts a process that is the owner of `dir/store`.
 pub fn start_owner(dir: &Path) -> Child {
     let mut owner = start("own", dir, Stdio::piped());
     BufReader::new(owner.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -30,9 +29,9 @@ pub fn start_owner(dir: &Path) -> Child {
 
 /// Runs four processes, and keeps replacing the oldest. Returns the words of the lines that they
 /// printed.
-fn run_with_kills(mode: &str, root: &Path) -> Vec<Vec<String>> {
+fn run_with_kills(root: &Path) -> Vec<Vec<String>> {
     let (output, input) = std::io::pipe().unwrap();
-    let start = || start(mode, root, input.try_clone().unwrap());
+    let start = || start("store", root, input.try_clone().unwrap());
     let mut children: VecDeque<_> = (0..4).map(|_| start()).collect();
     let mut output = BufReader::new(output).lines();
     let mut lines = Vec::new();
@@ -50,7 +49,7 @@ fn run_with_kills(mode: &str, root: &Path) -> Vec<Vec<String>> {
 #[test]
 fn kills_neither_lose_jobs_nor_repeat_appends() {
     let dir = tempdir().unwrap();
-    let lines = run_with_kills("store", dir.path());
+    let lines = run_with_kills(dir.path());
     let store = open(&dir);
     let stored = bodies(&store);
     let cursor = workers(&store);
@@ -72,16 +71,6 @@ fn kills_neither_lose_jobs_nor_repeat_appends() {
         cursor.ack(job).unwrap();
     }
     assert_eq!(unseen, HashSet::new());
-}
-
-#[test]
-fn kills_lose_no_records() {
-    let dir = tempdir().unwrap();
-    let lines = run_with_kills("queue", dir.path());
-    let left = queue::pop_all(&Queue::open(&dir, QueueOptions::new()).unwrap());
-    let of = |step| lines.iter().filter(move |line| line[0] == step).map(|line| &line[1]);
-    let delivered: HashSet<_> = of("got").chain(&left).collect();
-    assert_eq!(of("put").find(|body| !delivered.contains(body)), None);
 }
 
 #[test]

@@ -199,15 +199,10 @@ fn the_socket_is_created_on_a_disk_without_free_inodes() {
     let Some(disk) = mounted("no inodes", Mount::tmpfs(dir.path(), 64 << 20)) else { return };
     disk.remount("nr_inodes=200").unwrap();
     let fill = || while fs::write(dir.path().join(fastrand::u64(..).to_string()), "").is_ok() {};
-    let options = QueueOptions::new().segment_size(4096).shared(true);
-    let queue = || Queue::open(dir.path().join("queue"), options.clone()).unwrap();
     let store = || open(dir.path().join("store"));
     put(&store(), "job");
-    queue().push(b"job").unwrap();
     fill();
     assert_eq!(bodies(&store()), ["job"]);
-    fill();
-    assert_eq!(queue::pop_all(&queue()), ["job"]);
 }
 
 #[test]
@@ -416,7 +411,18 @@ fn all_handles_must_agree_to_share() {
     let _owner = open(&dir);
     assert_eq!(kind(Store::open(&dir, options().shared(false))), ErrorKind::Locked);
     assert_eq!(kind(Store::open(&dir, options().background(false))), ErrorKind::Invalid);
-    assert_eq!(kind(Queue::open(&dir, QueueOptions::new().shared(true))), ErrorKind::Invalid);
+}
+
+#[test]
+fn those_who_try_to_share_a_record_queue_are_told_to_use_a_store() {
+    let dir = tempdir().unwrap();
+    let _first = Queue::open(&dir, QueueOptions::new()).unwrap();
+    let second = Queue::open(&dir, QueueOptions::new()).unwrap_err();
+    assert_eq!(second.kind(), ErrorKind::Locked);
+    let option = QueueOptions::new().set("shared", "true").unwrap_err();
+    for error in [second, option] {
+        assert!(error.to_string().contains("can only share a store"), "{error}");
+    }
 }
 
 #[test]

@@ -68,8 +68,7 @@ table::operations! {
     /// message.
     ///
     /// # Errors
-    /// `Corrupt`, `Offline`, `Io` or `Full` if the latest messages of the queue are not indexed yet
-    /// and cannot be read. In a shared store, the errors of a call to the owner: see [`Store`].
+    /// In a shared store, the errors of a call to the owner: see [`Store`].
     #[bindings(by_hand(c, python, node))]
     fn bounds(topic: &str, queue: u32) -> Option<Bounds>;
 

@@ -33,7 +33,7 @@ pub fn holder(
             None => 0,
         };
         match queue.position_from(QueueOffset::new(floor)) {
-            Ok(None) if queue.bounds().max.get() < queue.next() => stuck_at,
+            Ok(None) if queue.has_unindexed() => stuck_at,
             Ok(first) => first,
             Err(_) => Some(start),
         }

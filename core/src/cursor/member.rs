@@ -17,6 +17,7 @@ use crate::cursor::entry::Entry;
 use crate::cursor::hold::note_finished;
 use crate::cursor::lease::{Lease, cursor_id};
 use crate::cursor::letters::end_of_letters;
+use crate::cursor::name::dead_letter_topic;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::CursorReport;
@@ -75,6 +76,13 @@ impl Member {
         options.validate()?;
         check_topic(topic)?;
         engine.index_if_possible();
+        if cursors.find(topic, name).is_none() {
+            // A new cursor saves where these topics end.
+            engine.index_topic(&dead_letter_topic(name))?;
+            if options.from_end {
+                engine.index_topic(topic)?;
+            }
+        }
         let initial = initial_state(engine, topic, &options);
         // The letters of an earlier cursor with this name may have been sent back.
         let initial = CursorState { dead_from: end_of_letters(engine, name), ..initial };

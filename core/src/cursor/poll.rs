@@ -143,13 +143,17 @@ impl Member {
         now_ms: i64,
     ) -> (Vec<Arc<ConsumeQueue>>, bool) {
         let settings = delivery.settings;
+        let mut is_stuck = false;
         let mut is_ready = |state: &mut CursorState, queue: &ConsumeQueue| {
             let progress = state.queues.entry(queue.id()).or_default();
-            let indexed = self.engine.index_queue(queue, progress.next().saturating_add(1));
+            let end = progress.next().saturating_add(1);
+            // Reading one such queue reports the error. Indexing the others would only repeat it.
+            let has_failed = !is_stuck
+                && self.engine.index_queue(queue, end).is_err()
+                && settings.free_slots(progress) > 0;
+            is_stuck |= has_failed;
             self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
             self.requeue_restored(queue, progress);
-            // Reading the queue reports the error.
-            let has_failed = indexed.is_err() && settings.free_slots(progress) > 0;
             has_failed
                 || self.has_new_messages(queue, progress, settings)
                 || settings.is_due(progress, now_ms)

@@ -61,7 +61,7 @@ impl Cursors {
     /// Removes the jobs in a state, durably, apart from the parked ones. Returns their number.
     pub fn purge(&self, entry: &Entry, state: JobState) -> Result<u64> {
         debug_assert_ne!(state, JobState::Running, "no job is taken from its worker");
-        self.engine.index_appended()?;
+        entry.view(&self.engine).index_jobs(state)?;
         let purged = if state == JobState::Dead {
             self.purge_dead(entry)
         } else {
@@ -112,7 +112,7 @@ impl Cursors {
     /// Sends up to `max` dead letters back, oldest first. Returns their number.
     pub fn redrive(&self, entry: &Entry, max: u64, appender: &dyn Appender) -> Result<u64> {
         let _redriving = entry.redriving.lock();
-        self.engine.index_appended()?;
+        entry.view(&self.engine).index_jobs(JobState::Dead)?;
         // Jobs that fail again are appended after this.
         let end = end_of_letters(&self.engine, &entry.name);
         let mut redrive = Redrive { entry, appender, end, max, sent: 0 };
@@ -151,7 +151,7 @@ impl Cursors {
     /// Deletes a cursor that is no longer open, if its topic was deleted and not used again.
     pub(super) fn remove_if_deleted(&self, entry: &Entry) {
         let is_unused = || {
-            self.engine.index_appended().is_ok()
+            self.engine.index_topic(&entry.topic).is_ok()
                 && self.engine.queues.of_topic(&entry.topic).iter().all(|queue| queue.is_deleted())
         };
         let is_deleted = entry.state().is_deleted;

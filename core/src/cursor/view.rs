@@ -15,6 +15,7 @@ use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
 
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{ATTEMPTS, REASON, is_for_another, read_letters, source_queue};
+use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
@@ -175,9 +176,19 @@ impl CursorView<'_> {
         Some(u64::try_from(self.engine.clock.now_ms().saturating_sub(stored_ms)).unwrap_or(0))
     }
 
+    /// Makes sure that the latest jobs in a state are indexed.
+    pub(super) fn index_jobs(&self, state: JobState) -> Result<()> {
+        match state {
+            JobState::Ready => self.engine.index_topic(self.topic),
+            JobState::Dead => self.engine.index_topic(&dead_letter_topic(self.name)),
+            // They have been delivered, or are parked.
+            JobState::Running | JobState::Delayed => Ok(()),
+        }
+    }
+
     /// Returns the first jobs in a state, apart from those that are parked.
     pub fn list(&self, state: JobState, max: usize) -> Result<Vec<JobReport>> {
-        self.engine.index_appended()?;
+        self.index_jobs(state)?;
         if state == JobState::Dead {
             return self.list_dead(max);
         }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::read::{Batch, ReadLimits, Stored};
+use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, Stored};
 use spanlog_engine::record::MessageView;
 
 use crate::handle::store::Store;
@@ -129,8 +129,11 @@ pub fn read_next(
 ) -> Result<Batch> {
     let mut batch = read(from)?;
     let end = batch.bounds().max;
-    // The last read begins at `end`, because later messages may not have been indexed before it.
     while batch.is_empty() && from < batch.next() && from < end {
+        // Other reads may have been answered without indexing the latest messages.
+        if batch.status() == ReadStatus::NoMatch && batch.next() >= end {
+            break;
+        }
         from = batch.next();
         // First, because the next batch may need its mappings.
         drop(batch);

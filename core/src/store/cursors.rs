@@ -57,9 +57,9 @@ impl LocalStore {
         for cursor in all {
             check_topic(&cursor.topic)?;
             check_name(&cursor.name)?;
+            // Otherwise the ends of the queues would not include messages that were just appended.
+            self.engine.index_topic(&cursor.topic)?;
         }
-        // Otherwise the ends of the queues would not include messages that were just appended.
-        self.engine.index_appended()?;
         for CursorOffsets { topic, name, offsets } in all {
             let progress = |(&queue, &offset): (&u32, &QueueOffset)| {
                 let end = self.engine.queues.find(topic, queue).map(|queue| queue.bounds().max);

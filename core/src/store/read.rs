@@ -107,8 +107,13 @@ impl LocalStore {
 
     pub(crate) fn bounds(&self, topic: &str, queue: u32) -> Result<Option<Bounds>> {
         let Some(queue) = self.engine.queues.find(topic, queue) else { return Ok(None) };
-        self.engine.index_queue(queue, u64::MAX)?;
-        Ok(queue.had_messages().then(|| queue.bounds()))
+        let indexed = self.engine.index_queue(queue, u64::MAX);
+        let mut bounds = queue.bounds();
+        if indexed.is_err() {
+            // The earlier messages stay readable, and reading a later one reports the error.
+            bounds.max = QueueOffset::new(queue.next());
+        }
+        Ok(queue.had_messages().then_some(bounds))
     }
 
     pub(crate) fn offset_at(

@@ -36,6 +36,12 @@ impl Listing {
         Ok(listing)
     }
 
+    /// Returns true if a job has become due since the listing began.
+    fn is_outdated(&self, now_ms: i64) -> bool {
+        let mut times = self.jobs.iter().flatten().filter_map(|job| job.due_ms);
+        times.any(|due_ms| self.time_ms < due_ms && due_ms <= now_ms)
+    }
+
     /// Returns the numbers of the messages in a state.
     fn numbers(&self, state: JobState) -> Vec<usize> {
         self.jobs[state as usize].iter().map(number).collect()
@@ -72,15 +78,14 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
     world.note(format!("  purge {purged}: {:?}", before.numbers(purged)));
     if !is_exact(world) && purged != JobState::Dead {
         // The listing may lack some.
-        for job in world.model.of_topic(JOBS) {
-            job.ack = job.ack.max(Ack::Maybe);
-            if job.allowed.contains(&State::Parked) {
-                job.allow(State::Absent);
-            }
-        }
+        allow_any_purge(world);
     }
     let count = world.any_store().purge(JOBS, CURSOR, purged)?;
     if !is_exact(world) {
+        return Ok(());
+    }
+    if purged != JobState::Dead && before.is_outdated(world.clock.now_ms()) {
+        allow_any_purge(world);
         return Ok(());
     }
     ensure!(Jobs, count == jobs.len() as u64, "purged {count} of {} jobs", jobs.len());
@@ -101,6 +106,15 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
         ensure!(Jobs, found == expected, "{found:?} are {state}, expected {expected:?}");
     }
     Ok(())
+}
+
+fn allow_any_purge(world: &mut World) {
+    for job in world.model.of_topic(JOBS) {
+        job.ack = job.ack.max(Ack::Maybe);
+        if job.allowed.contains(&State::Parked) {
+            job.allow(State::Absent);
+        }
+    }
 }
 
 fn redrive(world: &mut World, before: &Listing) -> Checked {

@@ -157,7 +157,7 @@ fn check_no_job_is_new(world: &mut World, flushed: u64) -> Checked {
     for job in world.model.of_topic(JOBS) {
         let Some(place) = job.place(start) else { continue };
         let is_certain = job.allowed.len() == 1 && !job.is_abandoned && place.end <= flushed;
-        let is_new = is_certain && job.attempts == 0 && job.ack == Ack::No;
+        let is_new = is_certain && job.attempts == 0 && job.lease.is_none() && job.ack == Ack::No;
         ensure!(Answers, !is_new, "a poll finds nothing, although {place:?} is a new job");
     }
     Ok(())

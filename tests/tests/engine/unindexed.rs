@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use spanlog::internal::read_next;
-use spanlog::jobs::Seek;
+use spanlog::jobs::{JobState, Seek};
 use spanlog::read::{Boundary, KeyQuery, TagFilter};
 use spanlog::{Cursor, CursorOptions, Error, Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::Conditions;
@@ -76,6 +76,15 @@ fn the_messages_before_a_dead_disk_are_readable() {
 }
 
 #[test]
+fn calls_succeed_if_their_answers_do_not_depend_on_the_unindexed_messages() {
+    let stuck = Stuck::new();
+    let store = &stuck.store;
+    assert_eq!(store.offset_at(TOPIC, 0, NOW_MS, Boundary::Lower).unwrap(), QueueOffset::ZERO);
+    assert!(store.jobs(TOPIC, "team", JobState::Dead, 10).unwrap().is_empty());
+    store.cursor(TOPIC, "new", CursorOptions::new()).unwrap();
+}
+
+#[test]
 fn the_messages_after_a_dead_disk_are_readable() {
     let stuck = Stuck::new();
     stuck.machine.probe_after(&stuck.store, 60_000);
@@ -88,7 +97,7 @@ fn a_message_that_cannot_be_indexed_does_not_seem_absent() {
     let stuck = Stuck::new();
     let store = &stuck.store;
     stuck.check_error(store.read(TOPIC, 0, Stuck::AT, ReadLimits::new()));
-    stuck.check_error(store.bounds(TOPIC, 0));
+    assert_eq!(store.bounds(TOPIC, 0).unwrap().unwrap().max, Stuck::AT + 2);
     stuck.check_error(store.offset_at(TOPIC, 0, NOW_MS + 1, Boundary::Lower));
     stuck.check_error(store.query(TOPIC, "key", &KeyQuery::new()));
     let tags = TagFilter::parse("other").unwrap();
@@ -103,6 +112,8 @@ fn a_cursor_reports_the_jobs_that_cannot_be_indexed() {
     stuck.check_error(stuck.work());
     stuck.check_error(stuck.cursor.seek(Seek::End));
     stuck.check_error(stuck.cursor.seek(Seek::Offset { queue: 0, offset: Stuck::AT + 1 }));
+    stuck.check_error(stuck.store.cursor(TOPIC, "new", CursorOptions::new().from_end(true)));
+    stuck.check_error(stuck.store.purge(TOPIC, "team", JobState::Ready));
     stuck.machine.end_faults();
     stuck.machine.probe_after(&stuck.store, 60_000);
     assert_eq!(stuck.work().unwrap(), 2);

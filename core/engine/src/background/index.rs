@@ -68,8 +68,7 @@ impl Engine {
     /// before it, and the end of the queue's bounds is not its true end.
     #[inline]
     pub fn index_queue(&self, queue: &ConsumeQueue, end: u64) -> Result<()> {
-        let indexed = queue.bounds().max.get();
-        if indexed >= end || indexed >= queue.next() {
+        if queue.bounds().max.get() >= end || !queue.has_unindexed() {
             return Ok(());
         }
         let wanted = end.min(queue.next());
@@ -77,6 +76,17 @@ impl Engine {
             Err(error) if queue.bounds().max.get() < wanted => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Like [`Engine::index_queue`], for all messages of a topic.
+    pub fn index_topic(&self, topic: &str) -> Result<()> {
+        let Err(error) = self.index_appended() else { return Ok(()) };
+        let queues = self.queues.of_topic(topic);
+        // A follower learns the queue of a record only by indexing it.
+        if self.log.is_fenced() || queues.iter().any(|queue| queue.has_unindexed()) {
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Makes sure that readers see everything that was appended before this call.

@@ -193,6 +193,12 @@ impl ConsumeQueue {
         self.next() > 0
     }
 
+    /// Returns true if offsets were assigned that readers do not see yet.
+    #[must_use]
+    pub fn has_unindexed(&self) -> bool {
+        self.bounds().max.get() < self.next()
+    }
+
     /// Returns the offset of the next append. It is stable only while the append lock is held.
     #[must_use]
     pub fn next(&self) -> u64 {

@@ -80,7 +80,9 @@ impl Default for KeyQuery {
 
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
-    engine.index_appended()?;
+    if let Err(error) = engine.index_topic(topic) {
+        tolerate(engine, error)?;
+    }
     query_in(engine, topic, key, query, Position::ZERO..Position::MAX_STORED)
 }
 
@@ -217,7 +219,7 @@ impl<'a> Finder<'a> {
             }
         })?;
         for error in errors {
-            self.tolerate(error)?;
+            tolerate(self.engine, error)?;
         }
         for position in found.into_iter().rev() {
             self.check_record(position, |_| false)?;
@@ -274,7 +276,7 @@ impl<'a> Finder<'a> {
             // No record can be at this position.
             Err(error) if error.kind() == ErrorKind::Invalid => return Ok(!is_wrong(None)),
             Err(error) => {
-                self.tolerate(error)?;
+                tolerate(self.engine, error)?;
                 return Ok(true);
             }
         };
@@ -286,16 +288,16 @@ impl<'a> Finder<'a> {
         self.batch.push(span);
         Ok(true)
     }
+}
 
-    /// Ignores an error if the options allow skipping what cannot be read.
-    fn tolerate(&self, error: Error) -> Result<()> {
-        let options = &self.engine.options;
-        match error.kind() {
-            ErrorKind::Gone => Ok(()),
-            ErrorKind::Offline if options.allow_offline => Ok(()),
-            ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
-            _ => Err(error),
-        }
+/// Ignores an error if the options allow skipping what cannot be read.
+fn tolerate(engine: &Engine, error: Error) -> Result<()> {
+    let options = &engine.options;
+    match error.kind() {
+        ErrorKind::Gone => Ok(()),
+        ErrorKind::Offline if options.allow_offline => Ok(()),
+        ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
+        _ => Err(error),
     }
 }
 

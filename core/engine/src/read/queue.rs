@@ -63,9 +63,11 @@ pub(super) fn read_with(
     let indexed = engine.index_queue(queue, offsets.end);
     // Loaded before the reader is created, so that the reader covers all records of the queue.
     let bounds = queue.bounds();
-    if from >= bounds.max {
-        // The queue does not end here if its later messages could not be indexed.
-        indexed?;
+    // The queue does not end with its bounds if later messages could not be indexed.
+    if from >= bounds.max
+        && let Err(error) = indexed
+    {
+        return Err(error);
     }
     let (status, next) = match bounds {
         Bounds { max: QueueOffset::ZERO, .. } => (ReadStatus::Empty, QueueOffset::ZERO),
@@ -82,6 +84,10 @@ pub(super) fn read_with(
                 if batch.has_met_loss { Ok(ReadStatus::Removed) } else { fill(&mut batch, queue) };
             match filled.and_then(|status| batch.skip_lost(from, status)) {
                 Ok(status) => {
+                    if status == ReadStatus::NoMatch && batch.is_empty() && batch.next == bounds.max
+                    {
+                        indexed?;
+                    }
                     debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
                     debug_assert!(
                         (from..=bounds.max).contains(&batch.next),

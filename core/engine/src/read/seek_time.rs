@@ -79,7 +79,7 @@ fn seek(
     let Some(queue) = engine.queues.find(topic, queue) else {
         return Ok(QueueOffset::ZERO);
     };
-    engine.index_queue(queue, u64::MAX)?;
+    let indexed = engine.index_queue(queue, u64::MAX);
     let bounds = queue.bounds();
     let mut seeker = Seeker {
         queues: &engine.queues,
@@ -97,6 +97,14 @@ fn seek(
         Boundary::Upper => seeker.upper(time_ms)?,
     };
     debug_assert!((seeker.min..=seeker.max).contains(&found), "the offset is in the queue");
+    let is_at_end = match boundary {
+        Boundary::Lower => found == seeker.max,
+        Boundary::Upper => found + 1 >= seeker.max,
+    };
+    if is_at_end {
+        // The answer may be among the messages that could not be indexed.
+        indexed?;
+    }
     Ok(QueueOffset::new(found))
 }
 

@@ -257,17 +257,18 @@ fn a_delivery_that_fails_under_a_wrong_clock_is_tried_again() {
 fn a_failed_delivery_is_repeated_at_once_after_the_clock_was_set_back() {
     let machine = Machine::default();
     let store = machine.open(options());
-    let delayed = Message::new("later", 0, b"tea").delay(Duration::from_secs(1));
+    let delayed = Message::new("later", 0, b"tea").delay(Duration::from_secs(3600));
     store.append(&delayed).unwrap();
     append(&store, 0..200);
     store.wait_indexed().unwrap();
     store.flush().unwrap();
+    store.run(Task::Deliver).unwrap();
     machine.shut_down(Path::new("/d0"));
     machine.clock.set(NOW_MS + DAY_MS);
-    drop(store.run(Task::Deliver));
+    store.run(Task::Deliver).unwrap();
     assert_eq!(store.bounds("later", 0).unwrap(), None);
     machine.end_faults();
-    machine.clock.set(NOW_MS + 2000);
+    machine.clock.set(NOW_MS + DAY_MS / 2);
     store.run(Task::Deliver).unwrap();
     assert_eq!(store.bounds("later", 0).unwrap().unwrap().max.get(), 1);
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::MemDisk;
+use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
 use spanlog::repair::{FindingKind, Progress, Verification};
 use spanlog::{CursorOptions, Error, ErrorKind, Message, Options, ReadLimits, Store};
@@ -461,5 +461,22 @@ fn a_shortage_is_not_reported_as_damage() {
                 }
             }
         }
+    }
+}
+
+/// Only the operator knows which of them is right.
+#[test]
+fn two_different_files_of_one_segment_are_named_and_not_repairable() {
+    let disk = Arc::new(closed());
+    let original = Path::new("/d0/00000000000000000000");
+    let copy = Path::new("/d1/00000000000000000000");
+    disk.write(copy, &disk.read(original).unwrap().unwrap());
+    disk.flip(copy, 100, 0x10).unwrap();
+    let verification = verify(&disk).unwrap();
+    let findings = verification.findings();
+    let finding = findings.iter().find(|finding| finding.is_damage).unwrap();
+    assert!(!finding.is_repairable, "{finding}");
+    for path in [original, copy] {
+        assert!(finding.to_string().contains(path.to_str().unwrap()), "{finding}");
     }
 }

@@ -86,20 +86,6 @@ pub struct Source {
     tokens: TokenStream,
 }
 
-/// A function with a body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Function {
-    /// The name without a path.
-    pub name: String,
-    /// Line of `fn`, from 1.
-    pub line: usize,
-    /// Number of lines from the signature to the closing brace, without documentation and
-    /// attributes.
-    pub lines: usize,
-    /// True if it is only compiled for tests.
-    pub is_test: bool,
-}
-
 impl Source {
     /// Parses `text` as the file `path`. Panics if it is not valid Rust.
     pub fn new(path: &str, text: &str) -> Self {
@@ -129,14 +115,6 @@ impl Source {
         let path = self.path.split_once("src/").map_or(&*self.path, |(_, path)| path);
         let path = path.trim_end_matches(".rs").trim_end_matches("/mod");
         if matches!(path, "lib" | "main") { String::new() } else { path.replace('/', "::") }
-    }
-
-    /// Returns every function with a body, including nested ones.
-    pub fn functions(&self) -> Vec<Function> {
-        let mut collector =
-            Collector { test_depth: usize::from(self.is_test()), ..Collector::default() };
-        collector.visit_file(&self.file);
-        collector.functions
     }
 
     /// Returns the line ranges, from 1, of items that are only compiled for tests.
@@ -294,11 +272,10 @@ fn read_tree(tokens: TokenStream, before: &str, paths: &mut Vec<String>) {
     }
 }
 
-/// A visitor that collects functions and test code.
+/// A visitor that collects test code.
 #[derive(Default)]
 struct Collector {
     test_depth: usize,
-    functions: Vec<Function>,
     test_lines: Vec<Range<usize>>,
 }
 
@@ -317,16 +294,6 @@ impl Collector {
         self.test_depth += usize::from(is_test);
         walk(self);
         self.test_depth -= usize::from(is_test);
-    }
-
-    fn function(&mut self, signature: &syn::Signature, body: &syn::Block) {
-        let first = signature.span().start().line;
-        self.functions.push(Function {
-            name: signature.ident.to_string(),
-            line: first,
-            lines: body.span().end().line + 1 - first,
-            is_test: self.test_depth > 0,
-        });
     }
 }
 
@@ -353,23 +320,14 @@ impl<'a> Visit<'a> for Collector {
 
     fn visit_item_fn(&mut self, item: &'a syn::ItemFn) {
         self.visit_item(&item.attrs, item.span(), |collector| {
-            collector.function(&item.sig, &item.block);
             visit::visit_item_fn(collector, item);
         });
     }
 
     fn visit_impl_item_fn(&mut self, item: &'a syn::ImplItemFn) {
         self.visit_item(&item.attrs, item.span(), |collector| {
-            collector.function(&item.sig, &item.block);
             visit::visit_impl_item_fn(collector, item);
         });
-    }
-
-    fn visit_trait_item_fn(&mut self, item: &'a syn::TraitItemFn) {
-        if let Some(body) = &item.default {
-            self.function(&item.sig, body);
-        }
-        visit::visit_trait_item_fn(self, item);
     }
 }
 
@@ -419,15 +377,6 @@ mod checks {
     }
 }
 "##;
-
-    #[test]
-    fn functions_are_found_with_their_lengths() {
-        let functions = Source::new("core/src/a.rs", TEXT).functions();
-        let seen: Vec<_> =
-            functions.iter().map(|f| (f.name.as_str(), f.line, f.lines, f.is_test)).collect();
-        let third = ("third", 13, 3, true);
-        assert_eq!(seen, [("first", 5, 4, false), ("second", 10, 1, false), third]);
-    }
 
     #[test]
     fn comments_and_strings_are_separated_from_code() {

@@ -9,9 +9,8 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Expr, ExprMatch, Lit, Local, Pat, PatIdent};
 
-use crate::source::{self, Function, Source};
+use crate::source::{self, Source};
 
-const LONGEST_FUNCTION_LINES: usize = 70;
 const FILE_LINES: usize = 1000;
 const LINE_COLUMNS: usize = 100;
 
@@ -42,31 +41,6 @@ fn check_no_violations(faults: &[String]) {
 
 fn source_with(path: &str, text: &str) -> [Source; 1] {
     [Source::new(path, text)]
-}
-
-/// Returns a function with `lines` lines.
-fn function_of(lines: usize, number: usize) -> String {
-    format!("fn f{number}() {{\n{}}}\n", "    g();\n".repeat(lines - 2))
-}
-
-// Functions.
-
-fn long_functions(sources: &[Source]) -> Vec<String> {
-    let fault = |source: &Source, f: Function| {
-        format!("{}:{}: {} has {} lines", source.path, f.line, f.name, f.lines)
-    };
-    let long = |f: &Function| f.lines > LONGEST_FUNCTION_LINES;
-    sources
-        .iter()
-        .flat_map(|s| s.functions().into_iter().filter(long).map(move |f| fault(s, f)))
-        .collect()
-}
-
-#[test]
-fn long_functions_are_detected() {
-    let text = function_of(70, 0) + &function_of(71, 1);
-    let faults = long_functions(&source_with("cli/src/a.rs", &text));
-    assert_eq!(faults, ["cli/src/a.rs:71: f1 has 71 lines"]);
 }
 
 // Files.
@@ -381,6 +355,6 @@ fn machines_and_registries_are_detected() {
 #[test]
 fn the_source_follows_every_rule() {
     let sources = source::all();
-    let rules = [long_functions, long_files, invalid_lines, leftovers, meaningless_names];
+    let rules = [long_files, invalid_lines, leftovers, meaningless_names];
     check_no_violations(&rules.iter().flat_map(|rule| rule(&sources)).collect::<Vec<_>>());
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use spanlog::disk::{Clock, OsDisk};
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::{Message, QueueOffset, Store};
 
 use crate::harness::{alternate, cost, publish, sample_time, size, warm_memory};

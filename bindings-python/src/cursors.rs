@@ -8,7 +8,7 @@ use std::time::Duration;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
-use spanlog::disk::Clock;
+use spanlog::internal::disk::Clock;
 use spanlog::internal::{Deadline, EventFd};
 use spanlog::jobs::Seek;
 use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits};

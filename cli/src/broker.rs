@@ -7,7 +7,7 @@ pub mod topics;
 use std::path::PathBuf;
 
 use serde_json::{Map, Value};
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::{Result, Store};
 
 /// A JSON object.

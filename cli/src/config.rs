@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 use serde_json::json;
 use spanlog::config::{DirectoryOptions, OptionChange, OptionInfo, OptionScope};
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::{Error, ErrorKind, Options, Store};
 
 use crate::directory::{self, NewPaths};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Options, Position, Store, quantity};
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use spanlog::Result;
 use spanlog::config::{DirectoryOptions, Role, Thresholds};
-use spanlog::disk::OsDisk;
+use spanlog::internal::disk::OsDisk;
 
 /// Returns a parser that accepts valid directories.
 pub fn parser() -> impl TypedValueParser<Value = OsString> {

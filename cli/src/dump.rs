@@ -7,9 +7,10 @@ use anstyle::{AnsiColor, Style};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, value_parser};
 use serde_json::json;
-use spanlog::disk::OsDisk;
+use spanlog::internal::disk::OsDisk;
+use spanlog::internal::{DescribeOptions, Element, describe_file};
 use spanlog::record::MessageView;
-use spanlog::repair::{DescribeOptions, Element, FileKind, StoreFile, describe_file};
+use spanlog::repair::{FileKind, StoreFile};
 
 use crate::failure::{Failure, Outcome};
 use crate::message::time_text;

@@ -7,8 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::json;
+use spanlog::internal::describe_file;
 use spanlog::record::MessageView;
-use spanlog::repair::{FileKind, describe_file};
+use spanlog::repair::FileKind;
 use spanlog::{Message, Store};
 
 use crate::dump::locate;

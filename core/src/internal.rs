@@ -11,8 +11,18 @@ pub use spanlog_engine::options::Options as EngineOptions;
 pub use spanlog_engine::segment::name::parse_segment_name;
 pub use spanlog_engine::{record, retention};
 
+pub use crate::describe::{DescribeOptions, Element, Elements, describe_file};
 pub use crate::handle::{PerProcess, read_next};
 pub use crate::journal::write_file as write_journal;
 pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
 pub use crate::spelling::respell_options;
 pub use crate::timer::{is_interrupted, wait_in_slices};
+
+/// The interface to the operating system, with an implementation in memory for tests. The functions
+/// of the public types that take a disk are hidden, and as unstable as this module.
+pub mod disk {
+    pub use spanlog_engine::disk::{
+        Access, Clock, Disk, Entry, EntryKind, File, FileSystem, Lock, Map, MemDisk, OsDisk, Space,
+        Stat,
+    };
+}

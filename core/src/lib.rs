@@ -83,7 +83,6 @@
 #![warn(clippy::exhaustive_structs)]
 
 pub mod config;
-pub mod disk;
 pub mod embedding;
 #[doc(hidden)]
 pub mod internal;

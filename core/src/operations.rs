@@ -780,13 +780,4 @@ table::operations! {
     /// - `Io`, `Full`, `Offline`, `Poisoned`, `Closed`: the store cannot lead.
     #[bindings(rust_only)]
     fn assign(assignment: &Assignment) -> ();
-
-    /// Returns up to `max_bytes` of the log from `position` on, as they are in its files: records
-    /// and paddings, cut anywhere. The result ends with its segment at the latest, has at most 64
-    /// MiB, and is empty at the end of the log. Checksums are not verified.
-    ///
-    /// # Errors
-    /// `Gone` below the start of the log, `Invalid` past its end; `Offline`, `Io` or `Closed`.
-    #[bindings(rust_only)]
-    fn read_log(position: Position, max_bytes: usize) -> Vec<u8>;
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, Result, Store};
 
 fn open(disk: &Arc<MemDisk>, options: Options) -> Result<Store> {

@@ -5,7 +5,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::internal::start_thread;
 use spanlog::report::Replication;
 use spanlog::{Error, ErrorKind, Options, Result, Store};

@@ -4,7 +4,7 @@ use std::path::{self, Path};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use spanlog::disk::OsDisk;
+use spanlog::internal::disk::OsDisk;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::EtcdArgs;
@@ -23,7 +23,7 @@ impl EtcdArgs {
     /// group. Waits for etcd if necessary, and returns `None` once `is_canceled` returns true.
     ///
     /// If the store has lost files or a disk, this waits until another node is known to have all
-    /// acknowledged messages, and then [discards its log](Store::discard_log).
+    /// acknowledged messages, and then discards its log.
     ///
     /// # Errors
     /// `Invalid` for wrong options, and those of [`Store::open`].

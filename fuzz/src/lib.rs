@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::OnDamage;
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::internal::record::{
     Content, classify, classify_structure, find_properties, resync, split_properties,
 };

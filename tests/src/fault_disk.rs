@@ -1,6 +1,6 @@
 //! A wrapper around any disk that injects planned faults.
 //!
-//! There are two kinds. A [`Fault`] is allowed by the contract of [`spanlog::disk`]: an operation
+//! There are two kinds. A [`Fault`] is allowed by the contract of [`spanlog::internal::disk`]: an operation
 //! returns an error. The engine must survive it. A [`SilentFault`] breaks the contract: an
 //! operation returns success without doing its work. No engine can survive that; silent faults
 //! prove that the simulator's checks would detect a broken engine.
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex, MutexGuard, Weak};
 
-use spanlog::disk::{
+use spanlog::internal::disk::{
     Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, MemDisk, Space, Stat,
 };
 use spanlog::internal::{Limits, Pool};

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use spanlog::disk::{Clock, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::{Options, Queue, QueueOptions, Store};
 
 use crate::fault_disk::{Conditions, FaultDisk};

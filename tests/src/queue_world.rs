@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::{OnFull, Placement, QueueDurability};
-use spanlog::disk::{Clock, Disk, File, MemDisk};
 use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, Disk, File, MemDisk};
 use spanlog::{Error, Position, Queue, QueueBatch, QueueOptions, QueueReader};
 
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};

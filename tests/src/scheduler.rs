@@ -14,7 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::disk::Clock;
+use spanlog::internal::disk::Clock;
 use spanlog::internal::{Call, Pool};
 
 use crate::fault_disk::Operation;

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use spanlog::config::QueueDurability;
-use spanlog::disk::OsDisk;
+use spanlog::internal::disk::OsDisk;
 use spanlog::read::KeyQuery;
 use spanlog::{
     Durability, Error, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store,

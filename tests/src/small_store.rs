@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::disk::{Clock, Disk};
+use spanlog::internal::disk::{Clock, Disk};
 use spanlog::read::ReadStatus;
 use spanlog::{Error, Message, Options, QueueOffset, ReadLimits, Receipt, Store};
 
@@ -106,7 +106,7 @@ pub fn files(disk: &dyn Disk, dir: &Path) -> Vec<(std::path::PathBuf, u64)> {
     for entry in disk.list(dir).unwrap_or_default() {
         let path = dir.join(&entry.name);
         match entry.kind {
-            spanlog::disk::EntryKind::Directory => found.extend(files(disk, &path)),
+            spanlog::internal::disk::EntryKind::Directory => found.extend(files(disk, &path)),
             _ => found.push((path, entry.len)),
         }
     }

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{self, Path, PathBuf};
 
 use spanlog::config::Role;
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::internal::parse_segment_name;
 use spanlog::report::DirectoryReport;
 use spanlog::{Options, Store};

@@ -7,7 +7,7 @@ use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::Queue;
-use spanlog::disk::OsDisk;
+use spanlog::internal::disk::OsDisk;
 
 use super::opening::{QueueArgs, close_after};
 use super::satellite::SatelliteQueue;

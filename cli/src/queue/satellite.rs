@@ -15,8 +15,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::disk::{Access, Disk, File};
 use spanlog::internal::bytes::array;
+use spanlog::internal::disk::{Access, Disk, File};
 use spanlog::{Error, ErrorKind, Result};
 
 /// Number of bytes in use in the meta page.
@@ -254,7 +254,7 @@ fn segment_len(disk: &dyn Disk, dir: &Path) -> Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use spanlog::disk::MemDisk;
+    use spanlog::internal::disk::MemDisk;
 
     const SEGMENT: u64 = 4096;
     const CAPACITY: u64 = 5;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use spanlog::disk::{Clock, OsDisk};
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::{Message, Options, Store};
 
 use crate::run::{Cli, run_with};

@@ -39,8 +39,9 @@ pub struct DescribeOptions {
 ///
 /// ```
 /// use std::path::Path;
-/// use spanlog::disk::{Disk, MemDisk};
-/// use spanlog::repair::{DescribeOptions, FileKind, describe_file};
+/// use spanlog::internal::disk::{Disk, MemDisk};
+/// use spanlog::internal::{DescribeOptions, describe_file};
+/// use spanlog::repair::FileKind;
 /// let disk = MemDisk::new();
 /// let path = Path::new("/queues");
 /// disk.replace(path, b"not a table")?;

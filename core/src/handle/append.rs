@@ -234,6 +234,18 @@ impl Store {
         self.local()?.parking.lock().hand_over()
     }
 
+    /// Returns up to `max_bytes` of the log from `position` on, as they are in its files: records
+    /// and paddings, cut anywhere. The result ends with its segment at the latest, has at most 64
+    /// MiB, and is empty at the end of the log. Checksums are not verified.
+    ///
+    /// # Errors
+    /// `Gone` below the start of the log; `Invalid` past its end, or in a client of a shared store;
+    /// `Offline`, `Io` or `Closed`.
+    #[doc(hidden)]
+    pub fn read_log(&self, position: Position, max_bytes: usize) -> Result<Vec<u8>> {
+        self.local()?.read_log(position, max_bytes)
+    }
+
     /// Appends bytes that [`Store::read_log`] returned for `position` in another store with the
     /// same segment length. Returns the new end of the log.
     ///
@@ -262,6 +274,7 @@ impl Store {
     /// - `Full`, `Offline`, `Io`, `Poisoned`, `Closed`: as [`Store::append`].
     ///
     /// The whole records before the failure were appended. Continue at the end of the log.
+    #[doc(hidden)]
     pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
         if self.is_shared() {
             let text = "cannot append raw bytes to a shared store";

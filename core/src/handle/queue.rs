@@ -96,6 +96,7 @@ impl Queue {
     ///
     /// # Errors
     /// Same as [`Queue::open`].
+    #[doc(hidden)]
     pub fn open_on(
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,

@@ -134,6 +134,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::open`].
+    #[doc(hidden)]
     pub fn open_on(
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,
@@ -312,6 +313,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::destroy`].
+    #[doc(hidden)]
     pub fn destroy_on(
         disk: Arc<dyn Disk>,
         root: impl AsRef<Path>,
@@ -325,6 +327,7 @@ impl Store {
     ///
     /// # Errors
     /// `Corrupt`, `Version` or `Io` if the file with the id cannot be used.
+    #[doc(hidden)]
     pub fn saved_group(disk: &dyn Disk, root: impl AsRef<Path>) -> Result<Option<(u64, u64)>> {
         saved_group(disk, root.as_ref())
     }
@@ -338,6 +341,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::destroy`], but `Offline` only if no directory remains.
+    #[doc(hidden)]
     pub fn discard_log(
         disk: &dyn Disk,
         root: impl AsRef<Path>,
@@ -367,6 +371,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::truncate_to`].
+    #[doc(hidden)]
     pub fn truncate_on(
         disk: Arc<dyn Disk>,
         root: impl AsRef<Path>,

@@ -97,6 +97,7 @@ impl Verification {
     ///
     /// # Errors
     /// See [`Verification::new`].
+    #[doc(hidden)]
     pub fn on(
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,

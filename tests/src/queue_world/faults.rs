@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use spanlog::ErrorKind;
-use spanlog::disk::Disk;
+use spanlog::internal::disk::Disk;
 
 use super::{Checked, QueueWorld, ROOT, UNLIMITED_BYTES, ensure};
 use crate::fault_disk::Conditions;

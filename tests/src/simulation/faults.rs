@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fastrand::Rng;
-use spanlog::disk::{Access, Disk, File, MemDisk};
+use spanlog::internal::disk::{Access, Disk, File, MemDisk};
 
 use super::guarantees::Checked;
 use super::world::{HOUR_MS, UNLIMITED_BYTES, World};

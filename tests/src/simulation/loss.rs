@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::Disk;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::Disk;
 use spanlog::report::{Loss, LostMessages};
 use spanlog::{CursorOptions, Store};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Message, Options, Store};
 

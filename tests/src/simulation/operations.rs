@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use spanlog::config::Role;
-use spanlog::disk::{Access, Disk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Access, Disk};
 use spanlog::read::ReadStatus;
 use spanlog::{Durability, Error, ErrorKind, Message, Position, QueueOffset, Receipt, Store};
 

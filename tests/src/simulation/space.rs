@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use spanlog::config::Thresholds;
-use spanlog::disk::Disk;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::Disk;
 use spanlog::internal::{INDEX_ENTRY_BYTES, IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};

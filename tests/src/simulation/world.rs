@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Placement, Role};
-use spanlog::disk::{Clock, Disk, File, MemDisk};
 use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, Disk, File, MemDisk};
 use spanlog::{Batch, CursorOptions, Durability, Error, ErrorKind, Options, Store};
 use tempfile::TempDir;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{
@@ -57,7 +57,7 @@ fn a_copied_root_cannot_write_to_the_original_segments() {
     store.close().unwrap();
     copy(&disk, Path::new(ROOT), Path::new("/copy"));
     let store = open(&disk, bare_options()).unwrap();
-    let clock = Arc::new(spanlog::disk::Clock::manual(1_700_000_000_000));
+    let clock = Arc::new(spanlog::internal::disk::Clock::manual(1_700_000_000_000));
     let at_copy = |adopt| {
         let options = bare_options().adopt(adopt);
         Store::open_on(plain(&disk), clock.clone(), "/copy", options).unwrap_err().kind()

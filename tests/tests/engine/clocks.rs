@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, Message, Position, Store};
 use spanlog_tests::machine::Machine;

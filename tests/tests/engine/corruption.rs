@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog::config::OnDamage;
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{Error, ErrorKind, Message, Store};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::Message;
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog_tests::small_store::{NOW_MS, TOPIC, open_at, options};
 
 const DELAY_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::QueueDurability;
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::{Durability, Error, Message, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{self, QUEUES, TOPIC, append, body, numbers, try_append};

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Options, Receipt, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::MemDisk;
+use spanlog::internal::disk::MemDisk;
 use spanlog::read::{Boundary, KeyQuery};
 use spanlog::repair::Verification;
 use spanlog::{QueueOffset, ReadLimits, Result, Store};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::OnDamage;
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::{Boundary, KeyKind, KeyQuery, PropertyFilter, ReadStatus, TagFilter};
 use spanlog::record::{MessageView, offset_id};
 use spanlog::{Batch, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};

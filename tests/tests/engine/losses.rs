@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::{Role, Thresholds};
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::{KeyQuery, ReadStatus};
 use spanlog::record::sys_flag;
 use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};

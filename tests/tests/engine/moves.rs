@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::report::Usage;
 use spanlog::{ErrorKind, Options, Store};

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::ReadStatus;
 use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::small_store::{TOPIC, append, check, open, options, try_append};

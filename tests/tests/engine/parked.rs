@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::config::{OnDamage, Placement};
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::record::{MAX_DELAY_MS, MAX_PROPERTIES_BYTES};
 use spanlog::repair::StoreCopy;
 use spanlog::report::Usage;

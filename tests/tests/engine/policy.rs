@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, OnFull, Role};
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::report::Usage;
 use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOptions, ReadLimits, Store,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::{Queue, QueueOptions};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::small_store::{append, check, numbers, open, options};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::Role;
-use spanlog::disk::MemDisk;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::MemDisk;
 use spanlog::read::{Boundary, KeyQuery, TagFilter};
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, ErrorKind, QueueOffset, ReadLimits, Store};

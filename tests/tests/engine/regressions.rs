@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, OnDamage, OnFull};
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::Boundary;
 use spanlog::repair::Verification;
 use spanlog::{

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::Message;
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{

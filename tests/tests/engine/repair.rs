@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{
     CursorOptions, Error, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,

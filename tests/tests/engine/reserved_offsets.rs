@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::OnDamage;
-use spanlog::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::internal::record::checksum;
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{Message, Store};

@@ -7,9 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, Role};
-use spanlog::disk::Disk;
 use spanlog::embedding::Task;
 use spanlog::internal::Pool;
+use spanlog::internal::disk::Disk;
 use spanlog::repair::Verification;
 use spanlog::report::DirectoryReport;
 use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::QueueDurability;
-use spanlog::disk::{Clock, MemDisk};
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::{Durability, Message, Options, Position, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC};

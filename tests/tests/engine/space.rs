@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::report::Usage;
 use spanlog::{

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::thread;
 
 use spanlog::Store;
-use spanlog::disk::MemDisk;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::MemDisk;
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{bare_options, open};
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::internal::slots::Slots;
 use spanlog::{CursorOptions, Error, ErrorKind, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};

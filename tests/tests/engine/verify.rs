@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{FindingKind, Progress, Verification};
 use spanlog::{CursorOptions, Error, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
@@ -95,7 +95,7 @@ fn is_irrelevant(disk: &MemDisk, path: &Path, at: u64) -> bool {
 /// In a small store, an index file has 19 slots. Entry 0 is never used, and the header contains the
 /// number of used entries.
 fn is_unused_entry(disk: &MemDisk, path: &Path, at: u64) -> bool {
-    use spanlog::disk::Disk;
+    use spanlog::internal::disk::Disk;
     let bytes = disk.read(path).unwrap().unwrap();
     let count = u64::from(u32::from_be_bytes(bytes[36..40].try_into().unwrap()));
     let Some(entry) = at.checked_sub(40 + 4 * 19) else { return false };
@@ -104,7 +104,7 @@ fn is_unused_entry(disk: &MemDisk, path: &Path, at: u64) -> bool {
 
 /// In a closed store, the first frame of each half of the journal contains the last state.
 fn is_after_first_frame(disk: &MemDisk, path: &Path, at: u64) -> bool {
-    use spanlog::disk::Disk;
+    use spanlog::internal::disk::Disk;
     let bytes = disk.read(path).unwrap().unwrap();
     let half = bytes.len() / 2;
     let frame = &bytes[at as usize / half * half + 16..];
@@ -114,7 +114,7 @@ fn is_after_first_frame(disk: &MemDisk, path: &Path, at: u64) -> bool {
 
 /// The bytes after the header of a padding are never read.
 fn is_after_padding(disk: &MemDisk, path: &Path, at: u64) -> bool {
-    use spanlog::disk::Disk;
+    use spanlog::internal::disk::Disk;
     let bytes = disk.read(path).unwrap().unwrap();
     let magic = spanlog::internal::record::MAGIC_PADDING.to_be_bytes();
     let padding = bytes.windows(4).rposition(|window| window == magic);
@@ -313,7 +313,7 @@ fn progress_reaches_its_total() {
 /// Covers swapped, duplicate and invalid entries in a consume queue.
 #[test]
 fn wrong_index_entries_are_detected() {
-    use spanlog::disk::Disk;
+    use spanlog::internal::disk::Disk;
     let original = closed();
     let queue = Path::new(ROOT).join("consumequeue").join(TOPIC).join("1");
     let file = queue.join("00000000000000000000");
@@ -358,7 +358,7 @@ fn missing_stores_and_directories_are_reported() {
 /// Changes entries of the key index to other plausible values, which a flipped byte cannot do.
 #[test]
 fn the_key_index_is_compared_with_the_log() {
-    use spanlog::disk::Disk;
+    use spanlog::internal::disk::Disk;
     let original = closed();
     let (path, _) = files(&original, &Path::new(ROOT).join("index")).swap_remove(0);
     let bytes = original.read(&path).unwrap().unwrap();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::thread;
 
 use spanlog::config::Role;
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};

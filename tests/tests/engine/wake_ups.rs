@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, MemDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::{CursorOptions, Message, ReadLimits, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, options};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::Placement;
-use spanlog::disk::{Clock, OsDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::{Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::oracle::Oracle;
 

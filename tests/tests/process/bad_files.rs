@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::OnDamage;
-use spanlog::disk::{Clock, OsDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::repair::{FileKind, IfBad, RepairPlan, StoreCopy, StoreFile, Verification};
 use spanlog::{
     CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use spanlog::disk::{Access, Disk, OsDisk};
+use spanlog::internal::disk::{Access, Disk, OsDisk};
 use spanlog::read::KeyQuery;
 use spanlog::repair::Verification;
 use spanlog::{

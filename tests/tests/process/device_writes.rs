@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, OsDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::read::KeyQuery;
 use spanlog::state::StateUpdate;
 use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, ReadLimits, Store};

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use spanlog::disk::Clock;
+use spanlog::internal::disk::Clock;
 use spanlog_tests::fork::succeeds_in_child;
 
 /// Regression test: the engine's locks kept all waiting threads in a global table. Forty of sixty

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use rusty_fork::rusty_fork_test;
-use spanlog::disk::{Clock, MemDisk};
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::{Message, Queue, QueueOptions, Store};
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rusty_fork::{fork, rusty_fork_id, rusty_fork_test, rusty_fork_test_name};
 use spanlog::config::Role;
-use spanlog::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{
     CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::{OnDamage, Role};
-use spanlog::disk::{Clock, Disk, MemDisk, OsDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, Disk, MemDisk, OsDisk};
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::fork::succeeds_in_child;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 
 use spanlog::config::DirectoryOptions;
-use spanlog::disk::{Disk, OsDisk};
+use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::repair::Verification;
 use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
 use spanlog_tests::fork::succeeds_in_child;

@@ -45,7 +45,7 @@ crate::choices!(TimeUnit, "unit": Seconds = "seconds", Milliseconds = "milliseco
 /// and simulations.
 ///
 /// ```
-/// use spanlog::disk::Clock;
+/// use spanlog::internal::disk::Clock;
 /// let clock = Clock::system();
 /// assert!(clock.local_hour(clock.now_ms()) < 24);
 ///

@@ -30,7 +30,7 @@ use crate::error::{Error, ErrorKind, Result};
 ///
 /// ```
 /// use std::path::Path;
-/// use spanlog::disk::{Disk, File, MemDisk};
+/// use spanlog::internal::disk::{Disk, File, MemDisk};
 /// # fn main() -> spanlog::Result<()> {
 /// let disk = MemDisk::new();
 /// disk.make_dir(Path::new("/data"))?;

@@ -65,7 +65,7 @@ pub fn decode_slots(page: &[u8]) -> [Result<Option<WrittenValue>>; 2] {
 ///
 /// ```
 /// use std::path::Path;
-/// use spanlog::disk::MemDisk;
+/// use spanlog::internal::disk::MemDisk;
 /// use spanlog::internal::slots::Slots;
 /// # fn main() -> spanlog::Result<()> {
 /// let disk = MemDisk::new();

@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, OsDisk};
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::{QueueOffset, ReadLimits, Store};
 use spanlog_tests::golden::Golden;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::Placement;
-use spanlog::disk::MemDisk;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
+use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
 use spanlog::repair::StoreCopy;
 use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};

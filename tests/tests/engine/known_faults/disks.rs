@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::Role;
-use spanlog::disk::MemDisk;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::MemDisk;
 use spanlog::{ErrorKind, Message, QueueOptions};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;

@@ -9,7 +9,7 @@ mod space;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::disk::{Clock, MemDisk};
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Result, Store};
 use spanlog_tests::simulation::alarm;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::{Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::JobState;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result};
 use spanlog_tests::known_faults::known_fault;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk};
 use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
 use spanlog::read::KeyQuery;
 use spanlog::repair::{RepairPlan, Verification};

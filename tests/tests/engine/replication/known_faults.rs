@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use spanlog::disk::Clock;
+use spanlog::internal::disk::Clock;
 use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC};

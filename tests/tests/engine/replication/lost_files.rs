@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, Disk};
+use spanlog::internal::disk::{Clock, Disk};
 use spanlog::read::KeyQuery;
 use spanlog::report::ReplicationState;
 use spanlog::{ErrorKind, Message, Store};

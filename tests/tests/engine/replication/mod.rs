@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::report::{Replication, ReplicationState};
 use spanlog::{Options, Position, Result, Store};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use spanlog::disk::Clock;
+use spanlog::internal::disk::Clock;
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, ReadLimits, Result, Store,
 };

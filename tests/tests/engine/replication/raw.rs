@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spanlog::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
 use spanlog::{CursorOptions, ErrorKind, Message, Position, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};

@@ -11,8 +11,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::disk::MemDisk;
 use spanlog::embedding::NodeRole;
+use spanlog::internal::disk::MemDisk;
 use spanlog::report::ReplicationState;
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Result, Store,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use spanlog::disk::Disk;
+use spanlog::internal::disk::Disk;
 use spanlog::jobs::Seek;
 use spanlog::read::{Boundary, KeyQuery};
 use spanlog::repair::StoreCopy;

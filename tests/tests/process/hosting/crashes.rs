@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spanlog::disk::MemDisk;
+use spanlog::internal::disk::MemDisk;
 use spanlog::state::StateUpdate;
 use spanlog::{CursorOptions, Position, Result, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::OnDamage;
-use spanlog::disk::Disk;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::Disk;
 use spanlog::jobs::Seek;
 use spanlog::read::{Boundary, KeyQuery};
 use spanlog::record::{escape_topic, offset_id, unescape_topic};

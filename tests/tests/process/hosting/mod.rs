@@ -9,7 +9,7 @@ mod waiting;
 use std::sync::Arc;
 
 use spanlog::Store;
-use spanlog::disk::MemDisk;
+use spanlog::internal::disk::MemDisk;
 use spanlog::repair::Verification;
 use spanlog_tests::small_store::{ROOT, append, fixed_clock, open, options};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::thread::scope;
 use std::time::Duration;
 
-use spanlog::disk::{Clock, MemDisk};
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::report::Usage;
 use spanlog::{ErrorKind, Message, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};

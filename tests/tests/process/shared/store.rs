@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use spanlog::config::Role;
-use spanlog::disk::{Clock, OsDisk};
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::repair::Verification;
 use spanlog::{Queue, QueueOptions};
 use spanlog_tests::mounts::{Mount, mounted};

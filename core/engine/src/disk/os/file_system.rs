@@ -27,7 +27,7 @@ use crate::error::{Error, ErrorKind, Result};
 ///
 /// ```
 /// use std::path::Path;
-/// use spanlog::disk::{Disk, OsDisk};
+/// use spanlog::internal::disk::{Disk, OsDisk};
 /// assert_eq!(OsDisk::new().stat(Path::new("/no/such/directory")).expect("answers"), None);
 /// ```
 #[derive(Clone, Debug, Default)]

@@ -2232,7 +2232,7 @@ export type ErrorCode =
    */
   | 'SPANLOG_UNREPLICATED'
   /**
-   * The owner of a shared store or queue did not answer in time, for example because it is
+   * The owner of a shared store did not answer in time, for example because it is
    * suspended. The call may or may not take effect. The handle remains usable.
    */
   | 'SPANLOG_UNRESPONSIVE'

@@ -290,7 +290,7 @@ SPANLOG_ENUM(spanlog_status) {
      */
     SPANLOG_STATUS_UNREPLICATED = -14,
     /**
-     * The owner of a shared store or queue did not answer in time, for example because it is
+     * The owner of a shared store did not answer in time, for example because it is
      * suspended. The call may or may not take effect. The handle remains usable.
      */
     SPANLOG_STATUS_UNRESPONSIVE = -15,

@@ -25,7 +25,8 @@ pub fn exception(error: &spanlog::Error) -> PyErr {
 pub fn forked(py: Python<'_>, name: &str) -> PyErr {
     let class = py.import("spanlog.errors").and_then(|module| module.getattr("ForkedError"));
     let text = format!(
-        "the {name} belongs to the parent process: open it with shared=True, or after the fork"
+        "the {name} belongs to the parent process: open it after the fork, or use a store with \
+         shared=True"
     );
     match class.and_then(|class| class.call1((text,))) {
         Ok(exception) => PyErr::from_value(exception),

@@ -68,3 +68,8 @@ def test_cursor_options_accept_text(store: spanlog.Store) -> None:
     assert (report.hold_age, report.hold_bytes) == (None, None)
     with pytest.raises(spanlog.InvalidError, match="hold_age"):
         store.cursor("jobs", "a", hold_age="72")
+
+
+def test_a_queue_that_is_to_be_shared_points_to_a_store(tmp_path: Path) -> None:
+    with pytest.raises(spanlog.InvalidError, match="can only share a store"):
+        spanlog.Queue(tmp_path, shared=True)  # type: ignore[call-arg]

@@ -85,10 +85,11 @@ def test_calls_accept_timedeltas(root: Path) -> None:
 
 
 def test_options_in_force_can_be_given_again(tmp_path: Path) -> None:
+    with spanlog.Store(tmp_path / "Store", owner_timeout="1500ms") as store:
+        assert store.options()["owner_timeout"] == 1.5
     for kind in (spanlog.Store, spanlog.Queue):
-        with kind(tmp_path / kind.__name__, owner_timeout="1500ms") as first:
+        with kind(tmp_path / kind.__name__) as first:
             options = first.options()
-        assert options["owner_timeout"] == 1.5
         with kind(tmp_path / kind.__name__, **options) as second:
             assert second.options() == options
 

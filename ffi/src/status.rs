@@ -50,7 +50,7 @@ pub enum spanlog_status {
     /// Too few followers acknowledged an append in time. Its records are in the local log, and may
     /// or may not survive a change of the leader.
     Unreplicated = -14,
-    /// The owner of a shared store or queue did not answer in time, for example because it is
+    /// The owner of a shared store did not answer in time, for example because it is
     /// suspended. The call may or may not take effect. The handle remains usable.
     Unresponsive = -15,
     /// The delivery of a message has ended, and another consumer may have the message now. Nothing

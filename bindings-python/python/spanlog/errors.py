@@ -161,7 +161,7 @@ class UnreplicatedError(SpanlogError):
 
 
 class UnresponsiveError(SpanlogError):
-    """The owner of a shared store or queue did not answer in time; it may be suspended.
+    """The owner of a shared store did not answer in time; it may be suspended.
 
     The call may or may not take effect. The handle remains usable.
     """

@@ -100,7 +100,7 @@ fn look(cli: &Cli, state: &str) -> BTreeSet<&'static str> {
     for &line in LOOKING {
         let root = if line.starts_with("queue") { "queue" } else { "store" };
         // For `config`, the flag is a change.
-        let flag = if line.ends_with("config") { "" } else { "--shared" };
+        let flag = if line.ends_with("config") || root == "queue" { "" } else { "--shared" };
         for shared in ["", flag] {
             let ran = cli.run(&format!("{line} --root @/{root} {shared}"));
             assert!(ran.code != 2, "{line}: {ran:?}");

@@ -110,6 +110,7 @@ impl CursorView<'_> {
 
     pub(super) fn update_letters(&self, tally: &mut Tally) -> Result<()> {
         let from = self.state.lock().dead_from;
+        self.engine.index_if_possible();
         tally.letters.update(self.engine, (self.topic, self.name), from)
     }
 

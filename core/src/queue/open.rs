@@ -71,8 +71,7 @@ pub fn open(
     // Lock first: a second process must not change anything.
     let lock = match disk.lock(&root.join(LOCK)) {
         Err(error) if error.kind() == ErrorKind::Locked => {
-            let text = "the queue is already open: processes can only share a store";
-            return Err(Error::new(ErrorKind::Locked, text).at(&root.join(LOCK)));
+            return Err(error.with_advice("processes can only share a store, not a queue"));
         }
         outcome => outcome?,
     };

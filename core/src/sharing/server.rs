@@ -150,7 +150,7 @@ impl Server {
 
     fn open_handle(&self, session: &Session, id: u64, request: &[u8]) -> Result<()> {
         if session.lock().len() >= MAX_HANDLES {
-            let text = "the client has too many open cursors, watches and readers";
+            let text = "the client has too many open cursors and watches";
             return Err(Error::new(ErrorKind::Full, text).with_limit(MAX_HANDLES as u64));
         }
         let service = self.root.open_handle(request)?;

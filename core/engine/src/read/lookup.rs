@@ -80,9 +80,7 @@ impl Default for KeyQuery {
 
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
-    if let Err(error) = engine.index_topic(topic) {
-        tolerate(engine, error)?;
-    }
+    engine.index_topic(topic)?;
     query_in(engine, topic, key, query, Position::ZERO..Position::MAX_STORED)
 }
 
@@ -219,7 +217,7 @@ impl<'a> Finder<'a> {
             }
         })?;
         for error in errors {
-            tolerate(self.engine, error)?;
+            self.tolerate(error)?;
         }
         for position in found.into_iter().rev() {
             self.check_record(position, |_| false)?;
@@ -276,7 +274,7 @@ impl<'a> Finder<'a> {
             // No record can be at this position.
             Err(error) if error.kind() == ErrorKind::Invalid => return Ok(!is_wrong(None)),
             Err(error) => {
-                tolerate(self.engine, error)?;
+                self.tolerate(error)?;
                 return Ok(true);
             }
         };
@@ -288,16 +286,16 @@ impl<'a> Finder<'a> {
         self.batch.push(span);
         Ok(true)
     }
-}
 
-/// Ignores an error if the options allow skipping what cannot be read.
-fn tolerate(engine: &Engine, error: Error) -> Result<()> {
-    let options = &engine.options;
-    match error.kind() {
-        ErrorKind::Gone => Ok(()),
-        ErrorKind::Offline if options.allow_offline => Ok(()),
-        ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
-        _ => Err(error),
+    /// Ignores an error if the options allow skipping what cannot be read.
+    fn tolerate(&self, error: Error) -> Result<()> {
+        let options = &self.engine.options;
+        match error.kind() {
+            ErrorKind::Gone => Ok(()),
+            ErrorKind::Offline if options.allow_offline => Ok(()),
+            ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
+            _ => Err(error),
+        }
     }
 }
 

@@ -130,24 +130,23 @@ scenarios! {
 fn as_client(step: &Value) -> Vec<Value> {
     let mut client = step.clone();
     let operation = step["op"].as_str().expect("expected text");
-    let opens = matches!(operation, "open" | "queue_open");
+    let opens = operation == "open";
     if opens {
         client["options"]["shared"] = json!(true);
         client["options"]["background"] = json!(true);
     }
-    if operation == "open" && step["options"]["delete_hours"].is_null() {
+    if opens && step["options"]["delete_hours"].is_null() {
         // Prepared segments have expired long ago.
         client["options"]["delete_hours"] = json!("never");
     }
     let mut owner = client.clone();
-    let key = if operation.starts_with("queue_") { "handle" } else { "store" };
-    owner[key] = json!(format!("owner of {}", step[key].as_str().unwrap_or("main")));
+    owner["store"] = json!(format!("owner of {}", step["store"].as_str().unwrap_or("main")));
     match operation {
         _ if step["error"]["code"] == "locked" => vec![step.clone()],
         // The owner has threads for that.
         "run" => Vec::new(),
         _ if opens => vec![owner, client],
-        "close" | "queue_close" => vec![client, owner],
+        "close" => vec![client, owner],
         _ => vec![client],
     }
 }

@@ -35,7 +35,7 @@ pub fn locked_by(pid: Option<u32>, path: &Path) -> Error {
         Some(pid) => format!("the store is already open: its lock is held by process {pid}"),
         None => String::from(
             "the store is already open: another handle, of this or another process, holds its lock \
-             (to share it, all must set the option shared)",
+             (to share a store, all must set the option shared)",
         ),
     };
     Error::new(ErrorKind::Locked, message).at(path)

@@ -65,8 +65,8 @@ table::operations! {
     // Lookups
 
     /// Returns the first and the next offset of a queue, or `None` if the queue never had a
-    /// message. If a failing disk keeps messages from being indexed, the next offset follows the last
-    /// one that was appended, whether or not it is durable.
+    /// message. If a failing disk keeps messages from being indexed, the next offset follows the
+    /// last one that was appended, whether or not it is durable.
     ///
     /// # Errors
     /// In a shared store, the errors of a call to the owner: see [`Store`].

@@ -1,9 +1,9 @@
 //! A wrapper around any disk that injects planned faults.
 //!
-//! There are two kinds. A [`Fault`] is allowed by the contract of [`spanlog::internal::disk`]: an operation
-//! returns an error. The engine must survive it. A [`SilentFault`] breaks the contract: an
-//! operation returns success without doing its work. No engine can survive that; silent faults
-//! prove that the simulator's checks would detect a broken engine.
+//! There are two kinds. A [`Fault`] is allowed by the contract of [`Disk`]: an operation returns an
+//! error. The engine must survive it. A [`SilentFault`] breaks the contract: an operation returns
+//! success without doing its work. No engine can survive that; silent faults prove that the
+//! simulator's checks would detect a broken engine.
 
 use std::io;
 use std::ops::Range;

@@ -197,7 +197,7 @@ fn queue_is_configured_between_two_runs_of_a_program() {
     let start = || Queue::open(cli.path("store"), QueueOptions::new()).unwrap();
     let program = start();
     while program.push(&[0; 1000]).is_ok() {}
-    assert_eq!(cli.run("queue config --capacity 32KiB --json").error(9)["code"], "locked");
+    assert_eq!(cli.run("queue config --capacity 32KiB").code, 9, "the queue is locked");
     program.close().unwrap();
     cli.run("queue config --capacity 32KiB").text();
     start().push(&[0; 1000]).unwrap();

@@ -256,7 +256,8 @@ impl JournalFile {
         Ok(true)
     }
 
-    /// Has the next write or flush replace the file, which may not have its name.
+    /// Has the next write or flush replace the file. It may not have its name, or may have a change
+    /// that has failed.
     pub fn abandon(&mut self) {
         self.file = None;
         self.written += 1;
@@ -272,12 +273,20 @@ impl JournalFile {
         let old = self.file.take();
         if let Err(error) = self.disk.replace(&self.path, &bytes) {
             // The file may have been replaced nevertheless.
-            let found = read_bytes(self.disk.as_ref(), &self.path).ok().flatten();
-            let is_old = found.is_some_and(|found| !found.starts_with(&header(self.number + 1)));
-            self.file = old.filter(|_| is_old);
+            match read_bytes(self.disk.as_ref(), &self.path) {
+                Ok(None) => {}
+                Ok(Some(found)) if !found.starts_with(&header(self.number + 1)) => self.file = old,
+                _ => self.abandon(),
+            }
             return Err(error);
         }
-        self.file = Some(self.disk.open(&self.path, Access::Write)?);
+        match self.disk.open(&self.path, Access::Write) {
+            Ok(file) => self.file = Some(file),
+            Err(error) => {
+                self.abandon();
+                return Err(error);
+            }
+        }
         self.begin(0..end, content.moment);
         self.flushed = self.written;
         Ok(())

@@ -94,11 +94,12 @@ impl State {
         let file = file.as_mut().expect("a store opened read-only changes nothing");
         if !is_saved {
             let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
+            // Also after a failure, which may have left the changes in the file.
+            *needs_flush = true;
             if let Err(error) = save(file, content, &|position| try_flush_log(engine, position)) {
                 changes.iter_mut().rev().for_each(|change| content.apply(change));
                 return Err(error);
             }
-            *needs_flush = true;
         }
         if !is_saved || file.wants_successor(content.bytes()) {
             // The step does what a later change would otherwise have to wait for.

@@ -6,7 +6,7 @@ use std::thread;
 use spanlog::Store;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::MemDisk;
-use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{bare_options, open};
 
 const VALUE_BYTES: usize = 50_000;
@@ -80,4 +80,18 @@ fn a_failure_while_the_file_is_replaced_loses_nothing() {
             assert_eq!(found, CROWDED + 1, "{operation:?} {nth}");
         }
     }
+}
+
+/// The new file was in place, and only opening it had failed.
+#[test]
+fn a_failed_change_does_not_return_after_a_flush_and_a_kill() {
+    let memory = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(Arc::clone(&memory) as Arc<_>));
+    let store = open(&disk, bare_options()).unwrap();
+    let operation = Some(Operation::Open);
+    disk.fail(Fault { operation, nth: 1, failure: Failure::Io, persistent: false });
+    store.set_state("vote", Some(b"7")).unwrap_err();
+    assert_eq!(count_values(memory.kill()), 1, "the fault has struck after the replacement");
+    store.flush().unwrap();
+    assert_eq!(count_values(memory.kill()), 0);
 }

@@ -492,6 +492,26 @@ fn records_that_a_backup_has_twice_are_restored_once() {
     check(&store, 0..MESSAGES);
 }
 
+/// The update does not find its last message, which was deleted, and so begins too early.
+#[test]
+fn a_record_that_a_backup_repeats_in_a_later_segment_displaces_no_message() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    for _ in 0..3 {
+        store.append(&Message::new(TOPIC, 0, &[0; 900]).sys_flag(sys_flag::PREPARED)).unwrap();
+    }
+    let deleted = store.append(&Message::new("deleted", 0, &[0; 1500])).unwrap();
+    assert_eq!(deleted.position.get(), 4096);
+    back_up(&disk, &store, "/backup");
+    store.delete_topic("deleted", false).unwrap();
+    append(&store, 0..MESSAGES);
+    back_up(&disk, &store, "/backup");
+    store.close().unwrap();
+    let store = abandon(&disk, "/d1");
+    store.restore("/backup").unwrap();
+    check(&store, 0..MESSAGES);
+}
+
 /// Regression test: the next segment began at the same position in the backup, so a record without
 /// an index entry got the backup's position. That was later, and took the place of other messages.
 #[test]

@@ -194,7 +194,9 @@ impl<'a> Restore<'a> {
                 self.end = self.end.max(entry.end());
                 None
             }
-            None if is_wanted => stored.or_else(|| self.next_position(view.size())),
+            None if is_wanted && stored.is_some() => stored,
+            None if is_wanted && view.has_index_entry() => self.next_position(view.size()),
+            None if is_wanted => self.spare_position(view.size())?,
             None => None,
         };
         match position.filter(|&position| position >= self.end) {
@@ -223,6 +225,26 @@ impl<'a> Restore<'a> {
         } else {
             first_from(position + left)
         }
+    }
+
+    /// Like [`Restore::next_position`], unless the record would take the place of a message. A
+    /// backup may have a record without an index entry again, far from where the log had it.
+    fn spare_position(&self, size: u32) -> Result<Option<Position>> {
+        let Some(position) = self.next_position(size) else { return Ok(None) };
+        let end = position + u64::from(size);
+        let len = self.engine.options.segment_size;
+        let segment_end = position + (len - position.get() % len);
+        let at = self.slots.partition_point(|slot| slot.end <= position);
+        for (name, offsets) in &self.ranges[at].runs {
+            let Some(queue) = self.engine.queues.find(&name.0, name.1) else { continue };
+            let (_, first) = queue.bracket(self.end, offsets.start)?;
+            let Some((_, next)) = first else { continue };
+            let can_fill_hole = next.position == end || next.position >= end + MIN_FILLER_BYTES;
+            if next.position < segment_end && !can_fill_hole {
+                return Ok(None);
+            }
+        }
+        Ok(Some(position))
     }
 
     /// Writes a record, whose queue has the entry `old`.

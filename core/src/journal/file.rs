@@ -190,7 +190,11 @@ impl JournalFile {
             self.flushed = self.written;
         }
         let start = half - self.start;
-        file.write_at(start, &image)?;
+        if let Err(error) = file.write_at(start, &image) {
+            // The half may be valid nevertheless, and would then count as the newer one.
+            self.is_stale = true;
+            return Err(error);
+        }
         self.begin(start..start + image.len() as u64, content.moment);
         self.is_too_long = 4 * (half_bytes(image.len(), self.limits) as u64) < half;
         Ok(())
@@ -270,12 +274,12 @@ impl JournalFile {
         let bytes = whole_file(image, &self.path, self.limits)?;
         // There will be no older half to which recovery could return.
         flush_log(content.moment.position);
+        let old_inode = self.inode()?;
         let old = self.file.take();
         if let Err(error) = self.disk.replace(&self.path, &bytes) {
             // The file may have been replaced nevertheless.
-            match read_bytes(self.disk.as_ref(), &self.path) {
-                Ok(None) => {}
-                Ok(Some(found)) if !found.starts_with(&header(self.number + 1)) => self.file = old,
+            match self.inode() {
+                Ok(inode) if inode == old_inode => self.file = old,
                 _ => self.abandon(),
             }
             return Err(error);
@@ -290,6 +294,11 @@ impl JournalFile {
         self.begin(0..end, content.moment);
         self.flushed = self.written;
         Ok(())
+    }
+
+    /// Returns what identifies the file that has the name, if there is one. Needs no descriptor.
+    fn inode(&self) -> Result<Option<u64>> {
+        Ok(self.disk.stat(&self.path)?.map(|stat| stat.inode))
     }
 
     /// Continues after the first frame of a half, which was written to `image`.

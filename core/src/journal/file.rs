@@ -279,6 +279,7 @@ impl JournalFile {
         if let Err(error) = self.disk.replace(&self.path, &bytes) {
             // The file may have been replaced nevertheless.
             match self.inode() {
+                Ok(None) if old_inode.is_none() => {}
                 Ok(inode) if inode == old_inode => self.file = old,
                 _ => self.abandon(),
             }

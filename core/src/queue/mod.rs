@@ -11,10 +11,10 @@
 //!
 //! # Lock order
 //!
-//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`, `Reader::frames`,
-//! the turn of `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then
-//! the engine's locks of directories and segments. Unlike an append to the commit log, a push may
-//! flush while it holds `tail`.
+//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`, `Reader::frames`, the turn of
+//! `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then the
+//! engine's locks of directories and segments. Unlike an append to the commit log, a push may flush
+//! while it holds `tail`.
 
 mod batch;
 mod configure;

@@ -479,8 +479,8 @@ fn wait_for_result(
     Frame::receive_response(socket, &|| timer.is_running_or_renewed(probe))
 }
 
-/// Sends one request to the owner of a store, without becoming a client. Returns `None` if
-/// there is no owner.
+/// Sends one request to the owner of a store, without becoming a client. Returns `None` if there is
+/// no owner.
 pub fn ask_owner<T: DeserializeOwned>(
     root: &Path,
     timeout: Duration,

@@ -492,6 +492,22 @@ fn records_that_a_backup_has_twice_are_restored_once() {
     check(&store, 0..MESSAGES);
 }
 
+#[test]
+fn a_record_without_an_index_entry_is_restored() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    let prepared = Message::new(TOPIC, 0, b"tea").sys_flag(sys_flag::PREPARED);
+    let position = store.append(&prepared).unwrap().position;
+    let record = store.get(position).unwrap().to_vec();
+    append(&store, 3..MESSAGES);
+    back_up(&disk, &store, "/backup");
+    store.close().unwrap();
+    let store = abandon(&disk, "/d0");
+    store.restore("/backup").unwrap();
+    assert_eq!(*store.get(position).unwrap(), *record);
+}
+
 /// The update does not find its last message, which was deleted, and so begins too early.
 #[test]
 fn a_record_that_a_backup_repeats_in_a_later_segment_displaces_no_message() {

@@ -88,6 +88,9 @@ struct Restore<'a> {
     wanted: OffsetSet,
     /// No record is put before this position.
     end: Position,
+    /// Where the backup has the records without an index entry that follow the last one written.
+    /// Only the next message shows how much room they have.
+    waiting: Vec<Position>,
     current: Option<Restored>,
     hashes: Vec<u32>,
     lacks_keys: bool,
@@ -131,6 +134,7 @@ impl<'a> Restore<'a> {
             ranges,
             wanted,
             end: Position::ZERO,
+            waiting: Vec::new(),
             current: None,
             hashes: Vec::new(),
             lacks_keys: false,
@@ -163,6 +167,7 @@ impl<'a> Restore<'a> {
                 }
                 self.add(view, keeps_positions, backup)
             })?;
+            self.put_waiting(None, backup)?;
             scanned = scanned.max(part.end);
         }
         self.install()?;
@@ -187,22 +192,49 @@ impl<'a> Restore<'a> {
             Some(queue) => self.wanted.contains(queue.topic(), queue.id(), offset),
             None => !view.has_index_entry() && stored.or(self.slot_at(self.end)).is_some(),
         };
-        let position = match entry {
-            Some((_, entry)) if entry.size != view.size() => return Err(backup.foreign()),
-            Some((_, entry)) if self.slot_at(entry.position).is_some() => Some(entry.position),
-            Some((_, entry)) => {
-                self.end = self.end.max(entry.end());
-                None
-            }
-            None if is_wanted && stored.is_some() => stored,
-            None if is_wanted && view.has_index_entry() => self.next_position(view.size()),
-            None if is_wanted => self.spare_position(view.size())?,
-            None => None,
-        };
-        match position.filter(|&position| position >= self.end) {
-            Some(position) => self.put(view, position, entry.map(|(_, entry)| entry)),
-            None => Ok(()),
+        let entry = entry.map(|(_, entry)| entry);
+        if entry.is_some_and(|entry| entry.size != view.size()) {
+            return Err(backup.foreign());
         }
+        if entry.is_none() && !is_wanted {
+            return Ok(());
+        }
+        if !view.has_index_entry() && stored.is_none() {
+            self.waiting.push(view.position());
+            return Ok(());
+        }
+        let known = entry.map(|entry| entry.position).or(stored);
+        self.put_waiting(known, backup)?;
+        if let Some(entry) = entry
+            && self.slot_at(entry.position).is_none()
+        {
+            self.end = self.end.max(entry.end());
+            return Ok(());
+        }
+        match known.or_else(|| self.next_position(view.size())) {
+            Some(position) if position >= self.end => self.put(view, position, entry),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes those of the waiting records that leave room for a record at `next`. The others are
+    /// repetitions: a backup may have such a record again, far from where the log had it.
+    fn put_waiting(&mut self, next: Option<Position>, backup: &Backup) -> Result<()> {
+        let engine = self.engine;
+        let len = engine.options.segment_size;
+        for at in std::mem::take(&mut self.waiting) {
+            scan(engine, &backup.segments, at..at + 1, &mut |view| {
+                let Some(position) = self.next_position(view.size()) else { return Ok(()) };
+                let end = position + u64::from(view.size());
+                let segment_end = position + (len - position.get() % len);
+                // A hole before the next record needs a filler, unless a padding ends the segment.
+                let leaves_room = next.is_none_or(|next| {
+                    next == end || next >= segment_end.min(end + MIN_FILLER_BYTES)
+                });
+                if leaves_room { self.put(view, position, None) } else { Ok(()) }
+            })?;
+        }
+        Ok(())
     }
 
     /// Returns `position` if it is in a slot.
@@ -225,26 +257,6 @@ impl<'a> Restore<'a> {
         } else {
             first_from(position + left)
         }
-    }
-
-    /// Like [`Restore::next_position`], unless the record would take the place of a message. A
-    /// backup may have a record without an index entry again, far from where the log had it.
-    fn spare_position(&self, size: u32) -> Result<Option<Position>> {
-        let Some(position) = self.next_position(size) else { return Ok(None) };
-        let end = position + u64::from(size);
-        let len = self.engine.options.segment_size;
-        let segment_end = position + (len - position.get() % len);
-        let at = self.slots.partition_point(|slot| slot.end <= position);
-        for (name, offsets) in &self.ranges[at].runs {
-            let Some(queue) = self.engine.queues.find(&name.0, name.1) else { continue };
-            let (_, first) = queue.bracket(self.end, offsets.start)?;
-            let Some((_, next)) = first else { continue };
-            let can_fill_hole = next.position == end || next.position >= end + MIN_FILLER_BYTES;
-            if next.position < segment_end && !can_fill_hole {
-                return Ok(None);
-            }
-        }
-        Ok(Some(position))
     }
 
     /// Writes a record, whose queue has the entry `old`.

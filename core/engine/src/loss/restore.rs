@@ -90,7 +90,7 @@ struct Restore<'a> {
     end: Position,
     /// Where the backup has the records without an index entry that follow the last one written.
     /// Only the next message shows how much room they have.
-    waiting: Vec<Position>,
+    waiting: Vec<Range<Position>>,
     current: Option<Restored>,
     hashes: Vec<u32>,
     lacks_keys: bool,
@@ -200,7 +200,7 @@ impl<'a> Restore<'a> {
             return Ok(());
         }
         if !view.has_index_entry() && stored.is_none() {
-            self.waiting.push(view.position());
+            self.waiting.push(view.position()..view.position() + u64::from(view.size()));
             return Ok(());
         }
         let known = entry.map(|entry| entry.position).or(stored);
@@ -222,14 +222,18 @@ impl<'a> Restore<'a> {
     fn put_waiting(&mut self, next: Option<Position>, backup: &Backup) -> Result<()> {
         let engine = self.engine;
         let len = engine.options.segment_size;
-        for at in std::mem::take(&mut self.waiting) {
-            scan(engine, &backup.segments, at..at + 1, &mut |view| {
+        let mut later_bytes: u64 = self.waiting.iter().map(|bytes| bytes.end - bytes.start).sum();
+        for record in std::mem::take(&mut self.waiting) {
+            later_bytes -= record.end - record.start;
+            scan(engine, &backup.segments, record, &mut |view| {
                 let Some(position) = self.next_position(view.size()) else { return Ok(()) };
                 let end = position + u64::from(view.size());
                 let segment_end = position + (len - position.get() % len);
                 // A hole before the next record needs a filler, unless a padding ends the segment.
                 let leaves_room = next.is_none_or(|next| {
-                    next == end || next >= segment_end.min(end + MIN_FILLER_BYTES)
+                    next == end
+                        || next == end + later_bytes
+                        || next >= segment_end.min(end + MIN_FILLER_BYTES)
                 });
                 if leaves_room { self.put(view, position, None) } else { Ok(()) }
             })?;

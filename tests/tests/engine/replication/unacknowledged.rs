@@ -133,7 +133,7 @@ fn a_store_that_is_closed_with_such_a_message_passes_verification() {
 fn a_client_of_a_shared_store_does_not_see_it_either() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = group();
-    let [_owner, client] =
+    let [owner, client] =
         [(); 2].map(|()| Arc::new(Store::open(&root, first.options.clone().shared(true)).unwrap()));
     let follower = second.open();
     let link = elect_linked(&client, &follower);
@@ -146,7 +146,7 @@ fn a_client_of_a_shared_store_does_not_see_it_either() {
     elect(&follower, 2, &[&client]);
     assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Unreplicated);
     keyed(&follower, "b").unwrap();
-    wait_for_copy(&client, &follower);
+    wait_for_copy(&owner, &follower);
     assert_sees(&client, &["a", "b"]);
 }
 

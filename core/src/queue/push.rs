@@ -110,7 +110,7 @@ impl RecordQueue {
         }
         tail.is_fast = self.gauge.count_write(end - tail.end);
         if let Err(error) = self.write_records(&mut tail, bodies, first_checksum) {
-            tail.failed_end = end;
+            tail.discard_failed_push(end);
             return Err(error);
         }
         if self.live.drops_oldest() {

@@ -104,6 +104,16 @@ impl QueueTail {
         Ok(())
     }
 
+    /// Erases a push whose writing failed before `end`. This cannot wait for the next push: a
+    /// header that was written in part is valid if the file already had the rest of its bytes.
+    #[cold]
+    pub fn discard_failed_push(&mut self, end: Position) {
+        self.failed_end = end;
+        if let Err(error) = self.erase_failed_push() {
+            log::debug!("cannot erase the data of a failed push yet: {error}");
+        }
+    }
+
     /// Zeros the data of a failed push. Otherwise one of its records could directly follow the end
     /// of a later, shorter push and be mistaken for a valid record.
     #[cold]

@@ -773,3 +773,33 @@ fn a_flipped_bit_in_an_unused_entry_is_found_beside_a_loss() {
     verification.run().unwrap();
     assert!(verification.findings().iter().any(|found| found.is_damage && found.path == path));
 }
+
+#[test]
+fn a_flipped_size_in_a_queue_does_not_move_the_end_of_the_log() {
+    let end_after_loss = |mask: u8| {
+        let (disk, _) = create();
+        let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
+        // The first byte of the size in the first entry.
+        disk.flip(&queue, 8, mask).unwrap();
+        abandon(&disk, "/d2").watermarks().unwrap().appended
+    };
+    assert_eq!(end_after_loss(0x10), end_after_loss(0));
+}
+
+#[test]
+fn a_checkpoint_before_the_first_record_shortens_the_next_opening() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.run(Task::Prepare).unwrap();
+    let disk = Arc::new(disk.kill());
+    let store = abandon(&disk, "/d0");
+    let active = store.segments().unwrap().pop().unwrap();
+    // This pads the empty segment, so the checkpoint is not at the start of the log.
+    store.drain(active.path.parent().unwrap()).unwrap();
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    append(&store, 0..4);
+    let store = open(&Arc::new(disk.kill()), bare_options()).unwrap();
+    assert_eq!(store.recovery().records, 4);
+    assert!(!store.recovery().rebuilt_queues);
+}

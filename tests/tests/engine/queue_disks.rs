@@ -2,6 +2,7 @@
 //! and the root have their own disk.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -88,6 +89,21 @@ fn a_flush_that_lacks_space_stops_pushes_and_drops_no_record() {
     check_refuses(&queue, ErrorKind::Full);
     machine.end_faults();
     check_resumes(&queue);
+}
+
+#[test]
+fn a_push_that_fails_in_its_header_stores_nothing() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let options = options().segment_size(4096).directory(DIRS[0]);
+    let queue = machine.open_queue(options.clone());
+    // The second half of the first header consists of zeros, like the new file.
+    let operation = Some(Operation::WriteAt);
+    machine.disk.fail(Fault { operation, nth: 2, failure: Failure::Io, persistent: false });
+    queue.push(b"refused").unwrap_err();
+    let after_kill = Arc::new(machine.mem.kill());
+    let queue = Queue::open_on(after_kill, machine.clock, ROOT, options).unwrap();
+    assert_eq!(queue.stat().unwrap().records, 0);
 }
 
 #[test]

@@ -51,8 +51,8 @@ impl Engine {
         let last = last.filter(|_| !self.queues.has_failures());
         self.queues.sync()?;
         debug_assert!(position <= self.log.flushed(), "a checkpoint covers only durable records");
-        // An offset table without a last record matches no log, so the next open rebuilds the
-        // queues. See `Checkpoints::built_with_gaps`.
+        // An offset table without a last record matches no log that has any, so the next open
+        // rebuilds the queues. See `Checkpoints::built_with_gaps`.
         let known = last.filter(|_| !checkpoints.built_with_gaps() && !self.queues.has_lost_file());
         let offset_table = OffsetTable { position, start, last: known, queues, times }.encode();
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,

@@ -556,10 +556,15 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
 /// Returns the end of the last record that the entries point to.
 fn last_end(files: &EntryFiles) -> Result<Position> {
     let (first, end) = files.covered();
+    let segment_len = files.segment_len();
     let mut last = Position::ZERO;
     files.visit(first, end, &mut |_, entry| {
-        if let Some(entry) = entry.filter(|entry| !entry.is_filler()) {
-            last = last.max(entry.end());
+        if let Some(entry) = entry
+            && !entry.is_filler()
+        {
+            // Entries have no checksum, but no record extends beyond its segment.
+            let segment_end = (entry.position.get() + 1).next_multiple_of(segment_len);
+            last = last.max(entry.end().min(Position::new(segment_end)));
         }
     })?;
     Ok(last)

@@ -93,16 +93,27 @@ impl Survey {
         if offset_table.position == start {
             return Ok(true);
         }
-        let may_fit = self.partial || start < offset_table.position;
-        let Some((last, _)) = offset_table.last.filter(|_| may_fit) else { return Ok(false) };
-        if self.snapshot.find(last).is_none() {
+        if offset_table.position < start && !self.partial {
+            return Ok(false);
+        }
+        // A log that never had a message may still have lost ranges and padded segments.
+        let last = offset_table.last.map(|(position, _)| position);
+        if last.is_none() && offset_table.queues.values().any(|bounds| bounds.max.get() > 0) {
+            return Ok(false);
+        }
+        if let Some(last) = last
+            && self.snapshot.find(last).is_none()
+        {
             return Ok(self.partial || self.is_lost(&(last..last + 1)));
         }
-        let mut position = last;
+        let mut position = last.unwrap_or(start);
         // Lost ranges may follow, and whole segments that a repair has padded.
         while position < offset_table.position {
             let lost = self.lost.iter().find(|lost| lost.contains(&position.get()));
-            if let Some(lost) = lost.filter(|_| position != last) {
+            let is_last = Some(position) == last;
+            if let Some(lost) = lost
+                && !is_last
+            {
                 position = Position::new(lost.end).min(offset_table.position);
                 continue;
             }
@@ -110,7 +121,7 @@ impl Survey {
             let map = segment.map()?;
             let rest = resident_from(&map, position - segment.base())?;
             position = match classify(rest, position.get()) {
-                Content::Record(view) if position == last => position + u64::from(view.size()),
+                Content::Record(view) if is_last => position + u64::from(view.size()),
                 Content::Padding => segment.end(),
                 _ => return Ok(false),
             };

@@ -228,6 +228,19 @@ fn a_flipped_bit_in_the_key_index_hides_no_message() {
 }
 
 #[test]
+fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..60);
+    let last = active_directory(&store);
+    store.close().unwrap();
+    let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
+    disk.flip(&queue, 4, 0x10).unwrap();
+    let end = abandon(&disk, &last).watermarks().unwrap().appended;
+    known_fault("corrupt-index-moves-the-end", end.get() < 1 << 28);
+}
+
+#[test]
 fn an_append_with_an_id_succeeds_beside_a_bad_sector() {
     let (mem, path) = indexed_store();
     let disk = Arc::new(FaultDisk::new(mem));

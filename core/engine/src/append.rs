@@ -1,10 +1,12 @@
 //! Appending messages.
 //!
-//! A message is encoded without a lock. The log then takes the append lock, starts a new segment if
-//! necessary, stamps position, queue offset, time and checksum into the record, copies it and
-//! publishes `appended`. The copy goes to the segment's mapping, or with group durability to a
-//! buffer that the flush writes: see `log::WritePath`. Callers that need durability wait for
-//! `flushed`; one of them flushes for all. A writer that is faster than the disk is throttled.
+//! [`Engine::write`] has the whole path: the log admits the write, earlier changes are written, and
+//! the messages are encoded without a lock. With the append lock held, they get their position,
+//! queue offset, time and checksum, and are copied to the segment's mapping, or with group
+//! durability to a buffer that the flush writes: see `log::WritePath`.
+//!
+//! [`Engine::complete`] then waits. Callers that need durability wait for `flushed`; one of them
+//! flushes for all. A writer that is faster than the disk is throttled.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -21,10 +23,10 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::RecordInfo;
 use crate::key_index::{hash_message, hash_topic};
-use crate::log::Term;
+use crate::log::{Appender, Purpose, Term};
 use crate::record::{
     DELAY_TOPIC, Encoding, Message, MessageView, Stamp, UniqueId, check_topic, checked_bytes,
-    stamp_checksum, stamp_fields, sys_flag, write_record,
+    stamp, stamp_checksum, stamp_fields, sys_flag, write_record,
 };
 
 /// Where a message was stored. For a batch, position and offset are those of the first message.
@@ -97,8 +99,8 @@ impl Engine {
     /// returns if `durable` is true, or with group durability. Delays, ids and times to live
     /// are ignored: the caller has to express them as topics and properties.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let term = self.log.term();
-        let receipt = self.write(messages, durable)?;
+        let term = self.log.acks.term();
+        let receipt = self.write(messages, Purpose::Message, durable)?;
         self.complete(term, receipt.position..receipt.end, durable)?;
         Ok(receipt)
     }
@@ -108,72 +110,89 @@ impl Engine {
     // Inlined, so that the receipt is returned in registers. Reading it from memory would have to
     // wait until the record's bytes have left the processor's store buffer.
     #[inline]
-    pub fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        self.check_appendable()?;
+    pub fn write(
+        &self,
+        messages: &[Message<'_>],
+        purpose: Purpose,
+        durable: bool,
+    ) -> Result<Receipt> {
+        self.log.admit(purpose)?;
         check_batch(messages)?;
-        self.write_accepted(messages, &self.encoding, durable)
+        self.check_accepts_topic(messages[0].topic)?;
+        self.unlogged.log(purpose)?;
+        // Other records derive from messages that may have been accepted with a higher limit.
+        let max_body = if purpose == Purpose::Message { self.encoding.max_body } else { u32::MAX };
+        self.write_records(messages, max_body, purpose, durable)
     }
 
     /// Like [`Engine::write`], for a record after which the one at `ended` is no longer needed,
     /// such as a dead letter or the delivery of a delayed message.
-    ///
-    /// Such records free space, so the threshold `refuse` does not apply. They leave room for one
-    /// segment, though, which only those may take that free the oldest segment. So that one can
-    /// always be emptied and deleted, in whatever order the others arrive.
-    pub fn write_ending(
-        &self,
-        message: &Message<'_>,
-        ended: Position,
-        durable: bool,
-    ) -> Result<Receipt> {
-        if let Some(why) = self.log.no_appends() {
-            return Err(Error::new(ErrorKind::Offline, why));
-        }
-        // The message may have been accepted with a higher limit.
-        let encoding = Encoding { max_body: u32::MAX, ..self.encoding };
-        let write = || self.write_accepted(slice::from_ref(message), &encoding, durable);
-        let directories = &self.directories;
-        let oldest = self.log.snapshot().segments().first().map(|first| first.end());
-        let frees_oldest = oldest.is_none_or(|end| ended < end);
-        if !frees_oldest && directories.is_last_room_taken(oldest) {
-            return Err(last_room_refusal());
-        }
-        match write() {
-            Err(error) if error.kind() == ErrorKind::Full && directories.has_spare_segment() => {
-                directories.above_refuse(write)
-            }
-            Err(error) if error.kind() == ErrorKind::Full && frees_oldest => {
-                directories.above_refuse(write).inspect(|_| directories.take_last_room(oldest))
-            }
-            outcome => outcome,
-        }
+    pub fn write_ending(&self, message: &Message<'_>, ended: Position) -> Result<Receipt> {
+        let purpose = match self.log.oldest_end() {
+            Some(oldest_end) if oldest_end <= ended => Purpose::FreesSpace,
+            _ => Purpose::FreesOldest,
+        };
+        self.write(slice::from_ref(message), purpose, false)
     }
 
-    /// Writes the caller's [`Changes`](crate::changes::Changes) although no append follows. They
-    /// may be acknowledgements, which free space, so the threshold `refuse` does not apply. They
-    /// get half of the room that [`Engine::write_ending`] leaves for the oldest segment.
-    pub fn log_changes(&self) -> Result<()> {
-        if !self.unlogged.is_set() {
-            return Ok(());
+    /// Writes a valid batch, which is encoded in the buffer of this thread.
+    #[inline]
+    fn write_records(
+        &self,
+        messages: &[Message<'_>],
+        max_body: u32,
+        purpose: Purpose,
+        durable: bool,
+    ) -> Result<Receipt> {
+        DRAFT.with_borrow_mut(|draft| {
+            let outcome = self.write_draft(draft, messages, max_body, purpose, durable);
+            draft.shrink();
+            outcome
+        })
+    }
+
+    #[inline]
+    fn write_draft(
+        &self,
+        draft: &mut Draft,
+        messages: &[Message<'_>],
+        max_body: u32,
+        purpose: Purpose,
+        durable: bool,
+    ) -> Result<Receipt> {
+        let end_before = self.log.appended();
+        let now_ms = self.clock.now_ms();
+        let first = &messages[0];
+        draft.encode(self, messages, max_body, now_ms)?;
+        let queue = self.queues.find_or_claim(first.topic, first.queue)?;
+        let number = if takes_offset(first) { Some(queue.number()) } else { None };
+        let size = draft.len as u64;
+
+        let mut appender = Appender::new(&self.log, purpose)?;
+        if !appender.has_room(size) {
+            appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
         }
-        let directories = &self.directories;
-        let oldest = self.log.snapshot().segments().first().map(|first| first.end());
-        let is_taken = directories.is_last_room_taken(oldest);
-        let len = self.options.segment_size;
-        if is_taken && self.log.appended().get() % len > len / 2 {
-            return Err(last_room_refusal());
+        let position = appender.end();
+        // Store times follow the order of the log, so the time from before the lock will do
+        // only if no other record was appended since.
+        let store_ms = if position == end_before { now_ms } else { self.clock.now_ms() };
+        let queue_offset = if number.is_some() { queue.next() } else { 0 };
+        let stamp = Stamp { position: position.get(), queue_offset, store_ms };
+        let bytes = &mut draft.bytes[..draft.len];
+        stamp_all(bytes, &mut draft.records, stamp, number);
+        checksum_all(bytes, &draft.records, messages, &draft.body_crcs);
+        appender.write(bytes, durable || self.is_group_durable())?;
+        queue.advance(if number.is_some() { messages.len() as u64 } else { 0 });
+        // The tag codes of RocketMQ's delay topic are times, which the index step reads.
+        if first.topic != DELAY_TOPIC {
+            self.indexer.pending.add(&draft.records, &draft.hashes);
         }
-        match self.unlogged.log() {
-            Err(error) if error.kind() == ErrorKind::Full && !is_taken => {
-                let is_last = !directories.has_spare_segment();
-                directories.above_refuse(|| self.unlogged.log())?;
-                if is_last {
-                    directories.take_last_room(oldest);
-                }
-                Ok(())
-            }
-            outcome => outcome,
+        appender.publish();
+
+        if queue.is_awaited() {
+            self.notifiers.index.notify_always();
         }
+        Ok(Receipt::new(position..position + size, QueueOffset::new(queue_offset), store_ms))
     }
 
     /// The second half of [`Engine::append`], for the records in `written`: flushes them if they
@@ -184,17 +203,17 @@ impl Engine {
         let acknowledged = self.log.wait_acknowledged(term, written.end);
         acknowledged.map_err(|error| error.with_range(written.start.get()..written.end.get()))?;
         let bytes = self.flush_bytes.load(Ordering::Acquire);
-        let flush_bytes = (bytes > 0 && !durable).then_some(bytes);
-        match flush_bytes {
-            None => self.log.flush_to(written.end)?,
-            Some(bytes) if crosses(&written, bytes) => self.notifiers.flush.notify_always(),
-            Some(_) => {}
+        let must_flush = durable || bytes == 0;
+        if must_flush {
+            self.log.flush_to(written.end)?;
+        } else if crosses(&written, bytes) {
+            self.notifiers.flush.notify_always();
         }
         if crosses(&written, PREPARE_STEP_BYTES) {
             self.notifiers.prepare.notify();
         }
         self.notify_appended();
-        if flush_bytes.is_some() {
+        if !must_flush {
             self.throttle(written);
         }
         Ok(())
@@ -216,52 +235,6 @@ impl Engine {
         self.publish_appended()
     }
 
-    /// Writes a record of the caller's [`Changes`](crate::changes::Changes). The append before
-    /// which they are written has decided whether there is room for them.
-    pub fn write_changes(&self, body: &[u8]) -> Result<Receipt> {
-        if let Some(why) = self.log.no_appends() {
-            return Err(Error::new(ErrorKind::Offline, why));
-        }
-        let encoding = Encoding { max_body: u32::MAX, ..self.encoding };
-        let receipt = self.write_now(&[Message::new(JOURNAL_TOPIC, 0, body)], &encoding, false)?;
-        if crosses(&(receipt.position..receipt.end), PREPARE_STEP_BYTES) {
-            self.notifiers.prepare.notify();
-        }
-        Ok(receipt)
-    }
-
-    /// Writes a valid batch to the log, regardless of disk usage, after all earlier changes.
-    #[inline]
-    fn write_accepted(
-        &self,
-        messages: &[Message<'_>],
-        encoding: &Encoding,
-        durable: bool,
-    ) -> Result<Receipt> {
-        debug_assert!(check_batch(messages).is_ok(), "the caller has checked the batch");
-        self.check_accepts_topic(messages[0].topic)?;
-        self.unlogged.log()?;
-        self.write_now(messages, encoding, durable)
-    }
-
-    #[inline]
-    fn write_now(
-        &self,
-        messages: &[Message<'_>],
-        encoding: &Encoding,
-        durable: bool,
-    ) -> Result<Receipt> {
-        DRAFT.with_borrow_mut(|draft| {
-            draft.clear();
-            let outcome = self.write_draft(messages, encoding, draft, durable);
-            if draft.bytes.len() > KEPT_BYTES {
-                draft.bytes.truncate(KEPT_BYTES);
-                draft.bytes.shrink_to_fit();
-            }
-            outcome
-        })
-    }
-
     /// Fails if the topic is that of the journal, or RocketMQ keeps it in a format that cannot be
     /// appended to.
     #[inline]
@@ -275,78 +248,127 @@ impl Engine {
         Ok(())
     }
 
-    #[inline]
-    fn write_draft(
-        &self,
-        messages: &[Message<'_>],
-        encoding: &Encoding,
-        draft: &mut Draft,
-        durable: bool,
-    ) -> Result<Receipt> {
-        let end_before = self.log.appended();
-        let now_ms = self.clock.now_ms();
-        let first = &messages[0];
-        check_topic(first.topic)?;
-        let topic_hash = self.keys.is_writable().then(|| hash_topic(first.topic));
-        for message in messages {
-            draft.add(message, encoding, &self.ids.next(now_ms), topic_hash)?;
-        }
-        let queue = self.queues.find_or_claim(first.topic, first.queue)?;
-        let number = takes_offset(first).then(|| queue.number());
-        let Draft { bytes, len, records, body_crcs, hashes } = draft;
-        let position = self.log.append(
-            &mut bytes[..*len],
-            durable || self.is_group_durable(),
-            &|end| self.write_entries_to(end),
-            |bytes, position| {
-                // Store times follow the order of the log, so the time from before the lock will
-                // do only if no other record was appended since.
-                let store_ms = if position == end_before { now_ms } else { self.clock.now_ms() };
-                let queue_offset = if number.is_some() { queue.next() } else { 0 };
-                let stamp = Stamp { position: position.get(), queue_offset, store_ms };
-                stamp_all(bytes, records, stamp, number);
-                checksum_all(bytes, records, messages, body_crcs);
-                &*records
-            },
-            |records| {
-                queue.advance(if number.is_some() { records.len() as u64 } else { 0 });
-                // The tag codes of RocketMQ's delay topic are times, which the index step reads.
-                if first.topic != DELAY_TOPIC {
-                    self.indexer.pending.add(records, hashes);
-                }
-            },
-        )?;
-        if queue.is_awaited() {
-            self.notifiers.index.notify_always();
-        }
-        let RecordInfo { offset, store_ms, .. } = records[0];
-        let queue_offset = QueueOffset::new(offset);
-        let end = position + *len as u64;
-        Ok(Receipt { position, queue_offset, end, store_ms, is_duplicate: false })
-    }
-
     /// Returns true if appends are refused for lack of space on this store's disks.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let has_refused = self.directories.space.needed().is_some() && !self.has_full_followers();
-        has_refused || self.directories.check_accepting().is_err()
-    }
-
-    /// Fails if appends are refused, for whatever reason but a fence.
-    #[inline]
-    pub fn check_appendable(&self) -> Result<()> {
-        self.check_writable()?;
-        if let Some(why) = self.log.no_appends() {
-            return Err(Error::new(ErrorKind::Offline, why));
-        }
-        if self.has_full_followers() {
-            return Err(full_followers_refusal());
-        }
-        self.directories.check_accepting()
+        let has_refused = self.directories.space.needed().is_some();
+        has_refused && !self.log.acks.has_full_followers() || self.directories.is_full()
     }
 }
 
+/// Writes the caller's [`Changes`](crate::changes::Changes) although no append follows.
+pub fn log_changes(engine: &Engine) -> Result<()> {
+    if !engine.unlogged.is_set() {
+        return Ok(());
+    }
+    engine.log.admit(Purpose::Changes)?;
+    engine.unlogged.log(Purpose::Changes)
+}
+
+/// Writes a record of the caller's [`Changes`](crate::changes::Changes), ahead of a write for
+/// `purpose` that the log has admitted.
+pub fn write_changes(engine: &Engine, body: &[u8], purpose: Purpose) -> Result<Receipt> {
+    let messages = [Message::new(JOURNAL_TOPIC, 0, body)];
+    let receipt = engine.write_records(&messages, u32::MAX, purpose, false)?;
+    if crosses(&(receipt.position..receipt.end), PREPARE_STEP_BYTES) {
+        engine.notifiers.prepare.notify();
+    }
+    Ok(receipt)
+}
+
+/// Appends a record of another store. Only its position is changed; its queue continues after it.
+/// Requires: the log has admitted a message, and no other thread appends.
+///
+/// # Errors
+/// `Invalid` if the queue has that offset already, or those of [`Engine::write`].
+pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
+    let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
+    let queue_offset = view.queue_offset().get();
+    if view.has_index_entry() && queue_offset < queue.next() {
+        let text =
+            format!("queue {}/{} already has a message at this offset", view.topic(), view.queue());
+        let error = Error::new(ErrorKind::Invalid, text).with_offset(queue_offset);
+        return Err(error.with_limit(queue.next()));
+    }
+    let mut bytes = view.bytes().to_vec();
+    let size = bytes.len() as u64;
+    let mut appender = Appender::new(&engine.log, Purpose::Message)?;
+    if !appender.has_room(size) {
+        appender = limit_unindexed(engine, appender, Purpose::Message)?.make_room(size)?;
+    }
+    let position = appender.end().get();
+    stamp(&mut bytes, &Stamp { position, queue_offset, store_ms: view.store_ms() });
+    appender.write(&bytes, false)?;
+    if view.has_index_entry() {
+        queue.advance((queue_offset + 1).saturating_sub(queue.next()));
+    }
+    appender.publish();
+    Ok(())
+}
+
+/// Appends valid `records` of another log at `position`. They leave room for a padding in their
+/// segment. Requires: the log has admitted `purpose`.
+///
+/// # Errors
+/// `Invalid` if the log does not end at `position`, or those of [`Engine::write`].
+pub fn append_at(
+    engine: &Engine,
+    position: Position,
+    records: &[u8],
+    purpose: Purpose,
+) -> Result<()> {
+    let mut appender = Appender::new(&engine.log, purpose)?;
+    if !appender.has_room(records.len() as u64) {
+        appender = limit_unindexed(engine, appender, purpose)?;
+    }
+    appender.append_at(position, records)
+}
+
+/// Indexes old records before the log takes more disk space: see [`Appender::must_be_indexed`].
+/// Releases the append lock meanwhile.
+#[cold]
+fn limit_unindexed<'a>(
+    engine: &'a Engine,
+    mut appender: Appender<'a>,
+    purpose: Purpose,
+) -> Result<Appender<'a>> {
+    let mut indexed = Position::ZERO;
+    while indexed < appender.must_be_indexed() {
+        indexed = appender.must_be_indexed();
+        drop(appender);
+        if let Err(error) = engine.write_entries_to(indexed) {
+            // The log accepts messages even if they cannot be indexed.
+            log::debug!("the consume queues are falling behind: {error}");
+        }
+        appender = Appender::new(&engine.log, purpose)?;
+    }
+    Ok(appender)
+}
+
 impl Draft {
+    /// Replaces the content by the records of `messages`, which have one topic.
+    #[inline]
+    fn encode(
+        &mut self,
+        engine: &Engine,
+        messages: &[Message<'_>],
+        max_body: u32,
+        now_ms: i64,
+    ) -> Result<()> {
+        self.len = 0;
+        self.records.clear();
+        self.body_crcs.clear();
+        self.hashes.clear();
+        let topic = messages[0].topic;
+        check_topic(topic)?;
+        let topic_hash = if engine.keys.is_writable() { Some(hash_topic(topic)) } else { None };
+        let encoding = Encoding { max_body, ..engine.encoding };
+        for message in messages {
+            self.add(message, &encoding, &engine.ids.next(now_ms), topic_hash)?;
+        }
+        Ok(())
+    }
+
     /// Checks and encodes a message whose topic is valid. Its keys are hashed if there is a
     /// `topic_hash`.
     #[inline]
@@ -377,12 +399,13 @@ impl Draft {
         Ok(())
     }
 
+    /// Releases the memory of a long batch.
     #[inline]
-    fn clear(&mut self) {
-        self.len = 0;
-        self.records.clear();
-        self.body_crcs.clear();
-        self.hashes.clear();
+    fn shrink(&mut self) {
+        if self.bytes.len() > KEPT_BYTES {
+            self.bytes.truncate(KEPT_BYTES);
+            self.bytes.shrink_to_fit();
+        }
     }
 }
 
@@ -431,16 +454,6 @@ fn checksum_all(
 #[inline]
 fn take_record<'a>(bytes: &mut &'a mut [u8], record: &RecordInfo) -> &'a mut [u8] {
     bytes.split_off_mut(..record.size as usize).expect("the draft contains each record")
-}
-
-#[cold]
-fn full_followers_refusal() -> Error {
-    let error = Error::new(ErrorKind::Full, "appends are refused because followers are full");
-    error.with_advice("free space there, or finish the jobs that keep the oldest segments")
-}
-
-fn last_room_refusal() -> Error {
-    Error::new(ErrorKind::Full, "the remaining space is needed to empty the oldest segment")
 }
 
 #[cold]

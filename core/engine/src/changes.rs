@@ -7,17 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, Weak};
 
 use crate::error::Result;
+use crate::log::Purpose;
 
 /// The system topic whose queue 0 has the records of the changes.
 pub const JOURNAL_TOPIC: &str = "rmq_sys_journal";
 
 /// Something above the engine whose changes belong into the log.
 pub trait Changes: Debug + Send + Sync {
-    /// Writes the changes that the log lacks with [`Engine::write_changes`], and then calls
-    /// [`Unlogged::set`]. After an error, the append that needed this fails too.
+    /// Writes the changes that the log lacks with [`write_changes`], and then calls
+    /// [`Unlogged::set`]. After an error, the write for `purpose` that needed this fails too.
     ///
-    /// [`Engine::write_changes`]: crate::Engine::write_changes
-    fn log(&self) -> Result<()>;
+    /// [`write_changes`]: crate::append::write_changes
+    fn log(&self, purpose: Purpose) -> Result<()>;
 }
 
 /// Whether there are changes that the log lacks, and who has them.
@@ -47,12 +48,14 @@ impl Unlogged {
 
     /// Has the changes written, if there are any.
     #[inline]
-    pub fn log(&self) -> Result<()> {
-        if self.is_set() { self.call() } else { Ok(()) }
+    pub(crate) fn log(&self, purpose: Purpose) -> Result<()> {
+        if self.is_set() { self.call(purpose) } else { Ok(()) }
     }
 
     #[cold]
-    fn call(&self) -> Result<()> {
-        self.changes.get().and_then(Weak::upgrade).map_or(Ok(()), |changes| changes.log())
+    fn call(&self, purpose: Purpose) -> Result<()> {
+        let Some(changes) = self.changes.get() else { return Ok(()) };
+        let Some(changes) = changes.upgrade() else { return Ok(()) };
+        changes.log(purpose)
     }
 }

@@ -25,10 +25,11 @@ use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{NextOffsets, Position};
 use crate::base::report::path_text;
 use crate::base::sync::Mutex;
-use crate::cleaner::state::{Exchange, Progress, Schedule};
+use crate::cleaner::state::{Progress, Schedule};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
+use crate::log::{Grants, Purpose};
 use crate::options::{Options, millis};
 use crate::record::MessageView;
 use crate::retention::{
@@ -38,7 +39,6 @@ use crate::retention::{
 use crate::segment::{Segment, SegmentList, resident_from};
 
 pub use rounds::clean_step;
-pub use state::Grant;
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
@@ -119,11 +119,9 @@ pub struct Cleaner {
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     in_use: Mutex<Vec<Arc<Segment>>>,
-    /// Deleted segments whose files still exist. Each round tries again to remove them.
-    to_remove: Mutex<Vec<Arc<Segment>>>,
     /// The deleted segments, newest last. Limited in number.
     deleted: Mutex<Vec<DeletedSegment>>,
-    exchange: Mutex<Exchange>,
+    grants: Grants,
     /// When the machine has started, by the clock as it was set at the last step.
     boot_ms: Mutex<i64>,
 }
@@ -139,11 +137,16 @@ impl Cleaner {
             deleting: Mutex::default(),
             progress: Progress::default(),
             in_use: Mutex::default(),
-            to_remove: Mutex::default(),
             deleted: Mutex::default(),
-            exchange: Mutex::default(),
+            grants: Grants::new(&engine.directories),
             boot_ms: Mutex::new(engine.clock.now_and_boot_ms().1),
         }
+    }
+
+    /// Returns what the nodes of a replication group have agreed to delete.
+    #[must_use]
+    pub fn grants(&self) -> &Grants {
+        &self.grants
     }
 
     /// See [`Hold::check_leading`].
@@ -237,7 +240,7 @@ impl Cleaner {
             return Ok((plan().0, Vec::new()));
         }
         self.check_leading()?;
-        self.remove_files()?;
+        self.engine.log.remove_expired_files()?;
         schedule.restart();
         let end = Some(engine.log.appended());
         let plan = loop {
@@ -263,7 +266,7 @@ impl Cleaner {
         self.engine.check_open()?;
         self.check_leading()?;
         // An earlier call may have failed to save the start.
-        self.remove_files()?;
+        self.engine.log.remove_expired_files()?;
         schedule.restart();
         let options = &self.engine.policy();
         let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
@@ -296,10 +299,9 @@ impl Cleaner {
         // First, because no record shows the offsets of queues whose messages have all expired.
         engine.reserve_offsets(offsets)?;
         let indexing = engine.indexer.lock();
-        let removed = engine.log.restart_at(base)?;
+        engine.log.raw().restart_at(base)?;
         drop(indexing);
-        self.to_remove.lock().extend(removed);
-        self.remove_files()?;
+        self.engine.log.remove_expired_files()?;
         engine.index_to(base)?;
         // A queue with entries in memory would need fillers up to its new offset.
         engine.write_entries(true);
@@ -355,7 +357,7 @@ impl Cleaner {
             end,
             required: manual_end.map_or(start, |manual_end| manual_end.min(expired_end)),
             limit: limit.unwrap_or(end),
-            is_urgent: self.engine.directories.check_accepting().is_err(),
+            is_urgent: self.engine.directories.is_full(),
         }
     }
 
@@ -377,7 +379,7 @@ impl Cleaner {
     /// that applies. The last hold comes first, because records end up there.
     fn holders(&self) -> Vec<Holder> {
         // First, because the holds do not see later records.
-        let acknowledged = self.engine.log.acknowledged();
+        let acknowledged = self.engine.log.acks.acknowledged();
         let unseen = acknowledged.map(|from| Holder::new(Reason::KeptUnacknowledged, from));
         let lists: Vec<_> = self.holds.iter().map(|hold| hold.holders()).collect();
         lists.into_iter().rev().flatten().chain(unseen).collect()
@@ -401,7 +403,7 @@ impl Cleaner {
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
         let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
-        let can_wait = engine.directories.check_accepting().is_ok();
+        let can_wait = !engine.directories.is_full();
         for segment in self.in_use.lock().iter().filter(|_| can_wait) {
             // This space becomes free once readers release it, so no further segments have to be
             // deleted for it, unless a writer needs the space now.
@@ -412,7 +414,7 @@ impl Cleaner {
         }
         let local_hour = engine.clock.local_hour(now_ms);
         let jump = self.clock_jump(options, &infos, now_ms);
-        let grant = self.check_leading().is_err().then(|| self.exchange.lock().grant);
+        let grant = self.check_leading().is_err().then(|| self.grants.granted());
         let unforced = self.can_hand_over(options).then(|| options.clone().forced_clean(false));
         let options = unforced.as_ref().unwrap_or(options);
         let round = Round {
@@ -527,6 +529,7 @@ impl Cleaner {
     /// and files below it, and readers ignore those.
     fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<Vec<DeletedSegment>> {
         let engine = &self.engine;
+        let directories = &engine.directories;
         let start = end_of(decision);
         if start > engine.log.acknowledged_end() {
             return Ok(Vec::new());
@@ -551,21 +554,20 @@ impl Cleaner {
             assert!(segment.end() <= engine.log.start(), "a deleted segment is below the start");
             log::info!("deleted segment {}: {}", segment.path().display(), decision.text);
             reports.push(self.remember(&segment, decision, now_ms));
-            self.to_remove.lock().push(segment);
         }
         // Saved before any file is removed: a reader in another process learns from the watermarks
         // that a missing segment was deleted.
         let saved = engine.log.save_watermarks(false);
         if saved.is_ok() && engine.queues.is_deferred() {
             // Trimming may have to open all queues. Writers must not wait that long for space.
-            self.try_remove_files();
+            directories.remove_expired(directories.expired_files());
         }
         let trimmed = match &saved {
             Ok(()) => trim_derived(engine),
             Err(_) => engine.queues.raise_min(engine.log.start()),
         };
         saved?;
-        self.try_remove_files();
+        directories.remove_expired(directories.expired_files());
         if is_persisted {
             return trimmed.map(|()| reports);
         }
@@ -583,30 +585,6 @@ impl Cleaner {
         let segment = snapshot.find(base);
         segment.is_some_and(|segment| self.engine.directories.shares_root(segment.directory()))
     }
-
-    /// Removes the files of deleted segments. Saves the start of the log first, so that a file that
-    /// cannot be removed, or that reappears after a crash, is not mistaken for a part of the log.
-    fn remove_files(&self) -> Result<()> {
-        if self.to_remove.lock().is_empty() {
-            return Ok(());
-        }
-        self.engine.log.save_watermarks(false)?;
-        self.try_remove_files();
-        Ok(())
-    }
-
-    fn try_remove_files(&self) {
-        let directories = &self.engine.directories;
-        self.to_remove.lock().retain(|segment| {
-            let Err(error) = directories.remove_file(segment) else { return false };
-            // The reason of an offline directory was logged once.
-            if directories.is_ready(segment.directory()) {
-                log::warn!("cannot remove a segment file yet: {error}");
-            }
-            segment.set_deleted();
-            true
-        });
-    }
 }
 
 /// Makes an empty log begin at its second segment.
@@ -614,11 +592,10 @@ impl Cleaner {
 /// # Errors
 /// See [`Log::end_segment`](crate::log::Log::end_segment).
 pub fn skip_first_segment(engine: &Engine) -> Result<()> {
-    let start = engine.log.end_segment()?;
+    let start = engine.log.end_segment(Purpose::Padding)?;
     engine.persist_below(start)?;
-    let deleted = engine.log.remove_before(start);
-    engine.log.save_watermarks(false)?;
-    deleted.iter().try_for_each(|segment| segment.remove_durably())
+    engine.log.remove_before(start);
+    engine.log.remove_expired_files()
 }
 
 /// Returns the holders whose records cannot be moved.

@@ -3,21 +3,20 @@
 //! [`Engine::close`] refuses further calls. The caller then stops the background steps, and
 //! [`Engine::shut_down`] makes everything durable and closes the files.
 
-use std::sync::atomic::Ordering;
-
 use crate::condition::WaitCondition;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::layout::ABORT;
+use crate::log::LogState;
 
 impl Engine {
     /// Marks the store as closed and wakes all waiters. Returns false if it was closed before.
     pub fn close(&self) -> bool {
-        let is_first = !self.closed.swap(true, Ordering::AcqRel);
+        let is_first = self.log.status.enter(LogState::Closing);
         if is_first {
             self.waiting.close(WaitCondition::raise);
             self.directories.space.close();
-            self.log.end_term();
+            self.log.acks.end_term();
         }
         is_first
     }
@@ -34,6 +33,7 @@ impl Engine {
     /// store.
     pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
         assert!(self.is_closed(), "an engine is closed before it is shut down");
+        self.log.stop_appends();
         let persist = || {
             self.finish_log()?;
             save()?;
@@ -51,9 +51,8 @@ impl Engine {
         outcome
     }
 
-    /// Waits for running appends and accepts no more. Then makes the log durable and indexes it.
+    /// Makes the log durable and indexes it. Requires: appends have stopped.
     fn finish_log(&self) -> Result<()> {
-        self.log.stop_appends();
         let end = self.log.appended();
         self.log.flush_to(end)?;
         self.index_to(end)?;
@@ -70,7 +69,7 @@ impl Engine {
     fn mark_clean(&self, was_clean: bool) -> Result<()> {
         debug_assert_eq!(self.log.flushed(), self.log.appended(), "a finished log is durable");
         self.write_checkpoint(true)?;
-        if self.log.no_appends().is_some() && !was_clean {
+        if self.log.status.is(LogState::EndMissing) && !was_clean {
             // The log must be recovered once its end is back online.
             return Ok(());
         }

@@ -1,8 +1,7 @@
-//! What an engine does when its log is copied to or from other nodes. `log/acks.rs` has the
+//! What an engine does when its log is copied to or from other nodes. `log/replica/` has the
 //! watermark on which this rests.
 
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::consume_queue::IndexEntry;
@@ -22,15 +21,20 @@ impl Engine {
     /// thread appends.
     pub fn require_acks(&self, are_required: bool) -> Result<()> {
         let log = &self.log;
-        if are_required == log.requires_acks() {
+        if are_required == log.acks.are_required() {
             return Ok(());
         }
         self.check_writable()?;
         log.flush_to(log.appended())?;
         if are_required {
-            return log.limit_to(self.disk.as_ref(), &self.acknowledged_path(), log.appended());
+            return log.acks.limit_to(
+                self.disk.as_ref(),
+                &self.directories,
+                &self.acknowledged_path(),
+                log.appended(),
+            );
         }
-        log.remove_limit(self.disk.as_ref(), &self.acknowledged_path())?;
+        log.acks.remove_limit(self.disk.as_ref(), &self.acknowledged_path())?;
         self.notify_appended();
         Ok(())
     }
@@ -38,24 +42,17 @@ impl Engine {
     /// Sets the position up to which enough other nodes have the log, and wakes readers. It
     /// may be lower than before. Requires: a record ends there, or it is past the end of the log.
     pub fn set_replicated(&self, position: Position) {
-        self.log.set_replicated(position);
+        self.log.acks.set_replicated(position);
         if self.indexed() < self.log.visible().end() {
             self.notify_appended();
         }
     }
 
-    /// Returns true if appends are refused because too few followers have room for them.
-    #[inline]
-    #[must_use]
-    pub fn has_full_followers(&self) -> bool {
-        self.directories.shortage.has_full_followers.load(Ordering::Relaxed)
-    }
-
-    /// Sets [`Engine::has_full_followers`].
+    /// Sets [`Acks::has_full_followers`](crate::log::Acks::has_full_followers).
     pub fn set_full_followers(&self, are_full: bool) {
-        if are_full != self.has_full_followers() {
+        if are_full != self.log.acks.has_full_followers() {
             self.directories.space.set();
-            self.directories.shortage.has_full_followers.store(are_full, Ordering::Relaxed);
+            self.log.acks.set_full_followers(are_full);
         }
     }
 
@@ -67,7 +64,7 @@ impl Engine {
         let mut position = self.log.start();
         if let Some(previous) = offset.get().checked_sub(1)
             && let Some((_, entry)) = queue.next_entry(previous, offset.get())?
-            && let Ok(bytes) = self.log.read_raw(entry.position..entry.end())
+            && let Ok(bytes) = self.log.raw().read(entry.position..entry.end())
             && let Content::Record(view) = classify_structure(&bytes, entry.position.get())
             && is_at(&view)
             && view.queue_offset().get() == previous
@@ -115,7 +112,7 @@ impl Engine {
         }
         let mut indexing = self.indexer.lock();
         indexing.discard_pending(&self.indexer.pending);
-        log.truncate(end)?;
+        log.raw().truncate(end)?;
         // The records that stay take their offsets again when they are indexed.
         self.queues.all().iter().for_each(|queue| queue.release_unindexed());
         Ok(())

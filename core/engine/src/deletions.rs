@@ -11,6 +11,7 @@ use crate::checkpoint::OffsetTable;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{DELETIONS, private_dir, with_remedy};
+use crate::log::LogState;
 use crate::options::OnDamage;
 
 /// Decodes the file at `path`.
@@ -46,7 +47,7 @@ impl Engine {
     /// queues before anything is appended.
     pub(crate) fn recover_deletions(&self) -> Result<()> {
         let exists = self.load_deletions(&mut None)?;
-        if !exists || self.options.read_only || self.log.no_appends().is_some() {
+        if !exists || self.options.read_only || self.log.status.is(LogState::EndMissing) {
             return Ok(());
         }
         // The process that replaced the file may have been killed before its name was durable.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
@@ -15,10 +15,10 @@ use crate::condition::WaitCondition;
 use crate::consume_queue::Queues;
 use crate::directory::Directories;
 use crate::disk::{Clock, Disk};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
-use crate::log::Log;
+use crate::log::{Log, LogState};
 use crate::losses::Losses;
 use crate::options::Options;
 use crate::record::{Encoding, UniqueIds};
@@ -100,8 +100,6 @@ pub struct Engine {
     pub(crate) tail_interest: Interest,
     /// Wake the background steps.
     pub notifiers: Notifiers,
-    /// The store was closed.
-    pub closed: AtomicBool,
 }
 
 /// The notifier that wakes each background step.
@@ -138,7 +136,7 @@ impl Engine {
     /// Returns true if the store is closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
+        self.log.status.is(LogState::Closing)
     }
 
     /// Fails if the store is closed.
@@ -147,10 +145,7 @@ impl Engine {
     /// `Closed`.
     #[inline]
     pub fn check_open(&self) -> Result<()> {
-        if self.is_closed() {
-            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
-        }
-        Ok(())
+        self.log.status.check_not(LogState::Closing)
     }
 
     /// Fails if the store is closed or was opened read-only.
@@ -160,9 +155,6 @@ impl Engine {
     #[inline]
     pub fn check_writable(&self) -> Result<()> {
         self.check_open()?;
-        if self.options.read_only {
-            return Err(Error::new(ErrorKind::Invalid, "the store was opened read-only"));
-        }
-        Ok(())
+        self.log.status.check_not(LogState::ReadOnly)
     }
 }

@@ -18,7 +18,7 @@ use crate::base::sync::Mutex;
 use crate::cleaner::last_store_ms;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::SegmentCopy;
+use crate::log::{CopyError, Relocation, finish_move};
 use crate::options::{Role, millis};
 use crate::retention::{Directory, Move, MovePlanner};
 use crate::segment::name::is_moving;
@@ -72,7 +72,7 @@ pub struct Mover {
 /// What only the step uses.
 #[derive(Debug, Default)]
 struct Work {
-    copy: Option<SegmentCopy>,
+    relocation: Option<Relocation>,
     /// When the last plan was made, in milliseconds since 1970.
     planned_ms: i64,
     /// When the two following sets were last emptied.
@@ -259,7 +259,7 @@ impl Mover {
     /// Waits for a running step, and discards its copy. Requires: the engine is closed.
     pub fn close(&self) {
         assert!(self.engine.is_closed(), "only a closed store begins no further move");
-        self.work.lock().copy = None;
+        self.work.lock().relocation = None;
     }
 
     fn step(&self, now_ms: i64) -> Next {
@@ -269,7 +269,7 @@ impl Mover {
         }
         self.plan_if_due(work, now_ms);
         let has_planned_moves = !self.schedule.lock().required.is_empty();
-        if work.copy.is_none() && !self.begin_move(work) {
+        if work.relocation.is_none() && !self.begin_move(work) {
             if has_planned_moves {
                 // They were out of date. The next plan may have other targets.
                 return Next::Soon;
@@ -283,8 +283,8 @@ impl Mover {
         let step_bytes = if rate == 0 { most } else { most.min(rate / 10) };
         let written = self.continue_move(work, step_bytes.max(MIN_STEP_BYTES));
         let mut schedule = self.schedule.lock();
-        schedule.copied_bytes = work.copy.as_ref().map_or(0, |copy| copy.copied);
-        schedule.current.take_if(|_| work.copy.is_none());
+        schedule.copied_bytes = work.relocation.as_ref().map_or(0, Relocation::copied_bytes);
+        schedule.current.take_if(|_| work.relocation.is_none());
         if let Some(error) = &work.failure {
             schedule.failure = Some(error.duplicate());
         }
@@ -302,7 +302,7 @@ impl Mover {
         drop(schedule);
         // The difference is absolute, so that a clock that was set back delays nothing.
         let is_due = is_idle || now_ms.abs_diff(work.planned_ms) >= RETRY_MS;
-        if !is_outdated && (work.copy.is_some() || !is_due) {
+        if !is_outdated && (work.relocation.is_some() || !is_due) {
             return;
         }
         if is_outdated || now_ms.abs_diff(work.retried_ms) >= RETRY_MS {
@@ -353,7 +353,6 @@ impl Mover {
         if let Some(last) = log.snapshot().last().filter(is_draining)
             && all.iter().any(has_room)
         {
-            self.engine.check_appendable()?;
             log.leave_directory(last.directory())?;
         }
         let snapshot = log.snapshot();
@@ -367,7 +366,7 @@ impl Mover {
         let last = snapshot.last().map_or(Position::ZERO, |last| last.base());
         // Records that are not acknowledged may still be truncated.
         let log = &self.engine.log;
-        let end = log.acknowledged().unwrap_or(log.flushed()).min(last);
+        let end = log.acks.acknowledged().unwrap_or(log.flushed()).min(last);
         let segments = snapshot.segments();
         &segments[..segments.partition_point(|segment| segment.end() <= end)]
     }
@@ -409,8 +408,8 @@ impl Mover {
                 work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
                 return true;
             }
-            match SegmentCopy::new(&self.engine.directories, source, target) {
-                Ok(copy) => work.copy = Some(copy),
+            match Relocation::new(&self.engine.directories, source, &target) {
+                Ok(relocation) => work.relocation = Some(relocation),
                 Err(error) => work.fail_target(id, error),
             }
             return true;
@@ -432,49 +431,49 @@ impl Mover {
     /// Copies the next bytes, and replaces the segment after the last ones. Returns the number of
     /// bytes that were written.
     fn continue_move(&self, work: &mut Work, max_bytes: u64) -> u64 {
-        let Some(mut copy) = work.copy.take() else { return 0 };
+        let Some(mut relocation) = work.relocation.take() else { return 0 };
         let planned = self.schedule.lock().current.clone().expect("each copy is of a move");
         if self.resolve(&planned).is_none() {
             return 0;
         }
-        let written = match copy.read(max_bytes) {
-            Ok(bytes) => copy.write(bytes),
-            Err(error) if error.kind() == ErrorKind::Gone => return 0,
-            Err(error) => {
+        let id = relocation.copy.target.directory();
+        let written = match relocation.step(max_bytes) {
+            Ok(written) => written,
+            Err(CopyError::Source(error)) if error.kind() == ErrorKind::Gone => return 0,
+            Err(CopyError::Source(error)) => {
                 work.fail_segment(planned.base, error);
                 return 0;
             }
-        };
-        let id = copy.target.id;
-        let outcome = written.and_then(|written| {
-            if copy.is_complete() {
-                self.complete_move(copy, &planned)?;
-            } else {
-                work.copy = Some(copy);
+            Err(CopyError::Target(error)) => {
+                work.fail_target(id, error);
+                return 0;
             }
-            Ok(written)
-        });
-        outcome.unwrap_or_else(|error| {
+        };
+        if !relocation.is_complete() {
+            work.relocation = Some(relocation);
+        } else if let Err(error) = self.complete_move(relocation, &planned) {
             work.fail_target(id, error);
-            0
-        })
+            return 0;
+        }
+        written
     }
 
-    fn complete_move(&self, copy: SegmentCopy, planned: &Move) -> Result<()> {
+    fn complete_move(&self, relocation: Relocation, planned: &Move) -> Result<()> {
         let engine = &self.engine;
+        let copy = &relocation.copy;
         // The target must not be removed from the store between the check and the switch.
-        let switch = || {
-            let is_current = self.resolve(planned).is_some_and(|(_, to)| to.id == copy.target.id);
-            if is_current { engine.log.switch_to(&copy) } else { Ok(false) }
-        };
-        if engine.directories.exclusively(switch)? {
+        let is_moved = engine.directories.exclusively(|| match self.resolve(planned) {
+            Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
+            _ => Ok(false),
+        })?;
+        if is_moved {
             let from = copy.source.path().display();
             log::info!("moved segment {from} to {}", planned.to.display());
             let mut schedule = self.schedule.lock();
             schedule.moved_segments += 1;
             schedule.blocked = None;
         }
-        drop(copy);
+        drop(relocation);
         engine.probe();
         Ok(())
     }
@@ -484,7 +483,7 @@ impl Mover {
     fn finish_moves(&self) {
         let snapshot = self.engine.log.snapshot();
         for segment in self.finished(&snapshot).iter().filter(|segment| is_moving(segment.path())) {
-            if let Err(error) = self.engine.log.finish_move(segment, None) {
+            if let Err(error) = finish_move(&self.engine.log, segment, None) {
                 log::debug!("cannot complete the move of a segment yet: {error}");
             }
         }

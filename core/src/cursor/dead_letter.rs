@@ -93,8 +93,7 @@ impl Member {
     /// Finding that out again would take a round of cleaning for each job.
     fn is_discarding(&self, lease: Lease) -> bool {
         let end = Position::new(self.entry.discarded_end.load(Ordering::Relaxed));
-        self.engine.directories.check_accepting().is_err()
-            && self.blocked_segment_end(lease) == Some(end)
+        self.engine.directories.is_full() && self.blocked_segment_end(lease) == Some(end)
     }
 
     fn move_exhausted(&self, lease: Lease) -> Result<()> {

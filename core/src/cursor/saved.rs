@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::consume_queue::Queues;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::with_remedy;
+use spanlog_engine::log::LogState;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::entry::{Entries, Entry};
@@ -46,7 +47,7 @@ impl SavedCursors {
                 Self::unusable(journal, error)
             }
         };
-        if engine.log.no_appends().is_none() && !engine.log.requires_acks() {
+        if !engine.log.status().is(LogState::EndMissing) && !engine.log.acks().are_required() {
             truncate(saved.entries.values(), journal, &engine.queues)?;
         }
         Ok(saved)

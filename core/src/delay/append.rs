@@ -3,6 +3,7 @@
 use spanlog_engine::Engine;
 use spanlog_engine::append::{Receipt, check_batch};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::Purpose;
 use spanlog_engine::record::{Message, property, record_bytes, sys_flag};
 
 use crate::delay::record::{
@@ -22,7 +23,7 @@ pub fn write_delayed<T>(
     write: impl FnOnce(&[Message<'_>]) -> Result<T>,
 ) -> Result<T> {
     // First, because a message that is parked claims the spelling of its topic.
-    engine.check_appendable()?;
+    engine.log.admit(Purpose::Message)?;
     check_batch(messages)?;
     let now_ms = engine.clock.now_ms_rounded_up();
     for message in messages {
@@ -65,7 +66,7 @@ pub fn prepare(engine: &Engine, message: &Message<'_>, id: &str) -> Result<Recei
         ("PGROUP", given("PGROUP").unwrap_or("spanlog")),
     ];
     let properties = parked_properties(engine, message, HALF_TOPIC, &added)?;
-    engine.write(&[parked(message, HALF_TOPIC, &properties)], false)
+    engine.write(&[parked(message, HALF_TOPIC, &properties)], Purpose::Message, false)
 }
 
 /// Returns the properties of a message that is parked in `topic`. Fails if the message could

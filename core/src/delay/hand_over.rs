@@ -5,6 +5,7 @@ use std::path::Path;
 
 use spanlog_engine::disk::{Disk, store_dir_exists};
 use spanlog_engine::error::Result;
+use spanlog_engine::log::LogState;
 use spanlog_engine::segment::name::parse_segment_name;
 
 use crate::delay::record::{parked_ms, slot_ms};
@@ -19,7 +20,7 @@ impl ParkingState {
     /// Saves the snapshot. If a broker uses the store too, updates its files first.
     pub fn close(&mut self) -> Result<()> {
         let is_parking = self.delivers && lanes(&self.engine).next().is_some();
-        let is_leading = !self.engine.log.is_fenced();
+        let is_leading = !self.engine.log.status().is(LogState::Following);
         let topics = self.engine.root.join("config/topics.json");
         let has_broker = (is_parking || is_leading) && self.engine.disk.stat(&topics)?.is_some();
         if has_broker && is_leading {

@@ -66,7 +66,7 @@ impl Parking {
     /// read again, because another log may have ended some.
     pub fn set_fenced(&self, is_fenced: bool) {
         let mut state = self.lock();
-        self.engine.log.set_fenced(is_fenced);
+        self.engine.log.raw().set_fenced(is_fenced);
         *state = ParkingState::new(&self.engine, self.may_deliver);
         self.notifier.notify_always();
     }

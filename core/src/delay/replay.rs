@@ -109,13 +109,14 @@ impl ParkedSet {
                 if outcome.is_ok() {
                     outcome = engine
                         .log
+                        .raw()
                         .check_repaired(view)
                         .and_then(|()| self.apply(engine, view, &mut by_id));
                 }
             })?;
             // A range that will come back may contain deliveries and cancellations.
             let is_temporary = |error: &Error| match error.kind() {
-                ErrorKind::Corrupt => engine.log.expects_repair(),
+                ErrorKind::Corrupt => engine.log.raw().expects_repair(),
                 kind => kind == ErrorKind::Offline,
             };
             skipped.into_iter().find(is_temporary).map_or(outcome, Err)?;
@@ -210,7 +211,9 @@ fn visit_intact(
     mut visit: impl FnMut(&MessageView<'_>),
 ) -> Result<()> {
     match read_parked(engine, lane, &[offset], |stored| stored.decode().map(|view| visit(&view))) {
-        Err(error) if error.kind() == ErrorKind::Corrupt && !engine.log.expects_repair() => Ok(()),
+        Err(error) if error.kind() == ErrorKind::Corrupt && !engine.log.raw().expects_repair() => {
+            Ok(())
+        }
         other => other,
     }
 }

@@ -11,6 +11,7 @@ use spanlog_engine::cleaner::VacateRequest;
 use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::rebuilding_bad_files;
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Message, MessageView, property};
 use spanlog_engine::retention::{Holder, Reason};
@@ -73,7 +74,8 @@ impl ParkingState {
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
         let options = &engine.options;
         let log = &engine.log;
-        let may_append = log.no_appends().is_none() && !log.is_fenced();
+        let may_append =
+            !log.status().is(LogState::EndMissing) && !log.status().is(LogState::Following);
         Self {
             engine: Arc::clone(engine),
             set: ParkedSet::default(),
@@ -122,7 +124,7 @@ impl ParkingState {
     pub(super) fn awaits_acks(&self) -> bool {
         let is_behind =
             |(lane, queue): (u64, &Arc<ConsumeQueue>)| self.set.next(lane) < queue.next();
-        self.engine.log.requires_acks() && lanes(&self.engine).any(is_behind)
+        self.engine.log.acks().are_required() && lanes(&self.engine).any(is_behind)
     }
 
     fn replay(&mut self) -> Result<()> {
@@ -156,7 +158,7 @@ impl ParkingState {
         let position = self.set.position;
         let is_long =
             position.since(self.replayed_from) >= SAVE_BYTES.min(engine.options.segment_size);
-        if !is_long || engine.options.read_only || engine.log.no_appends().is_some() {
+        if !is_long || engine.options.read_only || engine.log.status().is(LogState::EndMissing) {
             return;
         }
         let write = |()| engine.disk.replace(&snapshot_path(engine), &self.set.encode());
@@ -196,11 +198,11 @@ impl ParkingState {
     /// Fails unless the records below `end` can no longer be truncated.
     pub(super) fn wait_acknowledged(&self, end: Position) -> Result<()> {
         let log = &self.engine.log;
-        if log.acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
+        if log.acks().acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
             return Ok(());
         }
         self.engine.flush_and_index_to(end)?;
-        log.check_unfenced()
+        log.status().check_not(LogState::Following)
     }
 
     fn first_needed(&mut self) -> Result<Option<Position>> {
@@ -212,7 +214,7 @@ impl ParkingState {
         if let Err(error) = self.wait_acknowledged(self.changed_to) {
             log::debug!("keeping parked messages that have ended: {error}");
         }
-        let acknowledged = self.engine.log.acknowledged();
+        let acknowledged = self.engine.log.acks().acknowledged();
         self.ended.retain(|_, end| acknowledged.is_some_and(|acknowledged| *end > acknowledged));
         let oldest = self.set.oldest(&self.engine)?.map(|(position, _)| position);
         Ok(oldest.into_iter().chain(self.ended.keys().next().copied()).min())
@@ -256,7 +258,7 @@ impl ParkingState {
         let body = offset.to_string();
         let marker = Message::new(END_TOPIC, 0, body.as_bytes()).tags("d").properties(properties);
         // Markers are short, and moving the oldest messages needs them too.
-        self.engine.write_ending(&marker, Position::ZERO, false)?;
+        self.engine.write_ending(&marker, Position::ZERO)?;
         self.changed_to = self.engine.log.appended();
         self.set.mark(offset);
         Ok(())
@@ -283,7 +285,7 @@ pub fn append_copy(
     let keys: Vec<_> = parked.keys().collect();
     let copy = message.keys(&keys).properties(&properties);
     // Not flushed, so that an error means that it is not in the log.
-    engine.write_ending(&copy, parked.position(), false).map(drop)
+    engine.write_ending(&copy, parked.position()).map(drop)
 }
 
 /// Appends a delayed message to its own topic.

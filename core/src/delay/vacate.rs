@@ -121,7 +121,7 @@ impl ParkingState {
 /// A full store may have no other room for the delivery.
 fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
     let is_due = parked_ms(parked, &[]) <= Some(engine.clock.now_ms());
-    if parked.topic() == TIMER_TOPIC && is_due && engine.directories.check_accepting().is_err() {
+    if parked.topic() == TIMER_TOPIC && is_due && engine.directories.is_full() {
         append_delivered(engine, parked)
     } else {
         append_moved(engine, parked)

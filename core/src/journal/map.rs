@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
+use spanlog_engine::append::log_changes;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::changes::{Changes, JOURNAL_TOPIC};
@@ -15,6 +16,7 @@ use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{discard, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
 use spanlog_engine::retention::{Holder, Reason};
 
@@ -123,7 +125,7 @@ impl Journal {
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
         self.with(|state| state.catch_up(&self.engine))?;
-        if self.engine.log.no_appends().is_some() {
+        if self.engine.log.status().is(LogState::EndMissing) {
             return Ok(());
         }
         self.hide_deleted()?;
@@ -137,7 +139,7 @@ impl Journal {
         let state = guard.as_mut().map_err(|error| error.duplicate())?;
         let outcome = change(state);
         self.engine.unlogged.set(state.content.has_unlogged());
-        if self.engine.log.requires_acks() {
+        if self.engine.log.acks().are_required() {
             if state.is_incomplete() {
                 self.is_incomplete.store(true, Ordering::Relaxed);
             } else if self.is_incomplete() {
@@ -171,7 +173,7 @@ impl Journal {
         if engine.options.read_only {
             engine.check_open()?;
             state.read_again(engine).map_err(with_remedy)
-        } else if engine.log.is_fenced() {
+        } else if engine.log.status().is(LogState::Following) {
             state.catch_up(engine)?;
             // Reading works on a failed disk too. The next step tries again, and reports it.
             drop(state.apply_deletions(engine));
@@ -198,7 +200,11 @@ impl Journal {
 
     /// Fails with `NotLeader` in a follower, whose map is that of its leader.
     pub fn check_leading(&self) -> Result<()> {
-        if self.has_master { Ok(()) } else { self.engine.log.check_unfenced() }
+        if self.has_master {
+            Ok(())
+        } else {
+            self.engine.log.status().check_not(LogState::Following)
+        }
     }
 
     /// Returns a number that changes whenever a failover may have undone changes that were not
@@ -206,7 +212,7 @@ impl Journal {
     #[inline]
     pub fn term(&self) -> u64 {
         let first = self.first_term.load(Ordering::Relaxed);
-        if first != 0 { first + self.engine.log.term().0 } else { 0 }
+        if first != 0 { first + self.engine.log.acks().term().0 } else { 0 }
     }
 
     /// Returns `outcome`, unless a failover since `term` may have undone the changes.
@@ -238,7 +244,7 @@ impl Journal {
         }
         // First, because a shorter retention may be what makes room for the change.
         let made = engine.configure(changes, origin)?;
-        if term == 0 || engine.log.is_fenced() || !has_group_options(changes) {
+        if term == 0 || engine.log.status().is(LogState::Following) || !has_group_options(changes) {
             return Ok(made);
         }
         let policy = encode_policy(engine)?;
@@ -288,7 +294,7 @@ impl Journal {
     /// Also `TooLarge` if the map would grow beyond its limit, and the errors of `change`.
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
-        self.engine.log.wait_for_followers()?;
+        self.engine.log.acks().wait_for_followers()?;
         self.update_now(change)
     }
 
@@ -334,13 +340,13 @@ impl Journal {
     /// As [`Journal::flush`] and [`Store::append`](crate::Store::append).
     pub fn make_durable(&self) -> Result<()> {
         let engine = &self.engine;
-        let term = engine.log.term();
+        let term = engine.log.acks().term();
         self.flush()?;
-        if !engine.log.requires_acks() {
+        if !engine.log.acks().are_required() {
             return Ok(());
         }
         self.check_leading()?;
-        engine.log_changes()?;
+        log_changes(engine)?;
         engine.confirm_appended(term)
     }
 
@@ -357,7 +363,7 @@ impl Journal {
 
     /// Copies the changes to the log for followers, and returns its end.
     fn publish(&self) -> Result<Position> {
-        self.engine.log_changes()?;
+        log_changes(&self.engine)?;
         let end = self.engine.log.appended();
         self.engine.publish_appended()?;
         Ok(end)
@@ -419,7 +425,7 @@ impl Journal {
         });
         let Ok(needs_flush) = needs_flush else { return };
         let mut outcome = Ok(());
-        if self.engine.log.is_fenced() {
+        if self.engine.log.status().is(LogState::Following) {
             outcome = self.follow().map(drop);
         } else if self.term() != 0 && self.engine.unlogged.is_set() {
             outcome = self.publish().map(drop);
@@ -651,12 +657,12 @@ fn bytes_after(content: &Content, changes: &[Change]) -> usize {
 }
 
 impl Changes for Journal {
-    fn log(&self) -> Result<()> {
+    fn log(&self, purpose: Purpose) -> Result<()> {
         let mut guard = self.state.lock();
         if let Ok(state) = guard.as_mut()
             && state.content.has_unlogged()
         {
-            let next = state.outgoing.write(&self.engine, &state.content)?;
+            let next = state.outgoing.write(&self.engine, &state.content, purpose)?;
             state.content.set_logged(next);
             state.incoming = Incoming::at(next);
             state.file().set_changed();
@@ -678,7 +684,7 @@ impl Hold for Journal {
         let save = || {
             self.with(|state| {
                 self.refresh(state)?;
-                if engine.log.requires_acks() {
+                if engine.log.acks().are_required() {
                     state.save_next();
                 }
                 Ok(())

@@ -4,9 +4,11 @@
 //! is cut into parts that fit into a record. The body of each is a byte with flags and the part.
 
 use spanlog_engine::Engine;
+use spanlog_engine::append::write_changes;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
 use crate::journal::content::Content;
@@ -40,7 +42,7 @@ pub(super) struct Outgoing {
 impl Outgoing {
     /// Writes the changes of `content` that the log lacks, and returns the offset after their last
     /// part. After an error, for example while cleaning makes room, the next call continues.
-    pub fn write(&mut self, engine: &Engine, content: &Content) -> Result<u64> {
+    pub fn write(&mut self, engine: &Engine, content: &Content, purpose: Purpose) -> Result<u64> {
         if self.bytes.is_empty() {
             self.bytes.push(0);
             content.put_unlogged(&mut self.bytes);
@@ -53,7 +55,7 @@ impl Outgoing {
             let last = if end == len { LAST } else { 0 };
             // The flags replace the last byte of the previous part, so that nothing is copied.
             self.bytes[self.written] = first | last;
-            let receipt = engine.write_changes(&self.bytes[self.written..=end])?;
+            let receipt = write_changes(engine, &self.bytes[self.written..=end], purpose)?;
             self.written = end;
             if last != 0 {
                 self.clear();
@@ -101,7 +103,7 @@ impl Incoming {
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::new();
         let gap = || {
-            let is_node = engine.log.requires_acks();
+            let is_node = engine.log.acks().are_required();
             Vec::from_iter(is_node.then(|| (INCOMPLETE.to_owned(), Some(Vec::new()))))
         };
         while self.next < end {

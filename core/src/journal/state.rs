@@ -7,6 +7,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::{JOURNAL, private_dir};
+use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{
@@ -81,7 +82,8 @@ impl State {
             return Ok(());
         }
         engine.notifiers.flush.keep_active();
-        if engine.log.no_appends().is_some() && self.content.moment.next != ENDLESS.next {
+        if engine.log.status().is(LogState::EndMissing) && self.content.moment.next != ENDLESS.next
+        {
             // The records that are offline must not undo these changes when they are back.
             self.restart(Moment { position: engine.log.appended(), next: ENDLESS.next });
         }
@@ -191,11 +193,11 @@ impl State {
 
 /// Returns the end of the log, or no end if it may be offline.
 fn end_of_log(engine: &Engine) -> Moment {
-    if engine.log.no_appends().is_some() {
+    if engine.log.status().is(LogState::EndMissing) {
         return ENDLESS;
     }
     let mut next = next_offset(engine);
-    if engine.log.requires_acks() {
+    if engine.log.acks().are_required() {
         // Offsets may be reserved for records that will be acknowledged, or arrive, again.
         next = engine.queues.find(JOURNAL_TOPIC, 0).map_or(0, |queue| queue.bounds().max.get());
     }

@@ -12,6 +12,7 @@ use spanlog_engine::background::{Next, keep_pace};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{GAUGE_PERIOD_MS, is_out_of_resources};
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 
 use crate::queue::frame::RecordBoundary;
@@ -59,7 +60,7 @@ impl RecordQueue {
     pub fn persist(&self) -> Result<()> {
         self.check_writable()?;
         let end = self.end_boundary().position;
-        self.poison.check()?;
+        self.status.check_not(LogState::Poisoned)?;
         let failures = self.failed_flushes.load(Ordering::Relaxed);
         self.persist_before(end).inspect_err(|_| self.note_failed_flush())?;
         // This flush says nothing about one of another thread that has failed meanwhile.
@@ -92,7 +93,7 @@ impl RecordQueue {
 
     #[cold]
     fn repeat_flush(&self) -> Result<()> {
-        self.poison.check()?;
+        self.status.check_not(LogState::Poisoned)?;
         self.check_open()?;
         self.persist().map_err(|error| error.with_advice("pushes fail until a flush succeeds"))
     }
@@ -119,7 +120,7 @@ impl RecordQueue {
     pub fn flush_before(&self, boundary: RecordBoundary) -> Result<()> {
         let _guard = self.flushing.lock();
         // Checked under the lock: a flush that failed in the meantime may have lost these records.
-        self.poison.check()?;
+        self.status.check_not(LogState::Poisoned)?;
         let free = self.ring.base_of(self.free_below.load(Ordering::Acquire));
         // Records that all readers have durably acknowledged are never read again and need no
         // flush.
@@ -171,7 +172,7 @@ impl RecordQueue {
     pub fn write_meta(&self, meta: &mut Meta, clean: bool) -> Result<()> {
         debug_assert!(!clean || self.closed.load(Ordering::Acquire), "an open queue is not clean");
         meta.clean = clean;
-        meta.poisoned = self.poison.cause().is_some();
+        meta.poisoned = self.status.is(LogState::Poisoned);
         meta.writing = self.appended.load();
         // On some file systems, overwriting the page takes new blocks.
         let written = self.directories.write_with_reserve(|| meta.write());
@@ -216,7 +217,7 @@ impl RecordQueue {
     /// failed flush the operating system may treat lost pages as written, so the next open has to
     /// write them again.
     fn fail(&self, cause: &str) {
-        self.poison.set(cause);
+        self.status.poison(cause);
         if let Err(error) = self.write_meta(&mut self.meta.lock(), false) {
             log::warn!("cannot record the failed flush in the meta page: {error}");
         }

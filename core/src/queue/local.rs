@@ -47,7 +47,7 @@ impl LocalQueue {
             open::open(disk, clock, root, options)?
         };
         let local = Self {
-            workers: Mutex::new(Workers::new(&queue.root, &queue.clock, &queue.poison)),
+            workers: Mutex::new(Workers::new(&queue.root, &queue.clock, &queue.status)),
             queue: Arc::new(queue),
             recovery,
             lock: Mutex::new(lock),

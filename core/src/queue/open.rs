@@ -19,7 +19,7 @@ use spanlog_engine::disk::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
-use spanlog_engine::log::{Poison, as_precaution, rewrite};
+use spanlog_engine::log::{as_precaution, rewrite};
 use spanlog_engine::options::millis;
 use spanlog_engine::options::{OptionScope, Setting, Table};
 use spanlog_engine::read::retry_reading;
@@ -248,7 +248,7 @@ impl RecordQueue {
             budget,
             seed: frame_seed(identity),
             directories,
-            poison: Poison::default(),
+            status: Arc::default(),
             failed_flushes: 0.into(),
             appended: Watermark::default(),
             flushed: Watermark::default(),

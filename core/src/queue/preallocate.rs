@@ -194,7 +194,9 @@ impl RecordQueue {
         }
         // Reused files need no space, so the thresholds apply only to new ones.
         self.directories.probe();
-        self.directories.check_accepting()?;
+        if self.directories.is_full() {
+            return Err(self.directories.full_error());
+        }
         let segment = self.directories.create_segment(ring.base_of(number))?;
         ring.add(&segment);
         Ok(segment)

@@ -10,6 +10,7 @@ use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Deadline, HEAD_BYTES, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 
 use crate::queue::frame::{FRAME_HEAD_BYTES, FrameHead, RecordBoundary, frame_bytes, frame_start};
 use crate::queue::options::OnFull;
@@ -94,7 +95,7 @@ impl RecordQueue {
 
     fn try_push(&self, bodies: &[&[u8]], first_checksum: u32) -> Result<Pushed> {
         let mut tail = self.tail.lock();
-        self.poison.check()?;
+        self.status.check_not(LogState::Poisoned)?;
         // Checked under the lock: `close` waits for it.
         self.check_open()?;
         let start = tail.end;

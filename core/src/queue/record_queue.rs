@@ -13,7 +13,7 @@ use spanlog_engine::directory::Directories;
 use spanlog_engine::disk::{Clock, Disk, Throttle, WriteGauge};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{QUEUE_META, private_dir};
-use spanlog_engine::log::Poison;
+use spanlog_engine::log::Status;
 use spanlog_engine::segment::{Budget, Segment};
 
 use crate::queue::eviction::{EvictionContext, Rank};
@@ -45,7 +45,7 @@ pub struct RecordQueue {
     /// When the directories were last checked.
     pub probed_ms: AtomicI64,
     /// Set after a failed flush that must not be repeated.
-    pub poison: Poison,
+    pub status: Arc<Status>,
     /// Number of failed flushes that no successful one has followed.
     pub failed_flushes: AtomicU64,
     /// Records before this position are written and can be read.

@@ -52,12 +52,12 @@ fn first_difference(
     let mut position = from;
     while position < log.visible().end() {
         let other = source(position)?;
-        let local = log.read_raw(position..position + (other.len() as u64).min(FETCH_BYTES))?;
+        let local = log.raw().read(position..position + (other.len() as u64).min(FETCH_BYTES))?;
         let equal = local.iter().zip(&other).take_while(|(a, b)| a == b).count();
         position += equal as u64;
         if local.is_empty() || equal < local.len() {
-            let record = log.record_around(from, position)?;
-            let head = log.read_raw(record.start..record.start + PADDING_BYTES)?;
+            let record = log.raw().record_around(from, position)?;
+            let head = log.raw().read(record.start..record.start + PADDING_BYTES)?;
             // The bytes after the header of a padding are undefined.
             let is_filler = is_padding(&head, record.end - record.start)
                 && position >= record.start + PADDING_BYTES;

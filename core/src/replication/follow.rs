@@ -7,6 +7,7 @@ use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::Purpose;
 use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
 
@@ -187,7 +188,7 @@ impl Upstream<'_> {
         engine.check_writable()?;
         condemn_log(engine.disk.as_ref(), &engine.root)?;
         let text = "the segments are older than the other files of the store";
-        engine.log.poison().set(text);
+        engine.log.status().poison(text);
         Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(position.get()))
     }
 
@@ -250,7 +251,7 @@ impl Upstream<'_> {
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
             let is_stopped = !store(engine, fetch.position, &records)?;
-            node.cleaner.follow(records.grant);
+            node.cleaner.grants().follow(records.grant);
             fetch.position = log.flushed();
             engine.set_replicated(records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
@@ -263,7 +264,7 @@ impl Upstream<'_> {
                 node.wait_while(FULL_PAUSE, |state| state.turn == self.turn);
             }
             fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
-            fetch.wanted = node.cleaner.wanted();
+            fetch.wanted = node.cleaner.grants().wanted();
             fetch.is_short = engine.directories.shortage.is_short();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
@@ -286,8 +287,8 @@ fn store(engine: &Engine, position: Position, records: &Records<'_>) -> Result<b
         return Err(Error::new(ErrorKind::Gone, "the leader has deleted the next records"));
     }
     let Records { bytes: Bytes(bytes), is_draining, .. } = *records;
-    let append = || append_whole(engine, position, bytes, is_draining);
-    let appended = if is_draining { engine.directories.above_refuse(append) } else { append() };
+    let purpose = if is_draining { Purpose::DrainingCopy } else { Purpose::Copy };
+    let appended = append_whole(engine, position, bytes, purpose);
     engine.log.flush_to(engine.log.appended())?;
     match appended {
         Err(error) if error.kind() == ErrorKind::Full => Ok(false),
@@ -299,7 +300,6 @@ fn store(engine: &Engine, position: Position, records: &Records<'_>) -> Result<b
 
 /// Returns the report of a follower that has stopped copying for lack of space.
 fn lacking_room(node: &Node) -> Replication {
-    let refusal = node.engine.directories.check_accepting().err();
-    let refusal = refusal.unwrap_or_else(|| Error::new(ErrorKind::Full, "the disks are full"));
+    let refusal = node.engine.directories.full_error();
     waiting(&format!("no room for the leader's records: {}", node.cleaner.explain(refusal)))
 }

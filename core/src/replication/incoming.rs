@@ -1,11 +1,12 @@
 //! Appending the bytes of another log, which may be cut anywhere.
 
 use spanlog_engine::Engine;
+use spanlog_engine::append::append_at;
 use spanlog_engine::background::PREPARE_STEP_BYTES;
 use spanlog_engine::base::bytes::read_i32;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::not_the_end;
+use spanlog_engine::log::{Purpose, not_the_end};
 use spanlog_engine::record::{
     Content, Damage, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MIN_RECORD_BYTES, PADDING_BYTES, classify,
     is_padding,
@@ -20,16 +21,20 @@ pub struct Incoming {
     bytes: Vec<u8>,
     /// Position of the next byte.
     next: Position,
-    /// The threshold `refuse` does not apply.
-    is_draining: bool,
 }
 
 impl Incoming {
     /// Appends the records that `bytes` complete. `position` is the end of the log, or follows the
     /// bytes of the last call. After an error, only the end of the log is accepted.
-    pub fn append(&mut self, engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
+    pub fn append(
+        &mut self,
+        engine: &Engine,
+        position: Position,
+        bytes: &[u8],
+        purpose: Purpose,
+    ) -> Result<()> {
         let before = engine.log.appended();
-        let outcome = self.try_append(engine, position, bytes);
+        let outcome = self.try_append(engine, position, bytes, purpose);
         if engine.log.appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
             engine.notifiers.prepare.notify_always();
         }
@@ -40,9 +45,15 @@ impl Incoming {
         outcome
     }
 
-    fn try_append(&mut self, engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
-        check_appendable(engine, self.is_draining)?;
-        self.seek(engine, position)?;
+    fn try_append(
+        &mut self,
+        engine: &Engine,
+        position: Position,
+        bytes: &[u8],
+        purpose: Purpose,
+    ) -> Result<()> {
+        engine.log.admit(purpose)?;
+        self.seek(engine, position, purpose)?;
         self.next += bytes.len() as u64;
         self.bytes.extend_from_slice(bytes);
         loop {
@@ -53,15 +64,14 @@ impl Incoming {
                     self.bytes.truncate(PADDING_BYTES as usize);
                     return Ok(());
                 }
-                self.advance(engine.log.end_segment()?);
+                self.advance(engine.log.end_segment(purpose)?);
                 continue;
             }
             let len = whole_records(&self.bytes, self.start, left)?;
             if len == 0 {
                 return Ok(());
             }
-            let index = |end| engine.write_entries_to(end);
-            engine.log.append_at(self.start, &self.bytes[..len], &index)?;
+            append_at(engine, self.start, &self.bytes[..len], purpose)?;
             let written = self.start..self.start + len as u64;
             self.advance(written.end);
             engine.throttle(written);
@@ -69,7 +79,7 @@ impl Incoming {
     }
 
     /// Checks that `position` continues the log. An empty log may begin at any segment.
-    fn seek(&mut self, engine: &Engine, position: Position) -> Result<()> {
+    fn seek(&mut self, engine: &Engine, position: Position, purpose: Purpose) -> Result<()> {
         let end = engine.log.appended();
         if self.start == end && self.next == position && position != end {
             return Ok(());
@@ -79,7 +89,7 @@ impl Incoming {
             if !is_base || position > Position::MAX_STORED {
                 return Err(not_the_end(position, end));
             }
-            engine.log.start_at(position)?;
+            engine.log.raw().start_at(position, purpose)?;
         }
         self.bytes.clear();
         self.start = position;
@@ -95,32 +105,28 @@ impl Incoming {
     }
 }
 
-/// Appends whole records, or the header of a padding, at the end of the log. If `is_draining`, the
-/// threshold `refuse` does not apply.
+/// Appends whole records, or the header of a padding, at the end of the log.
 pub fn append_whole(
     engine: &Engine,
     position: Position,
     bytes: &[u8],
-    is_draining: bool,
+    purpose: Purpose,
 ) -> Result<()> {
     if bytes.is_empty() {
         return Ok(());
     }
     if is_padding(bytes, left_in_segment(engine, position)) {
-        check_appendable(engine, is_draining)?;
-        return engine.log.end_segment().map(drop).inspect_err(|error| engine.count_refusal(error));
+        engine.log.admit(purpose)?;
+        return engine
+            .log
+            .end_segment(purpose)
+            .map(drop)
+            .inspect_err(|error| engine.count_refusal(error));
     }
-    let mut incoming = Incoming { is_draining, ..Incoming::default() };
-    incoming.append(engine, position, bytes)?;
+    let mut incoming = Incoming::default();
+    incoming.append(engine, position, bytes, purpose)?;
     let text = "the leader has sent a part of a record";
     if incoming.bytes.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
-}
-
-fn check_appendable(engine: &Engine, is_draining: bool) -> Result<()> {
-    match engine.check_appendable() {
-        Err(error) if is_draining && error.kind() == ErrorKind::Full => Ok(()),
-        outcome => outcome,
-    }
 }
 
 /// Returns the length of the header of a padding or of the whole, valid records at the start of

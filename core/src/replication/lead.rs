@@ -8,6 +8,7 @@ use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::read::Watcher;
 
 use crate::encoding::{Bytes, decode};
@@ -87,10 +88,12 @@ impl<'a> Session<'a> {
         if fetch.incarnation == 0 || fetch.acknowledged > fetch.position {
             return Err(Error::new(ErrorKind::Invalid, "the follower's request is implausible"));
         }
-        if fetch.position > log.copyable() {
+        if fetch.position > log.acks().copyable() {
             let error =
                 Error::new(ErrorKind::Invalid, "the follower's log is longer than this one");
-            return Err(error.with_offset(fetch.position.get()).with_limit(log.copyable().get()));
+            return Err(error
+                .with_offset(fetch.position.get())
+                .with_limit(log.acks().copyable().get()));
         }
         if self.last_boundary(network, fetch.position)? != fetch.position {
             let error = Error::new(ErrorKind::Invalid, "the follower's log ends within a record");
@@ -99,7 +102,7 @@ impl<'a> Session<'a> {
         let name = fetch.store_id.to_string();
         self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
         let needs_journal = fetch.lacks_journal && fetch.acknowledged >= self.journal_end;
-        if needs_journal && !log.is_fenced() {
+        if needs_journal && !log.status().is(LogState::Following) {
             self.journal_end = node.journal.publish_all()?;
         }
         let is_draining = self.note_room(fetch);
@@ -110,10 +113,10 @@ impl<'a> Session<'a> {
         }
         self.sent_end = end_after(&node.engine, fetch.position, bytes);
         let records = Records {
-            grant: node.cleaner.grant(fetch.wanted),
+            grant: node.cleaner.grants().grant(log.start(), fetch.wanted),
             is_draining,
-            end: log.copyable(),
-            acknowledged: log.acknowledged().unwrap_or(log.flushed()),
+            end: log.acks().copyable(),
+            acknowledged: log.acks().acknowledged().unwrap_or(log.flushed()),
             bytes: Bytes(bytes),
         };
         // Otherwise all this may be from the log of another leader.
@@ -134,14 +137,14 @@ impl<'a> Session<'a> {
             follower.is_full = fetch.is_full;
             node.count_acks(state);
         }
-        is_needed && (node.engine.is_full() || node.engine.has_full_followers())
+        is_needed && (node.engine.is_full() || node.engine.log.acks().has_full_followers())
     }
 
     /// Returns `position`, or the last position before it at which the log may be acknowledged:
     /// the end of a record.
     pub fn last_boundary(&self, network: &Network, position: Position) -> Result<Position> {
         let engine = &self.node.engine;
-        let mut boundary = engine.log.acknowledged().unwrap_or(position);
+        let mut boundary = engine.log.acks().acknowledged().unwrap_or(position);
         if position == self.sent_end || position <= boundary {
             return Ok(position);
         }
@@ -166,7 +169,7 @@ impl<'a> Session<'a> {
         port: Option<u16>,
     ) -> Result<()> {
         let node = self.node;
-        let end = node.engine.log.copyable();
+        let end = node.engine.log.acks().copyable();
         let now_ms = node.engine.clock.steady_ms();
         let mut state = node.state.lock();
         check_turn(state.turn == turn)?;
@@ -224,7 +227,7 @@ fn status(node: &Node) -> Result<Status> {
     check_leads(&state)?;
     let member = state.member();
     let segment_len = node.engine.options.segment_size;
-    let has_followers = state.options.min_followers > 0 && !log.lacks_followers();
+    let has_followers = state.options.min_followers > 0 && !log.acks().lacks_followers();
     let Membership { group_id, epochs, .. } = member;
     Ok(Status { group_id, epochs, segment_len, start, has_followers })
 }
@@ -233,7 +236,7 @@ fn status(node: &Node) -> Result<Status> {
 fn read_unverified(node: &Node, position: Position) -> Result<Vec<u8>> {
     let log = &node.engine.log;
     let is_in_log = (log.start()..log.flushed()).contains(&position);
-    if is_in_log { log.read_copyable(position, FETCH_BYTES) } else { Ok(Vec::new()) }
+    if is_in_log { log.raw().read_copyable(position, FETCH_BYTES) } else { Ok(Vec::new()) }
 }
 
 /// See [`Request::Offsets`]. Queues that begin at 0 are omitted.
@@ -283,8 +286,8 @@ pub(super) fn wait_for_records(
     timeout: Duration,
 ) -> Result<()> {
     let log = &node.engine.log;
-    if log.requires_acks() {
-        log.wait_for_copy(position, known, timeout);
+    if log.acks().are_required() {
+        log.acks().wait_for_copy(position, known, timeout);
         return node.engine.check_open();
     }
     if log.visible().end() <= position && known >= position {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use spanlog_engine::base::bytes::array;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::Purpose;
 
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::network::{Network, Stream};
@@ -161,8 +162,11 @@ pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -
     loop {
         let bytes = master.read(next)?;
         let mut incoming = node.lock_in(turn)?;
-        let received =
-            if bytes.is_empty() { Ok(()) } else { incoming.append(engine, next, &bytes) };
+        let received = if bytes.is_empty() {
+            Ok(())
+        } else {
+            incoming.append(engine, next, &bytes, Purpose::Copy)
+        };
         drop(incoming);
         next += bytes.len() as u64;
         let has_input = received.is_ok() && master.stream.as_ref().is_some_and(Stream::has_input);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
+use spanlog_engine::append::log_changes;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use spanlog_engine::cleaner::Cleaner;
@@ -11,6 +12,7 @@ use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::log::Log;
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 
 use crate::journal::Journal;
@@ -207,11 +209,11 @@ impl Node {
     /// Stops leading or following. The node acknowledges nothing for its old leader afterwards.
     pub(super) fn step_down(&self, _: &Changing<'_>, reason: &str) {
         let log = &self.engine.log;
-        log.set_leader(None);
-        log.set_fenced(true);
+        log.status().set_leader(None);
+        log.raw().set_fenced(true);
         let mut state = self.state.lock();
         // This ends the waits of callers that hold the locks which `set_fenced` takes.
-        log.end_term();
+        log.acks().end_term();
         self.engine.set_full_followers(false);
         let old = std::mem::replace(&mut state.role, CurrentRole::Waiting);
         state.turn += 1;
@@ -228,12 +230,12 @@ impl Node {
     /// Refuses further appends, and gives the followers a moment to get all that the leader has.
     pub(super) fn drain(&self, _: &Changing<'_>) {
         let log = &self.engine.log;
-        if log.is_fenced() || log.lacks_followers() {
+        if log.status().is(LogState::Following) || log.acks().lacks_followers() {
             return;
         }
-        let logged = self.engine.log_changes();
-        log.set_fenced(true);
-        let drained = log.sleep_until_acknowledged(log.term(), log.appended(), DRAIN_TIME);
+        let logged = log_changes(&self.engine);
+        log.raw().set_fenced(true);
+        let drained = log.sleep_until_acknowledged(log.acks().term(), log.appended(), DRAIN_TIME);
         if let Err(error) = logged.and(drained) {
             log::warn!("handing over with unacknowledged records: {error}");
         }
@@ -262,7 +264,7 @@ impl Node {
         let min_followers = state.options.min_followers as usize;
         let began_ms = self.engine.clock.steady_ms();
         let followers = Followers { in_sync, min_followers, began_ms, ..Followers::default() };
-        log.begin_term(state.options.replication_timeout);
+        log.acks().begin_term(state.options.replication_timeout);
         state.role = CurrentRole::Leader { followers, takeover: Some(log.appended()) };
         state.report = waiting("the followers do not have the whole log yet");
         self.count_acks(&state);
@@ -279,8 +281,8 @@ impl Node {
         self.engine.set_full_followers(lacks_room && !is_short);
         let led_ms = self.engine.clock.steady_ms().abs_diff(followers.began_ms);
         let is_new_leader = led_ms < millis(state.options.peer_timeout);
-        self.cleaner.set_spare_followers(followers.spare(is_new_leader));
-        self.engine.log.set_lacks_followers(is_short || takeover.is_some());
+        self.cleaner.grants().set_spare_followers(followers.spare(is_new_leader));
+        self.engine.log.acks().set_lacks_followers(is_short || takeover.is_some());
         self.engine.set_replicated(followers.replicated());
     }
 
@@ -321,7 +323,7 @@ impl Node {
         self.changed.notify_all();
         log::info!("leading epoch {} from position {}", last_number(&epochs), engine.indexed());
         // Readers come here now, so the log is checked for corrupt records.
-        if let Some(suspects) = engine.log.suspects.get() {
+        if let Some(suspects) = engine.log.raw().suspects() {
             suspects.notifier.notify_always();
         }
         Ok(())
@@ -358,7 +360,7 @@ impl Node {
         let is_damage =
             matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::Io);
         if is_damage && !is_out_of_resources(error) && self.can_give_up() {
-            self.engine.log.poison().set(&format!("its files are damaged: {error}"));
+            self.engine.log.status().poison(&format!("its files are damaged: {error}"));
         }
     }
 
@@ -366,8 +368,8 @@ impl Node {
     pub(super) fn check_log(&self) -> Result<()> {
         let log = &self.engine.log;
         self.engine.check_open()?;
-        log.poison().check()?;
-        log.no_appends().map_or(Ok(()), |why| Err(Error::new(ErrorKind::Offline, why)))
+        log.status().check_not(LogState::Poisoned)?;
+        log.status().check_not(LogState::EndMissing)
     }
 
     /// Returns the position by which nodes are compared. The saved positions can be older than
@@ -375,7 +377,11 @@ impl Node {
     /// store never flushes.
     fn flushed(&self) -> Position {
         let log = &self.engine.log;
-        if self.engine.options.read_only { log.found_end.max(log.flushed()) } else { log.flushed() }
+        if self.engine.options.read_only {
+            log.raw().found_end().max(log.flushed())
+        } else {
+            log.flushed()
+        }
     }
 
     /// See [`Store::replication`](crate::Store::replication).
@@ -388,24 +394,25 @@ impl Node {
         let has_gaps = !log.snapshot().gaps_in(log.start()..flushed).is_empty();
         let has_disk = !log.has_offline_segment();
         // Recovery refuses such a log, but does not look at what a read-only store hides.
-        let is_short = engine.options.read_only && log.found_end < log.saved.lock().flushed;
+        let is_short = engine.options.read_only && log.raw().found_end() < log.saved().flushed();
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
         match &mut state.role {
             CurrentRole::Leader { followers, takeover } => {
                 if takeover.is_none() {
-                    let is_stalled = log.lacks_followers() || followers.has_absent();
+                    let is_stalled = log.acks().lacks_followers() || followers.has_absent();
                     let problem = is_stalled.then(|| "too few followers are in sync".into());
                     report = Replication { problem, ..Replication::default() };
                 }
                 let now_ms = engine.clock.steady_ms();
-                report.followers = followers.report(log.visible().end(), log.copyable(), now_ms);
+                report.followers =
+                    followers.report(log.visible().end(), log.acks().copyable(), now_ms);
             }
             CurrentRole::Follower { address, .. } => report.leader = Some(address.clone()),
             CurrentRole::Waiting => {}
         }
         if is_short {
-            let at = log.found_end;
+            let at = log.raw().found_end();
             report.problem = Some(format!("the log is corrupt or missing at position {at}"));
         }
         let member = state.member();
@@ -422,12 +429,12 @@ impl Node {
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
             can_lead: can_write && (is_right || state.promotion == Promotion::Forced),
-            is_poisoned: log.poison().cause().is_some(),
+            is_poisoned: log.status().is(LogState::Poisoned),
             is_full,
             lacks_coordinator: state.lacks_coordinator(),
             promotion: state.promotion,
             flushed,
-            acknowledged: log.acknowledged(),
+            acknowledged: log.acks().acknowledged(),
             ..report
         }
     }

@@ -6,8 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::Grant;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::Grant;
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::replication::membership::{Epoch, are_valid};

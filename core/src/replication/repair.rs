@@ -24,7 +24,7 @@ pub fn read_records(engine: &Engine, position: Position, end: Position) -> Resul
     }
     let mut max_bytes = FETCH_BYTES;
     loop {
-        let mut bytes = engine.log.read_copyable(position, max_bytes.min(end - position))?;
+        let mut bytes = engine.log.raw().read_copyable(position, max_bytes.min(end - position))?;
         let len = valid_len(engine, position, &bytes)?;
         if len > 0 {
             bytes.truncate(len);
@@ -45,7 +45,7 @@ pub fn read_records(engine: &Engine, position: Position, end: Position) -> Resul
 pub fn read_repaired(node: &Node, network: &Network, position: Position) -> Result<Vec<u8>> {
     let engine = &node.engine;
     let turn = node.state.lock().turn;
-    let read = || read_records(engine, position, engine.log.copyable());
+    let read = || read_records(engine, position, engine.log.acks().copyable());
     match read() {
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => {
             let repaired = repair(node, network, position);
@@ -108,7 +108,7 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
         return Err(Error::new(ErrorKind::Gone, "the log has changed"));
     }
     engine.check_writable()?;
-    engine.log.overwrite(position, &bytes[..len]).inspect_err(|error| node.give_up(error))?;
+    engine.log.raw().overwrite(position, &bytes[..len]).inspect_err(|error| node.give_up(error))?;
     // The index step may have stopped there.
     engine.notify_appended();
     Ok(())
@@ -119,7 +119,7 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
 pub fn check_boundary(engine: &Engine, position: Position) -> Result<()> {
     let base = position + left_in_segment(engine, position);
     let base = Position::new(base.get() - engine.options.segment_size);
-    if engine.log.record_around(base, position).is_ok_and(|record| record.start < position) {
+    if engine.log.raw().record_around(base, position).is_ok_and(|record| record.start < position) {
         let error = Error::new(ErrorKind::Invalid, "no record begins at the position");
         return Err(error.with_offset(position.get()));
     }

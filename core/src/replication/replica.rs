@@ -9,6 +9,7 @@ use spanlog_engine::cleaner::Cleaner;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
@@ -65,7 +66,7 @@ impl Replica {
             member => member,
         };
         let is_leader = matches!(&member, Ok(Some(member)) if member.is_leader);
-        let is_alone = matches!(member, Ok(None)) && !engine.log.requires_acks();
+        let is_alone = matches!(member, Ok(None)) && !engine.log.acks().are_required();
         let stays_unfenced = is_alone || options.read_only && is_leader;
         if !stays_unfenced || options.replicates() {
             let reason = "no process runs this node: start `spanlog serve` with its options";
@@ -139,7 +140,7 @@ impl Replica {
     ) -> Result<()> {
         let node = &self.node;
         let min_followers = node.options().min_followers;
-        if node.engine.log.no_appends().is_some() {
+        if node.engine.log.status().is(LogState::EndMissing) {
             // It is not known where the epoch would begin. Appends and followers are refused.
             return node.lead(changing, None);
         }
@@ -183,7 +184,7 @@ impl Replica {
     ) -> Result<()> {
         let node = &self.node;
         node.step_down(changing, "connecting to the leader");
-        node.engine.log.set_leader(Some(name));
+        node.engine.log.status().set_leader(Some(name));
         let mut state = node.state.lock();
         state.role = CurrentRole::Follower { address: address.to_owned(), stream: None };
         state.led = None;
@@ -345,7 +346,7 @@ impl Replica {
         };
         drop(state);
         // After a switchover, the followers connect within moments.
-        if has_taken_over && (force || node.engine.log.wait_for_followers().is_ok()) {
+        if has_taken_over && (force || node.engine.log.acks().wait_for_followers().is_ok()) {
             return Ok(());
         }
         let text = format!("the store does not accept appends after {timeout:?}: {reason}");
@@ -376,7 +377,7 @@ impl Replica {
             let text = "cannot append raw bytes to a replicated store";
             return Err(Error::new(ErrorKind::Invalid, text).at(&engine.root));
         }
-        let outcome = incoming.append(engine, position, bytes);
+        let outcome = incoming.append(engine, position, bytes, Purpose::Copy);
         let end = engine.log.appended();
         // Later appends take their offsets from the queues.
         let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));
@@ -393,7 +394,8 @@ impl Replica {
         assert!(node.engine.is_closed(), "the threads end only if the store is closed");
         let changing = node.changing.lock();
         // No follower would get the records that closing the store appends.
-        if node.engine.log.requires_acks() || node.engine.log.is_fenced() {
+        if node.engine.log.acks().are_required() || node.engine.log.status().is(LogState::Following)
+        {
             node.step_down(&changing, "the store is closed");
         }
         drop(changing);

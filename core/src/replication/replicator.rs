@@ -37,7 +37,7 @@ pub struct Replicator {
 impl Replicator {
     /// Starts to answer other nodes, if the store listens, and to repair records.
     pub fn start(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let suspects = Arc::clone(node.engine.log.suspects.get_or_init(Arc::default));
+        let suspects = node.engine.log.raw().collect_suspects();
         let replicator = Self {
             node: Arc::clone(node),
             network: Arc::new(network),

@@ -75,10 +75,10 @@ fn find_boundary(
         return Ok(end);
     }
     let record = if end < log.visible().end() {
-        log.record_around(Position::new(end.get() / len * len), end)?
+        log.raw().record_around(Position::new(end.get() / len * len), end)?
     } else {
         let start = session.last_boundary(network, end)?;
-        let head = log.read_copyable(start, 4)?;
+        let head = log.raw().read_copyable(start, 4)?;
         start..start + u64::from(read_i32(&head, 0).map_or(0, i32::unsigned_abs))
     };
     match record {
@@ -144,12 +144,12 @@ fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<
     let log = &node.engine.log;
     if node.options().group.is_some() {
         wait_for_records(node, Position::MAX_STORED, position, timeout)?;
-        return log.read_raw(position..position + FRAME_BYTES);
+        return log.raw().read(position..position + FRAME_BYTES);
     }
     wait_for_records(node, position, Position::MAX_STORED, timeout)?;
     // A crash of the leader must not leave the slave with a longer log.
-    log.flush_to(log.copyable())?;
-    log.read_copyable(position, FRAME_BYTES.min(log.flushed().since(position)))
+    log.flush_to(log.acks().copyable())?;
+    log.raw().read_copyable(position, FRAME_BYTES.min(log.flushed().since(position)))
 }
 
 /// Returns the end of the last whole record in `bytes`, which begin at `start`, or of the first

@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::Origin;
 use spanlog_engine::record::MessageView;
 
@@ -30,7 +31,7 @@ impl Service for LocalStore {
         match decode(request)? {
             Request::Describe => {
                 // An append may wait for followers both before and after it writes.
-                let waits = self.engine.log.requires_acks();
+                let waits = self.engine.log.acks().are_required();
                 let time = if waits { 2 * options.replication_timeout } else { Duration::ZERO };
                 encode(&Description {
                     recovery: self.recovery.clone(),
@@ -134,10 +135,14 @@ impl LocalStore {
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
     fn secure_earlier_records(&self) -> Result<()> {
         let engine = &self.engine;
-        let term = engine.log.term();
+        let term = engine.log.acks().term();
         self.flush()?;
         let text = "the owner of the store has changed, and the new one does not lead";
-        let leads = engine.log.wait_for_followers().and_then(|()| engine.log.check_unfenced());
+        let leads = engine
+            .log
+            .acks()
+            .wait_for_followers()
+            .and_then(|()| engine.log.status().check_not(LogState::Following));
         leads.map_err(|_| Error::new(ErrorKind::Unreplicated, text))?;
         engine.confirm_appended(term)
     }
@@ -150,7 +155,7 @@ impl LocalStore {
         repeated: Option<Position>,
     ) -> Result<Receipt> {
         // Records that are not acknowledged cannot be searched.
-        if repeated.is_some() && self.engine.log.requires_acks() {
+        if repeated.is_some() && self.engine.log.acks().are_required() {
             self.secure_earlier_records()?;
         }
         if let Some(from) = repeated
@@ -168,7 +173,7 @@ impl LocalStore {
     fn secured<T>(&self, outcome: Result<T>, is_repeated: bool) -> Result<T> {
         // These errors would promise that nothing was stored.
         let is_fenced = |error: &Error| {
-            error.kind() == ErrorKind::NotLeader || self.engine.log.lacks_followers()
+            error.kind() == ErrorKind::NotLeader || self.engine.log.acks().lacks_followers()
         };
         if is_repeated && outcome.as_ref().map_or_else(is_fenced, |_| true) {
             self.secure_earlier_records()?;
@@ -190,7 +195,7 @@ impl LocalStore {
         let mut is_certain = true;
         if let Some(from) = repeated {
             // Records that are not acknowledged cannot be searched.
-            if log.requires_acks() {
+            if log.acks().are_required() {
                 self.secure_earlier_records()?;
             }
             let mut is_decided = false;

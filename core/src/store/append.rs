@@ -4,12 +4,13 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::Receipt;
+use spanlog_engine::append::{Receipt, append_record};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::skip_first_segment;
+use spanlog_engine::cleaner::{Cleaner, skip_first_segment};
 use spanlog_engine::disk::Clock;
-use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::record::{Message, MessageView, Stamp, property, record_bytes, stamp};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::log::Purpose;
+use spanlog_engine::record::{Message, MessageView, property, record_bytes};
 
 use crate::delay::prepare;
 use crate::delay::record::due_ms;
@@ -20,7 +21,7 @@ impl LocalStore {
     /// Appends a batch.
     #[inline]
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let term = self.engine.log.term();
+        let term = self.engine.log.acks().term();
         let receipt = self.write(messages, durable)?;
         self.engine.complete(term, receipt.position..receipt.end, durable)?;
         Ok(receipt)
@@ -31,8 +32,8 @@ impl LocalStore {
         messages: &[Message<'_>],
     ) -> Result<Vec<Result<Receipt>>> {
         self.engine.check_open()?;
-        let term = self.engine.log.term();
-        self.engine.log.wait_for_followers()?;
+        let term = self.engine.log.acks().term();
+        self.engine.log.acks().wait_for_followers()?;
         let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();
         // A duplicate has the receipt of an earlier record.
         let start = results.iter().flatten().map(|receipt| receipt.position).min();
@@ -59,7 +60,7 @@ impl LocalStore {
         let messages = [message];
         let new_id = self.engine.ids.next(self.engine.clock.now_ms());
         let id = messages[0].id.unwrap_or(new_id.as_str());
-        let term = self.engine.log.term();
+        let term = self.engine.log.acks().term();
         let receipt = self.write_new(&messages, |messages| {
             let receipt = match self.find_prepared(&messages[0]) {
                 Some(receipt) => receipt,
@@ -98,7 +99,9 @@ impl LocalStore {
         if messages.iter().any(is_special) {
             return self.write_special(messages, durable);
         }
-        self.cleaner.with_room(|| self.engine.write(messages, durable))
+        when_writable(&self.engine, &self.cleaner, || {
+            self.engine.write(messages, Purpose::Message, durable)
+        })
     }
 
     /// Like [`Engine::write`], for a batch with a delay, an id or a time to live.
@@ -119,38 +122,15 @@ impl LocalStore {
         write: impl Fn(&[Message<'_>]) -> Result<Vec<Written>>,
     ) -> Result<Receipt> {
         let write = |new: &[Message<'_>]| with_properties(&self.engine.clock, new, &write);
-        self.cleaner.with_room(|| self.ids.write_new(messages, write))
+        when_writable(&self.engine, &self.cleaner, || self.ids.write_new(messages, write))
     }
 
     /// Appends a record of another store. Only its position is changed; its queue continues after
     /// it. Requires: no other thread appends.
     pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {
         let engine = &self.engine;
-        self.cleaner.with_room(|| engine.check_appendable())?;
-        let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
-        let queue_offset = view.queue_offset().get();
-        let store_ms = view.store_ms();
-        let taken = if view.has_index_entry() { queue_offset + 1 } else { 0 };
-        if view.has_index_entry() && queue_offset < queue.next() {
-            let text = format!(
-                "queue {}/{} already has a message at this offset",
-                view.topic(),
-                view.queue()
-            );
-            return Err(Error::new(ErrorKind::Invalid, text)
-                .with_offset(queue_offset)
-                .with_limit(queue.next()));
-        }
-        let mut bytes = view.bytes().to_vec();
-        engine.log.append(
-            &mut bytes,
-            false,
-            &|end| engine.write_entries_to(end),
-            |record, position| {
-                stamp(record, &Stamp { position: position.get(), queue_offset, store_ms });
-            },
-            |()| queue.advance(taken.saturating_sub(queue.next())),
-        )?;
+        when_writable(engine, &self.cleaner, || engine.log.admit(Purpose::Message))?;
+        append_record(engine, view)?;
         self.ids.reset();
         engine.notify_appended();
         Ok(())
@@ -162,6 +142,17 @@ impl LocalStore {
         let is_new = self.engine.log.appended() == Position::ZERO;
         if is_new { skip_first_segment(&self.engine) } else { Ok(()) }
     }
+}
+
+/// Waits until there are enough followers, and then calls [`Cleaner::with_room`].
+#[inline]
+pub(super) fn when_writable<T>(
+    engine: &Engine,
+    cleaner: &Cleaner,
+    write: impl FnMut() -> Result<T>,
+) -> Result<T> {
+    engine.log.acks().wait_for_followers()?;
+    cleaner.with_room(write)
 }
 
 /// Calls `write` with messages whose properties contain their ids and times to live.
@@ -208,7 +199,7 @@ fn write_each(
     records: &[Message<'_>],
     durable: bool,
 ) -> Result<Vec<Written>> {
-    let batch = engine.write(records, durable)?;
+    let batch = engine.write(records, Purpose::Message, durable)?;
     let mut receipt = batch;
     let mut written = Vec::with_capacity(records.len());
     for record in records {

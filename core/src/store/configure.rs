@@ -46,7 +46,7 @@ impl LocalStore {
         let given = changes.given_settings(OptionScope::is_saved);
         given.iter().any(|(name, _)| name == "durability")
             && changes.durability != Durability::Group
-            && self.engine.log.requires_acks()
+            && self.engine.log.acks().are_required()
     }
 
     /// Returns the options in force.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::record::{check_topic, is_system_topic};
 
 use crate::store::LocalStore;
@@ -63,9 +64,7 @@ impl LocalStore {
             let text = format!("cannot delete the system topic {topic}");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        if let Some(why) = self.engine.log.no_appends() {
-            return Err(Error::new(ErrorKind::Offline, why));
-        }
+        self.engine.log.status().check_not(LogState::EndMissing)?;
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
 use spanlog_engine::disk::{Clock, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
 use spanlog_engine::retention::Holder;
@@ -137,7 +138,9 @@ impl DeletedIds {
 
     /// Returns true if this store changes its journal. A follower gets the ids from its leader.
     fn is_writer(&self) -> bool {
-        self.journal.is_usable() && !self.engine.options.read_only && !self.engine.log.is_fenced()
+        self.journal.is_usable()
+            && !self.engine.options.read_only
+            && !self.engine.log.status().is(LogState::Following)
     }
 
     /// Adds the ids of the records before `end`.

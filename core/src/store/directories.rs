@@ -4,6 +4,7 @@ use std::path::Path;
 
 use spanlog_engine::directory::Directories;
 use spanlog_engine::error::Result;
+use spanlog_engine::log::LogState;
 use spanlog_engine::losses::Restoration;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::retention::Usage;
@@ -34,12 +35,12 @@ impl LocalStore {
         if self.engine.directories.was_removed(path) {
             return Ok(());
         }
-        let was_waiting = self.engine.log.no_appends().is_some();
+        let was_waiting = self.engine.log.status().is(LogState::EndMissing);
         let resume = || self.journal.abandon_end().and_then(|()| self.cursors.truncate());
         // A follower with a gap would acknowledge records that it lacks.
         let may_lose = !self.replica.forbids_gaps();
         let outcome = self.engine.remove_directory(path, self.recovery.was_clean, may_lose, resume);
-        if was_waiting && self.engine.log.no_appends().is_none() {
+        if was_waiting && !self.engine.log.status().is(LogState::EndMissing) {
             self.parking.restart();
         }
         // Segments may have waited for their old files in this directory to be deleted.

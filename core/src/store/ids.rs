@@ -15,6 +15,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::key_index::KeyKind;
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::{KeyQuery, position_before, query_in};
 use spanlog_engine::record::Message;
@@ -101,8 +102,8 @@ impl Ids {
 /// Checks what applies to duplicates too. They need no space, so a full store accepts them.
 fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
     engine.check_writable()?;
-    engine.log.poison().check()?;
-    engine.log.check_unfenced()?;
+    engine.log.status().check_not(LogState::Poisoned)?;
+    engine.log.status().check_not(LogState::Following)?;
     if messages.iter().any(|message| message.id == Some("")) {
         return Err(Error::new(ErrorKind::Invalid, "the id is empty"));
     }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::log::Term;
 use spanlog_engine::record::{Message, MessageView};
 
 use crate::cursor::{Appender, CursorView, Entry, JobCounts, JobReport, JobState};
 use crate::delay::{ParkedMessage, TIMER};
 use crate::store::LocalStore;
+use crate::store::append::when_writable;
 
 impl LocalStore {
     pub(crate) fn job_counts(&self, topic: &str, name: &str) -> Result<JobCounts> {
@@ -106,8 +108,8 @@ impl LocalStore {
 
     pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
         self.engine.check_writable()?;
-        self.engine.log.check_unfenced()?;
-        let appender = TermAppender { store: self, term: self.engine.log.term() };
+        self.engine.log.status().check_not(LogState::Following)?;
+        let appender = TermAppender { store: self, term: self.engine.log.acks().term() };
         let entry = self.settled_cursor(topic, name)?;
         self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), &appender)
     }
@@ -123,7 +125,7 @@ impl Appender for TermAppender<'_> {
     fn append(&self, message: &Message<'_>, original: Position) -> Result<()> {
         let LocalStore { engine, cleaner, .. } = self.store;
         engine.check_open()?;
-        cleaner.with_room(|| engine.write_ending(message, original, false)).map(drop)
+        when_writable(engine, cleaner, || engine.write_ending(message, original)).map(drop)
     }
 
     fn secure(&self) -> Result<()> {

@@ -25,6 +25,7 @@ use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::{Replica, can_refetch, saved_group};
+use crate::store::append::when_writable;
 use crate::store::deleted_ids::DeletedIds;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
@@ -141,7 +142,7 @@ impl LocalStore {
             replica: Replica::new(&cleaner, &engine, &journal, options, set_fenced),
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
-            workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
+            workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.status())),
             steps: Mutex::default(),
             view: engine.options.read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
             lock: Mutex::new(lock),
@@ -217,7 +218,7 @@ impl LocalStore {
                 let cleaner = Arc::clone(&self.cleaner);
                 let mut deliver = self.parking.step();
                 Box::new(move |now_ms| {
-                    if engine.log.lacks_followers() {
+                    if engine.log.acks().lacks_followers() {
                         return Ok(Next::At(now_ms + FOLLOWER_POLL_MS));
                     }
                     cleaner.with_room(|| deliver(now_ms))
@@ -350,8 +351,8 @@ fn append_dead_letter(engine: &Arc<Engine>, cleaner: &Weak<Cleaner>) -> AppendDe
         let cleaner = cleaner.upgrade();
         engine.check_open()?;
         let cleaner = cleaner.expect("a store is closed before it is dropped");
-        let term = engine.log.term();
-        let receipt = cleaner.with_room(|| engine.write_ending(message, original, false))?;
+        let term = engine.log.acks().term();
+        let receipt = when_writable(&engine, &cleaner, || engine.write_ending(message, original))?;
         engine.complete(term, receipt.position..receipt.end, false)
     })
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::Role;
 use spanlog_engine::retention::Move;
@@ -54,7 +55,7 @@ impl LocalStore {
                 return Err(Error::new(ErrorKind::Unresponsive, text));
             }
             self.engine.check_open()?;
-            self.engine.log.poison().check()?;
+            self.engine.log.status().check_not(LogState::Poisoned)?;
             self.mover.wait();
         }
         Ok(())

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use spanlog_engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 
 use crate::delay::{HALF, ParkedMessage, ParkingState, TIMER};
 use crate::store::LocalStore;
+use crate::store::append::when_writable;
 use crate::store::task::Task;
 
 /// The time that `advance_clock` may skip in total: 100 years.
@@ -76,9 +78,11 @@ impl LocalStore {
         mut end: impl FnMut(&mut ParkingState) -> Result<()>,
     ) -> Result<()> {
         let log = &self.engine.log;
-        let term = log.term();
-        self.cleaner
-            .with_room(|| log.check_unfenced().and_then(|()| end(&mut self.parking.lock())))?;
+        let term = log.acks().term();
+        when_writable(&self.engine, &self.cleaner, || {
+            log.status().check_not(LogState::Following)?;
+            end(&mut self.parking.lock())
+        })?;
         self.engine.note_released();
         self.engine.confirm_appended(term)
     }

@@ -76,14 +76,14 @@ impl LocalStore {
     pub(crate) fn get(&self, position: Position) -> Result<Slice> {
         self.engine.check_open()?;
         let record = self.with_refresh(|| self.record_at(position))?;
-        self.engine.log.counters.add_read(1, record.len() as u64);
+        self.engine.log.counters().add_read(1, record.len() as u64);
         Ok(record)
     }
 
     pub(crate) fn read_log(&self, position: Position, max_bytes: usize) -> Result<Vec<u8>> {
         self.engine.check_open()?;
         let end = position.get().saturating_add((max_bytes as u64).min(MAX_LOG_BYTES));
-        self.with_refresh(|| self.engine.log.read_raw(position..Position::new(end)))
+        self.with_refresh(|| self.engine.log.raw().read(position..Position::new(end)))
     }
 
     pub(crate) fn refresh(&self) -> Result<bool> {
@@ -132,7 +132,7 @@ impl LocalStore {
     fn read_batch(&self, read: impl Fn() -> Result<Batch>) -> Result<Batch> {
         self.engine.check_open()?;
         let batch = self.with_refresh(read)?;
-        self.engine.log.counters.add_read(batch.len(), batch.len_bytes());
+        self.engine.log.counters().add_read(batch.len(), batch.len_bytes());
         Ok(batch)
     }
 

@@ -91,8 +91,10 @@ impl LocalStore {
 
     pub(crate) fn inspect(&self) -> Result<Inspection> {
         let directories = self.disks()?;
-        let refusal = self.engine.directories.check_accepting().err();
-        let refused = refusal.map(|error| self.cleaner.explain(error).to_string());
+        let mut refused = None;
+        if self.engine.directories.is_full() {
+            refused = Some(self.cleaner.explain(self.engine.directories.full_error()).to_string());
+        }
         Ok(Inspection {
             root: self.engine.root.clone(),
             was_clean: self.recovery.was_clean,
@@ -106,7 +108,7 @@ impl LocalStore {
             offline: self.engine.offline_positions(),
             losses: self.known_losses()?,
             maps: self.engine.budget.in_use(),
-            refused: self.engine.log.no_appends().map(str::to_owned).or(refused),
+            refused: self.engine.log.status().missing_end().map(str::to_owned).or(refused),
             poisoned: self.poisoned(),
         })
     }
@@ -116,7 +118,7 @@ impl LocalStore {
         let directories = self.disks()?;
         let cursors = self.cursors()?;
         let engine = &self.engine;
-        let counters = &engine.log.counters;
+        let counters = engine.log.counters();
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
         let queues = engine.queues.all().into_iter().filter(|queue| queue.topic() != JOURNAL_TOPIC);
@@ -159,10 +161,10 @@ impl LocalStore {
     /// Returns why the store has to be reopened, if it has.
     fn poisoned(&self) -> Option<String> {
         let log = &self.engine.log;
-        if let Some(cause) = log.poison().cause() {
+        if let Some(cause) = log.status().poison_cause() {
             return Some(cause.to_owned());
         }
-        if log.cannot_save_watermarks() {
+        if log.saved().is_poisoned() {
             return Some("an earlier flush of the watermarks failed: reopen the store".to_owned());
         }
         self.engine.queues.check_flushable().err().map(|error| error.message().to_owned())

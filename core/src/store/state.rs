@@ -62,7 +62,7 @@ impl LocalStore {
         let engine = Arc::clone(&self.engine);
         Box::new(move |now_ms| {
             // An update would wait for them, and they may be waiting for room.
-            if engine.log.lacks_followers() {
+            if engine.log.acks().lacks_followers() {
                 return clean(now_ms);
             }
             let mut has_more = false;

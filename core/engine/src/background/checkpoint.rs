@@ -13,6 +13,8 @@ use crate::engine::Engine;
 use crate::error::Result;
 use crate::key_index::Catalogue;
 use crate::layout::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
+use crate::log::LogState;
+use crate::log::Purpose;
 use crate::options::millis;
 use crate::segment::Segment;
 
@@ -59,7 +61,7 @@ impl Engine {
         // must not be ahead of it.
         self.log.save_watermarks(clean)?;
         // The queues may have grown past `position`, and readers must be able to follow them.
-        self.log.sync_acknowledged()?;
+        self.log.acks.sync()?;
         let disk = self.disk.as_ref();
         let path = private_dir(&self.root).join(OFFSET_TABLE);
         self.write_metadata(|| disk.replace(&path, &offset_table))?;
@@ -204,15 +206,15 @@ impl Engine {
         if !self.options.read_only {
             self.queues.all().iter().try_for_each(|queue| queue.open())?;
         }
-        let is_complete = self.log.no_appends().is_none() && !self.checkpoints.built_with_gaps();
+        let is_complete =
+            !self.log.status.is(LogState::EndMissing) && !self.checkpoints.built_with_gaps();
         if self.options.read_only || !is_complete || !self.queues.lack_last_entries() {
             return Ok(());
         }
         let segment_len = self.options.segment_size;
         if self.log.appended().get() < segment_len {
             // A filler refers to the end of an earlier segment.
-            self.log.check_unfenced()?;
-            self.log.end_segment()?;
+            self.log.end_segment(Purpose::Padding)?;
         }
         let position = self.log.appended();
         self.log.flush_to(position)?;
@@ -328,7 +330,7 @@ fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool 
 }
 
 fn are_watermarks_due(engine: &Engine, saved_ms: Option<i64>, now_ms: i64) -> bool {
-    let saved = engine.log.saved.lock().flushed;
+    let saved = engine.log.saved.flushed();
     let growth = engine.log.flushed().since(saved);
     let is_old = saved_ms.is_none_or(|ms| ms.abs_diff(now_ms) >= WATERMARKS_MS);
     growth >= Slots::WORTHWHILE_BYTES || growth > 0 && is_old

@@ -41,7 +41,7 @@ impl Engine {
         let log = &self.log;
         let is_mapped = log.write_path() == WritePath::Mapped && log.gauge.is_fast();
         // Otherwise followers wait for the flush, and the log may be truncated meanwhile.
-        let is_alone = !log.requires_acks();
+        let is_alone = !log.acks.are_required();
         if !is_mapped || !is_alone || !self.options.background {
             return false;
         }

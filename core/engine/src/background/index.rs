@@ -13,6 +13,7 @@ use crate::consume_queue::ConsumeQueue;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::indexer::STEP_RECORDS;
+use crate::log::LogState;
 
 /// Batches per step that are added to the key index while no consume queue is behind.
 const STEP_BATCHES: usize = 16;
@@ -83,7 +84,9 @@ impl Engine {
         let Err(error) = self.index_appended() else { return Ok(()) };
         let queues = self.queues.of_topic(topic);
         // A follower learns the queue of a record only by indexing it.
-        if self.log.is_fenced() || queues.iter().any(|queue| queue.has_unindexed()) {
+        if self.log.status.is(LogState::Following)
+            || queues.iter().any(|queue| queue.has_unindexed())
+        {
             return Err(error);
         }
         Ok(())
@@ -124,13 +127,13 @@ impl Engine {
     /// Like [`Engine::flush_and_index_to`], but does not index, and so reads no segment.
     pub fn make_visible(&self, end: Position) -> Result<()> {
         let log = &self.log;
-        let term = log.term();
+        let term = log.acks.term();
         if log.visible().end() < end {
             log.flush_to(end)?;
         }
-        if log.visible().end() < end && !log.is_fenced() {
+        if log.visible().end() < end && !log.status.is(LogState::Following) {
             // The caller may hold locks, so it does not wait for followers to come back.
-            let limit = if log.lacks_followers() { Duration::ZERO } else { Duration::MAX };
+            let limit = if log.acks.lacks_followers() { Duration::ZERO } else { Duration::MAX };
             log.sleep_until_acknowledged(term, end, limit)?;
         }
         Ok(())

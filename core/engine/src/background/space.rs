@@ -26,7 +26,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             delay_ms = delay_ms.min(REFUSED_PROBE_MS);
         }
         engine.log.evacuate_last();
-        engine.log.forget_removed();
+        engine.log.forget_removed_files();
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))
     })
 }
@@ -66,7 +66,7 @@ impl Engine {
         if error.kind() == ErrorKind::Full {
             count(&self.log.counters.refused_appends, 1);
             // If the thresholds are not the reason, the append needs a new or grown segment.
-            let needs_segment = self.directories.check_accepting().is_ok();
+            let needs_segment = !self.directories.is_full();
             self.directories.space.clear(self.segments_end() + u64::from(needs_segment));
             self.notifiers.probe.keep_active();
         }
@@ -79,8 +79,8 @@ impl Engine {
         let end = self.segments_end();
         let delay_ms = directories.probe_and_recover();
         if let Some(needed) = directories.space.needed()
-            && directories.check_accepting().is_ok()
-            && !self.has_full_followers()
+            && !directories.is_full()
+            && !self.log.acks.has_full_followers()
             && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
         {
             directories.space.set();

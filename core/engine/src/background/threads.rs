@@ -19,7 +19,7 @@ use crate::base::notifier::{Notifier, Urgency};
 use crate::base::sync::Mutex;
 use crate::disk::{Clock, Deadline, start_thread};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Poison;
+use crate::log::Status;
 
 /// Time between two rounds. A resting step runs this often, even if the clock jumps. It is
 /// slightly more than half of the default `clean_interval`, so that cleaning is due in a round.
@@ -57,7 +57,7 @@ pub struct Workers {
 struct Shared {
     clock: Arc<Clock>,
     /// Set when a step panics.
-    poison: Poison,
+    status: Arc<Status>,
     stop: AtomicBool,
     /// Wakes the timer thread.
     timer: Arc<Notifier>,
@@ -89,10 +89,10 @@ struct State {
 impl Workers {
     /// Prepares to work for the store at `root`. `poison` is set when a step panics.
     #[must_use]
-    pub fn new(root: &Path, clock: &Arc<Clock>, poison: &Poison) -> Self {
+    pub fn new(root: &Path, clock: &Arc<Clock>, status: &Arc<Status>) -> Self {
         let shared = Arc::new(Shared {
             clock: Arc::clone(clock),
-            poison: poison.clone(),
+            status: Arc::clone(status),
             stop: AtomicBool::new(false),
             timer: Arc::default(),
         });
@@ -265,7 +265,7 @@ impl Worker {
         let outcome = catch_unwind(AssertUnwindSafe(|| (state.step)(shared.clock.now_ms())));
         let outcome = outcome.unwrap_or_else(|_| {
             let text = format!("the background step {} panicked", self.name);
-            shared.poison.set(&text);
+            shared.status.poison(&text);
             shared.stop.store(true, Ordering::Release);
             Err(Error::new(ErrorKind::Poisoned, text))
         });
@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn a_step_that_hangs_in_a_round_stops_no_other() {
         let clock = Arc::new(Clock::manual(0));
-        let mut workers = Workers::new(Path::new("/"), &clock, &Poison::default());
+        let mut workers = Workers::new(Path::new("/"), &clock, &Arc::default());
         let (entered, has_entered) = channel();
         let (release, released) = channel::<()>();
         let hang = Box::new(move |_| {

@@ -22,16 +22,15 @@ fn lacks_space(error: &Error) -> bool {
 }
 
 impl Cleaner {
-    /// Waits until there are enough followers, and calls `write`. While it fails for lack of space,
-    /// lets cleaning free some and calls it again. Requires: it can be repeated after an error, and
-    /// the caller holds no lock of the engine or of a [`Hold`](crate::cleaner::Hold).
+    /// Calls `write`. While it fails for lack of space, lets cleaning free some and calls it again.
+    /// Requires: it can be repeated after an error, and the caller holds no lock of the engine or
+    /// of a [`Hold`](crate::cleaner::Hold).
     ///
     /// # Errors
     /// Those of `write`. It only fails with `Full` if a round of cleaning that began after the call
     /// has found nothing to delete, or if cleaning fails or hangs. The message names the reason.
     #[inline]
     pub fn with_room<T>(&self, mut write: impl FnMut() -> Result<T>) -> Result<T> {
-        self.engine.log.wait_for_followers()?;
         match write() {
             Err(error) if error.kind() == ErrorKind::Full => self.make_room(error, &mut write),
             outcome => outcome,

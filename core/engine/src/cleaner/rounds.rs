@@ -40,7 +40,7 @@ impl Cleaner {
         let shortage = &self.engine.directories.shortage;
         if shortage.take_stale() {
             schedule.restart();
-            self.exchange.lock().released = Position::ZERO;
+            self.grants.release(Position::ZERO);
         }
         if schedule.remaining.is_empty() && self.begin_round(schedule, now_ms) {
             self.progress.count_step();
@@ -85,7 +85,7 @@ impl Cleaner {
             schedule.awaited_room = None;
             self.holds.iter().for_each(|hold| hold.catch_up());
         }
-        if let Err(error) = self.remove_files() {
+        if let Err(error) = self.engine.log.remove_expired_files() {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.unmap_released();

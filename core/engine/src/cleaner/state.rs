@@ -1,12 +1,8 @@
-//! The state of cleaning between two steps, and what writers and other nodes see of it.
+//! The state of cleaning between two steps, and what writers see of it.
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::base::offsets::Position;
 use crate::base::sync::{Condvar, Mutex, wait_while};
-use crate::disk::Deadline;
 use crate::retention::{Reason, SegmentDecision};
 
 /// What the clean step does next.
@@ -28,30 +24,6 @@ impl Schedule {
         self.continues |= !self.remaining.is_empty();
         self.remaining.clear();
     }
-}
-
-/// What a leader lets its followers delete.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
-    /// The start of the leader's log.
-    pub start: Position,
-    /// A follower that is above `force` may delete the segments before this position.
-    pub released: Position,
-}
-
-/// The requests and grants that leader and followers exchange.
-#[derive(Debug, Default)]
-pub(super) struct Exchange {
-    /// At a follower: the last grant of its leader, and `Cleaner::wanted`.
-    pub(super) grant: Grant,
-    pub(super) wanted: Position,
-    /// At a leader: the highest request since the last round, and the answer to the last one.
-    pub(super) asked: Position,
-    pub(super) released: Position,
-    /// At a leader: see [`Cleaner::set_spare_followers`](super::Cleaner::set_spare_followers).
-    pub(super) spare_followers: Option<usize>,
-    /// The last request that has started a round, and when it may do so again.
-    pub(super) repeated: Option<(Position, Deadline)>,
 }
 
 /// The progress of cleaning, for writers that wait for space.

@@ -1,23 +1,31 @@
 //! Allocation of new segments. The next segment is preallocated before it is needed.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
-use crate::directory::Directories;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive};
+use crate::directory::{Directories, Removal};
 use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
 use crate::retention::{Directory, order};
-use crate::segment::name::segment_name;
-use crate::segment::{Segment, SegmentLocation, create_segment_file, increment_end};
+use crate::segment::name::{is_moving, segment_name, segment_paths};
+use crate::segment::{Budget, Segment, SegmentLocation, create_segment_file, increment_end};
 
 /// Whether a caller waits for a slow disk if no other directory can take the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Patience {
     Wait,
     GiveUp,
+}
+
+/// How full the disk of a new segment may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Limit {
+    /// Below the threshold `refuse`.
+    Refuse,
+    /// If no directory is below that threshold, any one that has room will do.
+    Disk,
 }
 
 impl Directories {
@@ -27,20 +35,25 @@ impl Directories {
     /// # Errors
     /// `Full` or `Io` if no directory can take the segment. The message names each directory that
     /// was tried.
-    pub(crate) fn next_segment(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
+    pub(crate) fn next_segment(
+        &self,
+        base: Position,
+        used: u64,
+        limit: Limit,
+    ) -> Result<Arc<Segment>> {
         let len = self.segment_len();
         if increment_end(used, len) < len {
             self.discard_preallocated();
         }
         self.probe_unless_preallocated();
         self.wait_for_directory()?;
-        match self.create_linked(base, used) {
+        match self.create_linked(base, used, limit) {
             // Since the last probe, other processes may have filled a disk, or it has fallen sick.
             // Another directory may have room.
             Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::Offline) => {
                 self.probe();
                 self.wait_for_directory()?;
-                self.create_linked(base, used)
+                self.create_linked(base, used, limit)
             }
             outcome => outcome,
         }
@@ -57,8 +70,8 @@ impl Directories {
             return Ok(false);
         }
         // Probes wait for the lock.
-        let segment =
-            self.create_in(self.candidates(base), base, self.segment_len(), Patience::GiveUp)?;
+        let candidates = self.candidates(base, Limit::Refuse);
+        let segment = self.create_in(candidates, base, self.segment_len(), Patience::GiveUp)?;
         let replaced = preallocated.replace(segment);
         drop(preallocated);
         self.release(replaced);
@@ -111,11 +124,14 @@ impl Directories {
         let link = move || {
             checked.identify()?;
             segment.link()?;
-            checked.identify().inspect_err(|_| checked.remove_later(segment.path()))?;
+            if let Err(error) = checked.identify() {
+                checked.remove_later(segment.path(), Removal::Incomplete);
+                return Err(error);
+            }
             Ok(segment)
         };
         let Some(linked) = drive.start(link).wait_briefly(|| self.has_other_than(id)) else {
-            drive.remove_later(&path);
+            drive.remove_later(&path, Removal::Incomplete);
             return Err(self.give_up(&drive));
         };
         linked.inspect_err(|error| drive.note_failure(error))
@@ -139,34 +155,34 @@ impl Directories {
 
     /// Returns a new, empty segment at `base`, in a directory that is chosen by the last probe.
     pub fn create_segment(&self, base: Position) -> Result<Arc<Segment>> {
-        self.create_linked(base, self.segment_len())
+        self.create_linked(base, self.segment_len(), Limit::Refuse)
     }
 
-    fn create_linked(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
-        let mut segment = match self.take_preallocated(base) {
+    fn create_linked(&self, base: Position, used: u64, limit: Limit) -> Result<Arc<Segment>> {
+        let mut segment = match self.take_preallocated(base, limit) {
             Some(segment) => segment,
-            None => self.create_unnamed(base, used)?,
+            None => self.create_unnamed(base, used, limit)?,
         };
         // A disk may fail after it created the file. Creating the next file fails there, so another
         // directory is used.
-        for _ in self.candidates(base) {
+        for _ in self.candidates(base, limit) {
             match self.link(segment) {
                 Ok(segment) => return Ok(segment),
-                Err(error) if self.candidates(base).is_empty() => return Err(error),
+                Err(error) if self.candidates(base, limit).is_empty() => return Err(error),
                 Err(error) => log::warn!(
                     "cannot link the new segment file, trying another directory: {error}"
                 ),
             }
-            segment = self.create_unnamed(base, used)?;
+            segment = self.create_unnamed(base, used, limit)?;
         }
         self.link(segment)
     }
 
     /// Returns the preallocated segment if it has this base and the placement still selects its
     /// directory.
-    fn take_preallocated(&self, base: Position) -> Option<Arc<Segment>> {
+    fn take_preallocated(&self, base: Position, limit: Limit) -> Option<Arc<Segment>> {
         let segment = self.preallocated.lock().take()?;
-        let mut candidates = self.candidates(base);
+        let mut candidates = self.candidates(base, limit);
         // The preallocated segment itself reduces the free space of its directory and so may change
         // the choice. It is sufficient that the directory can still take segments.
         if self.policy().placement != Placement::FreeSpace {
@@ -184,21 +200,62 @@ impl Directories {
     ///
     /// # Errors
     /// As [`Directories::next_segment`].
-    pub(crate) fn create_unnamed(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
-        self.create_in(self.candidates(base), base, used, Patience::Wait)
+    pub(crate) fn create_unnamed(
+        &self,
+        base: Position,
+        used: u64,
+        limit: Limit,
+    ) -> Result<Arc<Segment>> {
+        self.create_in(self.candidates(base, limit), base, used, Patience::Wait)
     }
 
     /// Like [`Directories::create_unnamed`], for records that are not new. Its disk stays below
     /// `force`, so that the segment causes no deletion.
-    pub(crate) fn create_below_force(&self, base: Position) -> Result<Arc<Segment>> {
+    pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
         let len = self.segment_len();
-        let mut candidates = self.candidates(base);
+        let mut candidates = self.candidates(base, Limit::Refuse);
         candidates.retain(|directory| directory.has_room(len));
         if candidates.is_empty() {
             let text = "no directory has room for a segment below its threshold `force`";
             return Err(Error::new(ErrorKind::Full, text).with_limit(len));
         }
-        self.create_in(candidates, base, 0, Patience::Wait)
+        self.create_in(candidates, base, used, Patience::Wait)
+    }
+
+    /// Like [`Directories::create_unnamed`], for a segment that moves to `target`. Its name will be
+    /// the temporary one.
+    pub(crate) fn create_moving(
+        &self,
+        target: &Directory,
+        base: Position,
+        used: u64,
+    ) -> Result<Arc<Segment>> {
+        let [path, _] = segment_paths(&target.path, base);
+        let location =
+            SegmentLocation { base, len: self.segment_len(), path, directory: target.id };
+        let disk = self.disk_of(target.id);
+        let budget = Arc::clone(&self.budget);
+        self.call(target.id, move || create(&disk, &budget, location, used))
+    }
+
+    /// Gives a complete segment its name, durably. Gives up if its disk hangs.
+    pub(crate) fn link_durably(&self, segment: &Arc<Segment>) -> Result<()> {
+        let disk = self.disk_of(segment.directory());
+        let segment = Arc::clone(segment);
+        let file = segment.file()?;
+        self.call(segment.directory(), move || {
+            // An earlier process may have left a copy.
+            if is_moving(segment.path()) && segment.exists()? {
+                disk.remove(segment.path())?;
+            }
+            file.link(segment.path())?;
+            if let Err(error) = segment.sync_name() {
+                drop(segment.remove());
+                return Err(error);
+            }
+            segment.close_file();
+            Ok(())
+        })
     }
 
     /// Like [`Directories::create_unnamed`], in the first of `candidates` that works.
@@ -217,12 +274,9 @@ impl Directories {
             };
             let disk: Arc<dyn Disk> = drive.clone();
             let budget = Arc::clone(&self.budget);
-            let creating = drive.start(move || {
-                let file = create_segment_file(disk.as_ref(), &path, len, used)?;
-                let path = path.join(segment_name(base));
-                let location = SegmentLocation { base, len, path, directory };
-                Ok(Arc::new(Segment::created(&disk, &budget, location, file)))
-            });
+            let path = path.join(segment_name(base));
+            let location = SegmentLocation { base, len, path, directory };
+            let creating = drive.start(move || create(&disk, &budget, location, used));
             let may_give_up = || patience == Patience::GiveUp || self.has_other_than(directory);
             match creating.wait_briefly(may_give_up) {
                 Some(Ok(segment)) => return Ok(segment),
@@ -237,7 +291,7 @@ impl Directories {
     }
 
     /// Returns the directories that can take the segment at `base`, in order of preference.
-    fn candidates(&self, base: Position) -> Vec<Directory> {
+    fn candidates(&self, base: Position, limit: Limit) -> Vec<Directory> {
         let mut all = self.all();
         let has_chosen = all.iter().any(|directory| directory.takes_segments);
         all.retain(|directory| self.is_ready(directory.id));
@@ -246,13 +300,26 @@ impl Directories {
         } else if has_chosen {
             // Those of the last probe are busy or sick by now, so a cold one has to do.
             all.retain(|directory| directory.is_writer() && directory.has_space());
+        } else if limit == Limit::Disk {
+            all.retain(Directory::is_writer);
         } else {
-            let exceeds = self.writers_above_refuse.load(Ordering::Relaxed) > 0;
-            all.retain(|directory| exceeds && directory.is_writer());
+            return Vec::new();
         }
         let order = order(self.policy().placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
+}
+
+/// Creates a segment whose file has space for `used` bytes, and no name yet.
+fn create(
+    disk: &Arc<dyn Disk>,
+    budget: &Arc<Budget>,
+    location: SegmentLocation,
+    used: u64,
+) -> Result<Arc<Segment>> {
+    let dir = location.path.parent().expect("a segment file is in a directory");
+    let file = create_segment_file(disk.as_ref(), dir, location.len, used)?;
+    Ok(Arc::new(Segment::created(disk, budget, location, file)))
 }
 
 fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {

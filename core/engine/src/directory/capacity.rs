@@ -1,9 +1,7 @@
 //! The space that a store has: its capacity, and what is left above the threshold `refuse`.
 
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 
-use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::directory::directories::State;
 use crate::directory::space::Meter;
@@ -39,25 +37,6 @@ impl Directories {
         all.retain(Directory::is_writer);
         capacity.is_none_or(|used| used.available_bytes(&policy) >= len)
             && available_by_disk(&all).map(|bytes| (bytes / len).min(2)).sum::<u64>() >= 2
-    }
-
-    /// Records that the last room was taken to empty the oldest segment, which ends at `oldest`.
-    pub(crate) fn take_last_room(&self, oldest: Option<Position>) {
-        self.emptied_end.store(oldest.unwrap_or_default().get(), Ordering::Release);
-    }
-
-    /// Returns true if that segment is still the oldest, and there is no other room.
-    pub(crate) fn is_last_room_taken(&self, oldest: Option<Position>) -> bool {
-        oldest == Some(Position::new(self.emptied_end.load(Ordering::Acquire)))
-            && !self.has_spare_segment()
-    }
-
-    /// Calls `write`, during which a directory above `refuse` takes a new segment if no other can.
-    pub fn above_refuse<T>(&self, write: impl FnOnce() -> T) -> T {
-        self.writers_above_refuse.fetch_add(1, Ordering::Relaxed);
-        let outcome = write();
-        self.writers_above_refuse.fetch_sub(1, Ordering::Relaxed);
-        outcome
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::sync::{Mutex, RwLock};
@@ -82,11 +82,6 @@ pub struct Directories {
     pub(super) refuses_appends: AtomicBool,
     /// The number of disks that took segments at the last probe.
     pub(super) writing_disks: AtomicUsize,
-    /// Number of threads that write records which free space. If no other directory can take their
-    /// segment, one above `refuse` does.
-    pub(super) writers_above_refuse: AtomicUsize,
-    /// The end of the oldest segment at the time when its records took the last room, or 0.
-    pub(super) emptied_end: AtomicU64,
     /// Measures the files of the store, for its capacity.
     pub(super) meter: OnceLock<Weak<dyn Meter>>,
     /// Whether all files of the reserve exist.
@@ -234,8 +229,6 @@ impl Directories {
             state: Mutex::new(state),
             space: Arc::default(),
             shortage: Shortage::default(),
-            writers_above_refuse: AtomicUsize::new(0),
-            emptied_end: AtomicU64::new(0),
             meter: OnceLock::new(),
             refuses_appends: AtomicBool::new(false),
             writing_disks: AtomicUsize::new(0),

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use crate::base::sync::Mutex;
 use crate::directory::health::{Health, Sickness, Symptom};
+use crate::directory::leftovers::{Leftovers, Removal};
 use crate::directory::registry::parse_label;
 use crate::disk::{Clock, Disk, Job, Pool, Space, is_pooled, ready};
 use crate::error::{Error, ErrorKind, Result};
@@ -87,8 +88,7 @@ struct State {
     checked_ms: i64,
     /// Calls for which nobody waits any more, each with the steady time at which it hangs.
     abandoned: Vec<(Weak<()>, i64)>,
-    /// Files that have to be removed before the directory takes segments.
-    leftovers: Vec<PathBuf>,
+    leftovers: Leftovers,
 }
 
 impl State {
@@ -156,7 +156,7 @@ impl Drive {
     pub(crate) fn is_ready(&self) -> bool {
         let mut state = self.state.lock();
         state.health.sickness.is_none()
-            && state.leftovers.is_empty()
+            && !state.leftovers.block_directory()
             && !state.has_abandoned_calls()
     }
 
@@ -205,14 +205,14 @@ impl Drive {
         std::mem::replace(&mut self.state.lock().has_failed_flush, true)
     }
 
-    /// Has `path` removed before the directory takes another segment.
-    pub(crate) fn remove_later(&self, path: &Path) {
-        self.state.lock().leftovers.push(path.to_owned());
+    /// Has `path` removed once the disk allows it.
+    pub(super) fn remove_later(&self, path: &Path, removal: Removal) {
+        self.state.lock().leftovers.add(path, removal);
     }
 
-    /// Returns true if `path` waits for its removal.
-    pub(crate) fn is_leftover(&self, path: &Path) -> bool {
-        self.state.lock().leftovers.iter().any(|leftover| leftover == path)
+    /// Calls `access`, which must not use the disk, with the files that wait for their removal.
+    pub(super) fn with_leftovers<T>(&self, access: impl FnOnce(&mut Leftovers) -> T) -> T {
+        access(&mut self.state.lock().leftovers)
     }
 
     /// Returns the error for a call that cannot be made now.
@@ -373,7 +373,7 @@ impl Drive {
             self.check_writes(check).inspect_err(|error| self.note(Symptom::Failing, error))?;
         }
         let mut state = self.state.lock();
-        if check.may_recover && (state.leftovers.is_empty() || !check.is_written) {
+        if check.may_recover && (!state.leftovers.block_directory() || !check.is_written) {
             state.has_failed_flush = false;
             state.health.recover(&self.path, self.machine.clock.now_ms());
         }
@@ -439,7 +439,7 @@ impl Drive {
     fn remove_leftovers(&self) -> Result<()> {
         let disk = &self.machine.disk;
         let Some(_tidying) = self.tidying.try_lock() else { return Ok(()) };
-        let leftovers = self.state.lock().leftovers.clone();
+        let leftovers = self.state.lock().leftovers.blocking();
         // An abandoned call may still create one of them.
         if leftovers.is_empty() || self.is_busy() {
             return Ok(());
@@ -451,7 +451,10 @@ impl Drive {
         }
         disk.sync_dir(&self.path)?;
         self.identify()?;
-        self.state.lock().leftovers.drain(..leftovers.len());
+        let mut state = self.state.lock();
+        for path in &leftovers {
+            state.leftovers.set_removed(path);
+        }
         Ok(())
     }
 }
@@ -479,6 +482,11 @@ impl<T> Pending<T> {
                 Some(Err(error.at(&self.drive.path)))
             }
         }
+    }
+
+    /// Returns the error for a call that was given up.
+    pub(crate) fn offline_error(&self) -> Error {
+        self.drive.offline_error()
     }
 
     /// Stops waiting. The directory takes no segments until the call has returned.

@@ -121,18 +121,26 @@ impl Directories {
         space.inspect_err(|error| log::debug!("cannot measure the disk usage: {error}")).ok()
     }
 
-    /// Fails while the disk policy refuses appends.
-    ///
-    /// # Errors
-    /// `Full`, with the disk usage of each directory.
+    /// Returns true while the disk policy refuses appends.
     #[inline]
-    pub fn check_accepting(&self) -> Result<()> {
-        if self.refuses_appends.load(Ordering::Acquire) { self.check_space() } else { Ok(()) }
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.refuses_appends.load(Ordering::Acquire) && self.refusal().is_some()
+    }
+
+    /// Returns the error for [`Directories::is_full`], with the disk usage of each directory.
+    #[cold]
+    #[must_use]
+    pub fn full_error(&self) -> Error {
+        match self.refusal() {
+            Some(refusal) => refusal,
+            None => Error::new(ErrorKind::Full, "the disks are full"),
+        }
     }
 
     #[cold]
-    fn check_space(&self) -> Result<()> {
-        evaluate(&self.all(), &self.policy()).refused.map_or(Ok(()), Err)
+    fn refusal(&self) -> Option<Error> {
+        evaluate(&self.all(), &self.policy()).refused
     }
 
     /// Fails while the option `refuse_reads` is in effect. Requires: the read is for a caller, and
@@ -148,7 +156,9 @@ impl Directories {
             // It has no background step that measures the disks.
             self.probe();
         }
-        let Err(refusal) = self.check_accepting() else { return Ok(()) };
+        if !self.is_full() {
+            return Ok(());
+        }
         // Appends are also refused if no directory is writable.
         let is_full = |directory: &Directory| {
             let of_capacity = directory.capacity.unwrap_or_default().pressure;
@@ -157,6 +167,7 @@ impl Directories {
         if !self.all().iter().any(is_full) {
             return Ok(());
         }
+        let refusal = self.full_error();
         let text = format!("reads are refused (option refuse_reads): {}", refusal.message());
         Err(Error::new(ErrorKind::Full, text))
     }

@@ -1,7 +1,6 @@
 //! How a store works with sick directories: calls that can be given up, and the way back into use.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,12 +12,16 @@ use crate::disk::{Disk, Entry, Space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Role;
 use crate::retention::Directory;
-use crate::segment::Segment;
 
 impl Directories {
     /// Returns the drive of directory `id`, unless it was removed.
     pub(crate) fn drive(&self, id: u64) -> Option<Arc<Drive>> {
         self.state.lock().drives.get(&id).cloned()
+    }
+
+    /// Returns all drives, by the ids of their directories.
+    pub(super) fn drives(&self) -> BTreeMap<u64, Arc<Drive>> {
+        self.state.lock().drives.clone()
     }
 
     /// Returns the disk for the files of directory `id`. Its calls fail with `Offline` while the
@@ -104,23 +107,6 @@ impl Directories {
         });
         if !was_busy {
             closing.wait_briefly(|| true);
-        }
-    }
-
-    /// Removes the file of a segment durably.
-    ///
-    /// # Errors
-    /// `Offline` if its directory is missing or hangs, or an error of the disk.
-    pub(crate) fn remove_file(&self, segment: &Arc<Segment>) -> Result<()> {
-        let removed = Arc::clone(segment);
-        self.call(segment.directory(), move || removed.remove_durably())
-    }
-
-    /// Has the file at `path` removed once directory `id` allows it. Until then, the directory
-    /// takes no segments.
-    pub fn remove_later(&self, id: u64, path: &Path) {
-        if let Some(drive) = self.drive(id) {
-            drive.remove_later(path);
         }
     }
 

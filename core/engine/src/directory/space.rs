@@ -28,8 +28,6 @@ pub struct Shortage {
     is_short: AtomicBool,
     needs_round: AtomicBool,
     is_plan_stale: AtomicBool,
-    /// See `Engine::has_full_followers`.
-    pub(crate) has_full_followers: AtomicBool,
 }
 
 impl Shortage {

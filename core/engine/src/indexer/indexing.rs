@@ -229,13 +229,13 @@ impl Indexing {
         let hashes = &mut self.hashes;
         let mut outcome = Ok(());
         // The copy that will replace a corrupt record may have other keys.
-        let expects_repair = log.expects_repair();
+        let expects_repair = log.raw().expects_repair();
         let is_given_up = !expects_repair && log.suspects.get().is_some();
         let mut corrupt = None;
         let walked = log.walk_chunk(range.start, &mut |view| {
             let position = view.position();
             if corrupt.is_none() {
-                corrupt = log.check_repaired(view).err().map(|error| (position, error));
+                corrupt = log.raw().check_repaired(view).err().map(|error| (position, error));
             }
             if is_given_up && view.verify().is_err() {
                 keys.mark_incomplete();

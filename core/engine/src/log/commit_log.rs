@@ -8,151 +8,139 @@ use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
 use crate::base::watermark::{Published, Watermark};
-use crate::directory::{Directories, Pending, SavedWatermarks};
-use crate::disk::slots::Slots;
+use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
-use crate::error::Result;
-use crate::log::acks::Acks;
+use crate::log::flush::Stranded;
 use crate::log::tail::Tail;
-use crate::log::{Poison, Suspects, WritePath};
+use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
 use crate::segment::{Segment, SegmentList};
 
 /// The commit log of one store. Any thread may use it; appends are serialized.
+///
+/// The holders of its two main locks are types of their own: `Appender` and `Flusher`.
 #[derive(Debug)]
 pub struct Log {
     /// The directories in which the segments are created.
     pub(super) directories: Arc<Directories>,
+    /// `Following` begins and ends, and `Closed` begins, with the append lock held.
+    pub(crate) status: Arc<Status>,
     /// The segments, oldest first. Readers use a [`Log::snapshot`].
     pub(crate) segments: RwLock<SegmentList>,
     pub(super) start: Watermark,
     pub(super) appended: Watermark,
-    pub(super) flushed: Watermark,
-    pub(super) acks: Acks,
-    /// Set by a caller that repairs corrupt records.
-    pub suspects: OnceLock<Arc<Suspects>>,
+    pub(super) flushed: Arc<Watermark>,
+    pub(crate) acks: Acks,
+    pub(crate) saved: WatermarksFile,
     /// The end of the log. Its mutex is the append lock.
     pub(super) tail: Mutex<Tail>,
     /// The flush lock, held during a flush and during a failover. Taken before `tail`: both
     /// flushing and failover take the append lock while they hold this one, so an appender releases
     /// `tail` before it flushes.
-    pub(super) flushing: Mutex<()>,
+    pub(super) flushing: Mutex<Option<Stranded>>,
     /// The flushes of full segments that were started ahead of `flushed`, oldest first.
     pub(super) started: Mutex<Vec<(Arc<Segment>, Pending<()>)>>,
-    /// The base of the segment that could not be moved off its sick directory, and the number of
-    /// disks that took segments then. Taken with the flush lock held.
-    pub(super) stranded: Mutex<Option<(Position, usize)>>,
-    /// Segments that were replaced by copies, and whose files still exist.
-    pub(super) unremoved: Mutex<Vec<Arc<Segment>>>,
-    /// The file of the watermarks may list failed segments that `saved` no longer does.
-    pub(super) has_forgotten_failed: AtomicBool,
-    pub(super) poison: Poison,
+    /// The end of the oldest segment at the time when the last room was taken to empty it, or 0.
+    pub(super) emptied_end: Watermark,
     /// Bytes past `flushed` may be in the page cache but not on disk, because a flush failed in an
     /// earlier process. The next flush rewrites them.
     pub(super) suspect_tail: AtomicBool,
     /// True if ranges without a segment were lost with their directory. Otherwise they are offline.
     pub(super) gaps_are_lost: AtomicBool,
-    /// Appending has ended. Written with the append lock held.
-    pub(super) is_stopped: AtomicBool,
-    /// Only records of another log are accepted. Written with the append lock held.
-    pub(super) is_fenced: AtomicBool,
-    /// The node that accepts appends instead, for errors.
-    pub(super) leader: Mutex<Option<String>>,
     /// True for [`WritePath::Staged`]. It can only become false, with both locks held.
     pub(super) is_staged: AtomicBool,
+    /// Set by a caller that repairs corrupt records.
+    pub(crate) suspects: OnceLock<Arc<Suspects>>,
     /// Decides whether appends use the mapping.
     pub(crate) gauge: WriteGauge,
     /// Slows down appenders that do not wait for their flushes.
     pub(crate) throttle: Option<Throttle>,
     /// Wakes the step that prepares the next segment.
     pub(crate) prepare_notifier: Arc<Notifier>,
-    /// The file of saved watermarks. `None` in a read-only or closed store. Taken before `saved`:
-    /// the watermarks are read with this lock held, so that older ones never replace newer ones in
-    /// the file.
-    pub(super) watermarks_file: Mutex<Option<Slots>>,
-    /// The watermarks that were saved last. Their list of failed segments is always current.
-    pub saved: Mutex<SavedWatermarks>,
     /// The end of the records that recovery found. A read-only log ends before those that are not
     /// known to be acknowledged.
-    pub found_end: Position,
-    /// Why the end of the log may have been offline when it was opened.
-    pub(crate) missing_end: Option<String>,
-    /// That end was abandoned since.
-    pub(super) is_end_abandoned: AtomicBool,
+    pub(crate) found_end: Position,
     /// Counts flushes, reads and refusals.
-    pub counters: Box<Counters>,
+    pub(crate) counters: Box<Counters>,
+}
+
+/// What recovery has found out about a log.
+#[derive(Debug)]
+pub(crate) struct Recovered {
+    pub segments: SegmentList,
+    /// It may be in a segment that is offline.
+    pub start: Position,
+    /// The position up to which the log is known to be durable.
+    pub flushed: Position,
+    /// The end of the last record.
+    pub end: Position,
+    /// See [`Log::found_end`].
+    pub found_end: Position,
+    /// Whether the pages past `flushed` may never have reached the disk.
+    pub has_untrusted_pages: bool,
+    /// Whether ranges without a segment are lost (`Gone`) or offline (`Offline`).
+    pub gaps_are_lost: bool,
+    pub status: Status,
+    pub saved: WatermarksFile,
 }
 
 impl Log {
-    /// Creates a log over `segments` whose last record ends at `end`. Everything in it counts as
-    /// durable.
-    #[must_use]
     pub(crate) fn new(
         directories: Arc<Directories>,
-        segments: SegmentList,
-        end: Position,
+        recovered: Recovered,
         path: WritePath,
+        throttle: Option<Throttle>,
     ) -> Self {
-        let start = segments.segments().first().map_or(end, |segment| segment.base());
+        let end = recovered.end;
+        let flushed = Arc::new(Watermark::new(recovered.flushed.min(end)));
         Self {
             directories,
-            segments: RwLock::new(segments),
-            start: Watermark::new(start),
+            status: Arc::new(recovered.status),
+            segments: RwLock::new(recovered.segments),
+            start: Watermark::new(recovered.start),
             appended: Watermark::new(end),
-            flushed: Watermark::new(end),
-            acks: Acks::default(),
-            suspects: OnceLock::new(),
+            acks: Acks::new(Arc::clone(&flushed)),
+            flushed,
+            saved: recovered.saved,
             tail: Mutex::new(Tail::at(end)),
-            flushing: Mutex::new(()),
+            flushing: Mutex::default(),
             started: Mutex::default(),
-            stranded: Mutex::default(),
-            unremoved: Mutex::default(),
-            has_forgotten_failed: AtomicBool::new(false),
-            poison: Poison::default(),
-            suspect_tail: AtomicBool::new(false),
-            gaps_are_lost: AtomicBool::new(false),
-            is_stopped: AtomicBool::new(false),
-            is_fenced: AtomicBool::new(false),
-            leader: Mutex::default(),
+            emptied_end: Watermark::default(),
+            suspect_tail: AtomicBool::new(recovered.has_untrusted_pages && recovered.flushed < end),
+            gaps_are_lost: AtomicBool::new(recovered.gaps_are_lost),
             is_staged: AtomicBool::new(path == WritePath::Staged),
+            suspects: OnceLock::new(),
             gauge: WriteGauge::default(),
-            throttle: None,
+            throttle,
             prepare_notifier: Arc::default(),
-            watermarks_file: Mutex::default(),
-            saved: Mutex::default(),
-            found_end: end,
-            missing_end: None,
-            is_end_abandoned: AtomicBool::new(false),
+            found_end: recovered.found_end,
             counters: Box::default(),
         }
     }
 
-    /// Sets the start of the log, which may be in a segment that is offline.
+    /// Returns the state of the log.
+    #[inline]
     #[must_use]
-    pub(crate) fn with_start(self, start: Position) -> Self {
-        self.start.reset(start);
-        self
+    pub fn status(&self) -> &Arc<Status> {
+        &self.status
     }
 
-    /// Sets the position up to which the log is known to be durable.
+    /// Returns what other nodes have acknowledged.
+    #[inline]
     #[must_use]
-    pub(crate) fn with_flushed(self, flushed: Position) -> Self {
-        self.flushed.reset(flushed.min(self.appended()));
-        self
+    pub fn acks(&self) -> &Acks {
+        &self.acks
     }
 
-    /// Sets whether bytes past `flushed` may be in the page cache but not on disk. They are
-    /// then written again before anything is appended.
+    /// Returns the watermarks as they were last saved.
     #[must_use]
-    pub(crate) fn suspect_tail(self, suspect_tail: bool) -> Self {
-        let suspect_tail = suspect_tail && self.flushed() < self.appended();
-        self.suspect_tail.store(suspect_tail, Ordering::Relaxed);
-        self
+    pub fn saved(&self) -> &WatermarksFile {
+        &self.saved
     }
 
-    /// Sets whether ranges without a segment are lost (`Gone`) or offline (`Offline`).
+    /// Returns the counters of flushes, reads and refusals.
     #[must_use]
-    pub(crate) fn with_lost_gaps(self, gaps_are_lost: bool) -> Self {
-        Self { gaps_are_lost: AtomicBool::new(gaps_are_lost), ..self }
+    pub fn counters(&self) -> &Counters {
+        &self.counters
     }
 
     /// Returns true if all ranges without a segment are lost, and none is offline.
@@ -161,26 +149,10 @@ impl Log {
         self.gaps_are_lost.load(Ordering::Acquire)
     }
 
-    /// Sets the file in which the watermarks are saved, and the watermarks that it contains.
-    #[must_use]
-    pub(crate) fn with_watermarks(self, file: Option<Slots>, saved: SavedWatermarks) -> Self {
-        *self.watermarks_file.lock() = file;
-        *self.saved.lock() = saved;
-        self
-    }
-
     /// Returns true until the bytes described at [`Log::suspect_tail`] were written again.
     #[must_use]
     pub(crate) fn has_suspect_tail(&self) -> bool {
         self.suspect_tail.load(Ordering::Relaxed)
-    }
-
-    /// Returns the reason why nothing may be appended although the log is writable: its end may be
-    /// offline. The saved watermarks keep the old end then.
-    #[inline]
-    #[must_use]
-    pub fn no_appends(&self) -> Option<&str> {
-        self.missing_end.as_deref().filter(|_| !self.is_end_abandoned.load(Ordering::Acquire))
     }
 
     /// Returns the first position that is kept.
@@ -201,6 +173,12 @@ impl Log {
         self.flushed.load()
     }
 
+    /// Returns `acknowledged`, or `appended` if the log waits for no other node.
+    #[must_use]
+    pub fn acknowledged_end(&self) -> Position {
+        self.acks.acknowledged().unwrap_or(self.appended())
+    }
+
     /// Returns the number of bytes that wait for a flush.
     #[must_use]
     pub(crate) fn backlog(&self) -> u64 {
@@ -218,7 +196,7 @@ impl Log {
     #[must_use]
     pub fn visible(&self) -> Published {
         // Loaded first: no truncation lowers the others below it.
-        let acknowledged = self.acks.watermark.published();
+        let acknowledged = self.acks.published();
         let written = match self.write_path() {
             WritePath::Staged => self.flushed.published(),
             WritePath::Mapped => self.appended.published(),
@@ -238,19 +216,37 @@ impl Log {
         self.segments.read().clone()
     }
 
-    /// Returns the error state of the log, which refuses appends and flushes once it is set.
-    #[must_use]
-    pub fn poison(&self) -> &Poison {
-        &self.poison
+    /// Returns the end of the oldest segment.
+    pub(crate) fn oldest_end(&self) -> Option<Position> {
+        self.snapshot().segments().first().map(|first| first.end())
     }
 
     /// Removes the segments that end at or before `start` from the log and returns them; the last
-    /// segment always stays. The caller deletes the files.
+    /// segment always stays. Their files wait for [`Log::remove_expired_files`].
     pub fn remove_before(&self, start: Position) -> Vec<Arc<Segment>> {
-        let last = self.snapshot().last().map_or(start, |last| last.base());
-        let start = start.min(last).max(self.start());
+        let start = match self.snapshot().last() {
+            Some(last) => start.min(last.base()),
+            None => start,
+        };
+        self.advance_start(start.max(self.start()))
+    }
+
+    /// Like [`Log::remove_before`], but may remove all segments.
+    pub(super) fn advance_start(&self, start: Position) -> Vec<Arc<Segment>> {
         self.start.publish(start);
-        self.segments.write().remove_before(start)
+        let removed = self.segments.write().remove_before(start);
+        for segment in &removed {
+            segment.set_deleted();
+            // Otherwise the process that writes the log has deleted them.
+            if !self.status.is(LogState::ReadOnly) {
+                self.directories.remove_later(
+                    segment.directory(),
+                    segment.path(),
+                    Removal::Expired,
+                );
+            }
+        }
+        removed
     }
 
     /// Advances a read-only log to `end`, which another process has written, and to `flushed`,
@@ -263,7 +259,7 @@ impl Log {
     /// Ends appending. No append is accepted once this returns.
     pub(crate) fn stop_appends(&self) {
         let mut tail = self.tail.lock();
-        self.is_stopped.store(true, Ordering::Relaxed);
+        self.status.enter(LogState::Closed);
         tail.try_erase_torn_write();
     }
 
@@ -274,8 +270,8 @@ impl Log {
 
     /// Closes the files. Requires: appends were stopped, and no flush follows.
     pub(crate) fn close_files(&self) {
-        *self.watermarks_file.lock() = None;
-        self.close_acknowledged();
+        *self.saved.file.lock() = None;
+        self.acks.close();
         self.tail.lock().open = None;
         self.started.lock().clear();
         for segment in self.snapshot().segments() {
@@ -283,22 +279,22 @@ impl Log {
         }
     }
 
-    /// Returns true if the last segment is in a directory that is offline.
-    #[must_use]
-    fn is_end_offline(&self) -> bool {
-        let directory = self.snapshot().last().map(|last| last.directory());
-        directory.and_then(|id| self.directories.drive(id)).is_some_and(|drive| !drive.is_online())
-    }
-
     /// Returns true if the last segment cannot be written, or another one cannot be read.
     #[must_use]
     pub fn has_offline_segment(&self) -> bool {
-        let missing = self.directories.offline();
-        let is_missing = |segment: &Arc<Segment>| {
-            missing.iter().any(|(path, _)| segment.path().starts_with(path))
-        };
-        self.is_end_offline()
-            || !missing.is_empty() && self.snapshot().segments().iter().any(is_missing)
+        let snapshot = self.snapshot();
+        if let Some(last) = snapshot.last()
+            && let Some(drive) = self.directories.drive(last.directory())
+            && !drive.is_online()
+        {
+            return true;
+        }
+        for (path, _) in self.directories.offline() {
+            if snapshot.segments().iter().any(|segment| segment.path().starts_with(&path)) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns true if an append or a flush is running.
@@ -315,10 +311,5 @@ impl Log {
     /// Blocks until a flush that began before the call has ended.
     pub fn wait_for_running_flush(&self) {
         drop(self.flushing.lock());
-    }
-
-    /// Fails if the log is poisoned.
-    pub(super) fn check(&self) -> Result<()> {
-        self.poison.check()
     }
 }

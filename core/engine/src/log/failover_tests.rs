@@ -6,6 +6,7 @@ use std::thread;
 
 use crate::base::offsets::Position;
 use crate::error::Result;
+use crate::log::LogState;
 use crate::log::WritePath;
 use crate::log::tests::{World, walk};
 
@@ -16,8 +17,8 @@ const PATHS: [WritePath; 2] = [WritePath::Mapped, WritePath::Staged];
 fn flush(world: &World, before_copy: impl FnOnce()) -> Result<()> {
     thread::scope(|scope| {
         // The flush adds the failed segment to the list, and then waits for this lock.
-        let file = world.log.watermarks_file.lock();
-        let flush = scope.spawn(|| world.log.flush(None));
+        let file = world.log.saved.file.lock();
+        let flush = scope.spawn(|| world.log.flusher().flush(None));
         while failed_segments(world) == 0 && !flush.is_finished() {
             thread::yield_now();
         }
@@ -29,7 +30,7 @@ fn flush(world: &World, before_copy: impl FnOnce()) -> Result<()> {
 
 /// Returns the number of failed segments whose files may still exist.
 fn failed_segments(world: &World) -> usize {
-    world.log.saved.lock().failed_segments.len()
+    world.log.saved.content.lock().failed_segments.len()
 }
 
 /// Returns a log with flushed and unflushed records, whose first directory fails from now on, and
@@ -37,7 +38,7 @@ fn failed_segments(world: &World) -> usize {
 fn failing(path: WritePath) -> (World, Vec<(u64, u64)>) {
     let world = World::new(path);
     let mut appended = world.fill(2, 300);
-    world.log.flush(None).unwrap();
+    world.log.flusher().flush(None).unwrap();
     appended.extend(world.fill(3, 500));
     world.disk.set_read_only(Path::new("/d0"), true);
     (world, appended)
@@ -59,13 +60,13 @@ fn failed_flush_moves_segment_to_another_directory() {
         let span = reader.span(Position::ZERO, 300).unwrap();
         let slice = reader.slice(span);
         let before = reader.bytes(span).to_vec();
-        world.log.flush(None).unwrap();
+        world.log.flusher().flush(None).unwrap();
         // The read-only disk keeps the old file.
         assert_eq!((world.log.flushed(), failed_segments(&world)), (world.log.appended(), 1));
         assert!(is_on(&world, 0, "/d1"), "{path:?}");
         assert_eq!((&slice[..], reader.bytes(span)), (&before[..], &before[..]));
         appended.extend(world.fill(9, 500));
-        world.log.flush(None).unwrap();
+        world.log.flusher().flush(None).unwrap();
         let crashed = Arc::new(world.disk.crash(&mut || false));
         crashed.lose(Path::new("/d0/00000000000000000000"));
         assert_eq!(walk(&crashed, 0).0, appended, "{path:?}");
@@ -81,7 +82,7 @@ fn copy_contains_concurrent_appends() {
             flush(&world, || appended.extend(world.fill(count, 600))).unwrap();
             assert!(world.log.flushed() < world.log.appended());
             appended.extend(world.fill(1, 700));
-            world.log.flush(None).unwrap();
+            world.log.flusher().flush(None).unwrap();
             let crashed = Arc::new(world.disk.crash(&mut || false));
             crashed.lose(Path::new("/d0/00000000000000000000"));
             assert_eq!(walk(&crashed, 0).0, appended, "{path:?}, {count}");
@@ -103,7 +104,7 @@ fn copy_with_lost_pages_is_refused() {
         let failed = Path::new("/d0/00000000000000000000");
         let outcome = flush(&world, || world.disk.corrupt(failed, from, &[0; 512]).unwrap());
         assert_eq!(outcome.is_ok(), is_recovered, "{path:?} {from}: {outcome:?}");
-        assert_eq!(world.log.poison().cause().is_none(), is_recovered);
+        assert_eq!(world.log.status.poison_cause().is_none(), is_recovered);
         assert_eq!(world.log.flushed().get(), if is_recovered { 2100 } else { 600 });
         assert_eq!(is_on(&world, 0, "/d1"), is_recovered);
         if is_recovered {
@@ -119,9 +120,9 @@ fn failed_flush_without_another_directory_poisons_the_log() {
     for path in PATHS {
         let (world, _) = failing(path);
         world.disk.set_read_only(Path::new("/d1"), true);
-        let error = world.log.flush(None).unwrap_err();
+        let error = world.log.flusher().flush(None).unwrap_err();
         assert!(error.path().unwrap().starts_with("/d0"), "the original error: {error}");
-        assert!(world.log.poison().cause().is_some());
+        assert!(world.log.status.is(LogState::Poisoned));
         assert_eq!((world.log.flushed().get(), failed_segments(&world)), (600, 0));
         assert!(is_on(&world, 0, "/d0"));
         world

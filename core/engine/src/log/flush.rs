@@ -10,22 +10,68 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::base::offsets::Position;
+use crate::base::sync::MutexGuard;
 use crate::directory::{CALL_LIMIT, Pending};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::{Error, Result};
-use crate::log::evacuate::unreachable;
+use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::salvage::{as_precaution, rewrite};
-use crate::log::{Log, Scan, WritePath};
+use crate::log::tail::Staged;
+use crate::log::{Log, LogState, Scan, WritePath};
 use crate::record::PADDING_BYTES;
 use crate::segment::{Segment, SegmentList};
 
 /// A flush hangs if it writes fewer bytes per second, apart from [`CALL_LIMIT`].
 const MIN_RATE: u64 = 1 << 20;
 
-/// Bytes that wait to be written, each with their position.
-type Staged = [(Position, Vec<u8>)];
+/// Full segments that may be waiting for a flush. Each keeps a file descriptor until it is flushed.
+const MAX_UNFLUSHED_SEGMENTS: usize = 16;
+
+/// The holder of the flush lock. It alone flushes the log, and moves segments that are not durable.
+#[derive(Debug)]
+pub(super) struct Flusher<'a> {
+    pub(super) log: &'a Log,
+    pub(super) stranded: MutexGuard<'a, Option<Stranded>>,
+}
+
+/// A segment that could not be moved off its sick directory. It is not tried again until the number
+/// of disks that take segments changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stranded {
+    base: Position,
+    writing_disks: usize,
+}
 
 impl Log {
+    /// Returns once everything below `position` is durable. One of the waiting threads runs the
+    /// flush for all of them.
+    ///
+    /// # Errors
+    /// The error of the flush if no other directory can take the segment. The log is poisoned then,
+    /// because a failed flush must not be repeated on the same file. A lack of process resources,
+    /// such as file descriptors, does not poison the log: the call may be repeated.
+    pub fn flush_to(&self, position: Position) -> Result<()> {
+        wait_flushed(self, position, None)
+    }
+
+    /// Like [`Log::flush_to`], but flushes nothing after `position`. Requires: a record ends there,
+    /// and records are not staged.
+    pub(crate) fn flush_only_to(&self, position: Position) -> Result<()> {
+        debug_assert_eq!(self.write_path(), WritePath::Mapped, "staged bytes are flushed together");
+        wait_flushed(self, position, Some(position))
+    }
+
+    /// Flushes for a writer that is ahead of the disks and has appended up to `end`. Leaves the
+    /// later segments in flight.
+    pub(crate) fn flush_excess(&self, end: Position) -> Result<()> {
+        self.flush_to(end_of_started(self).unwrap_or(end))
+    }
+
+    /// Takes the flush lock.
+    pub(super) fn flusher(&self) -> Flusher<'_> {
+        Flusher { log: self, stranded: self.flushing.lock() }
+    }
+
     /// Returns the number of segments that have to wait for a flush to keep all disks busy: one for
     /// each disk, and the next one. It is 0 if the disks cannot work at the same time.
     pub(crate) fn segments_in_flight(&self) -> usize {
@@ -38,141 +84,23 @@ impl Log {
         self.flushed() + self.segments_in_flight() as u64 * self.directories.segment_len()
     }
 
-    /// Starts the flush of a segment that has just become full, if other disks can work meanwhile.
-    pub(super) fn start_flush(&self, full: Arc<Segment>) {
-        let range = self.flushed().max(full.base())..full.end();
-        if self.segments_in_flight() == 0 || self.has_suspect_tail() || range.is_empty() {
-            return;
-        }
-        let Some(drive) = self.directories.drive(full.directory()) else { return };
-        let flushed = Arc::clone(&full);
-        let pending = drive.spawn(move || flushed.sync_range(range));
-        self.started.lock().push((full, pending));
-    }
-
-    /// Returns the flush that was started for `segment`, if there is one.
-    fn take_started(&self, segment: &Arc<Segment>) -> Option<Pending<()>> {
-        let mut started = self.started.lock();
-        started.retain(|(full, _)| segment.base() <= full.base());
-        let at = started.iter().position(|(full, _)| Arc::ptr_eq(full, segment))?;
-        Some(started.remove(at).1)
-    }
-
-    /// Returns the end of the oldest segment that is not durable, if its flush was started.
-    fn end_of_started(&self) -> Option<Position> {
+    /// Returns the segments that have bytes between `flushed` and `target`.
+    pub(super) fn unflushed_segments(&self, target: Position) -> Vec<Arc<Segment>> {
         let flushed = self.flushed();
-        let started = self.started.lock();
-        started.iter().find(|(full, _)| full.covers(flushed)).map(|(full, _)| full.end())
-    }
-
-    /// Makes everything durable that was appended before the call, or before `limit`, or only the
-    /// oldest segment if its flush was started. A segment whose flush fails is moved to another
-    /// directory. For errors, see [`Log::flush_to`].
-    pub(super) fn flush(&self, limit: Option<Position>) -> Result<()> {
-        let _flushing = self.flushing.lock();
-        // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
-        self.check()?;
-        let started = self.end_of_started();
-        let end = started.or(limit.filter(|&limit| self.flushed() < limit));
-        if end.is_none() {
-            self.gauge.count_flush();
+        let mut unflushed = Vec::new();
+        if flushed >= target {
+            return unflushed;
         }
-        if let Some(throttle) = &self.throttle {
-            let bytes = end.unwrap_or(self.appended()).since(self.flushed());
-            // The wait for a flush that began earlier says nothing about the speed of its disk.
-            throttle.begin_flush(if started.is_some() { 0 } else { bytes });
-        }
-        let (outcome, time) = timed(|| self.flush_locked(end));
-        if let Some(throttle) = &self.throttle {
-            throttle.end_flush(self.appended().since(self.throttled_from()));
-        }
-        self.counters.add_flush(time);
-        if let Err(error) = &outcome
-            && !is_out_of_resources(error)
-        {
-            self.poison.set(&format!("a flush failed: {error}"));
-        }
-        outcome
-    }
-
-    /// Flushes the log, or only up to `limit`. Requires: the flush lock is held.
-    fn flush_locked(&self, limit: Option<Position>) -> Result<()> {
-        debug_assert!(self.flushing.try_lock().is_none(), "the flush lock is held");
-        let (end, mut staged) = limit.map_or_else(|| self.take_staged(), |end| (end, Vec::new()));
-        debug_assert!(
-            staged.iter().all(|(at, bytes)| *at + bytes.len() as u64 <= end),
-            "staged bytes are before the end of the log"
-        );
-        assert!(
-            staged.is_empty() || self.write_path() == WritePath::Staged,
-            "only staged writes wait for a flush"
-        );
-        self.offer(&staged, end);
-        if let Err(error) = self.flush_segments(end, &staged) {
-            self.restage(staged);
-            return Err(error);
-        }
-        self.suspect_tail.store(false, Ordering::Relaxed);
-        self.flushed.publish(end);
-        self.note_flushed();
-        if limit.is_none() {
-            self.recycle_buffers(&mut staged);
-        }
-        Ok(())
-    }
-
-    fn flush_segments(&self, end: Position, staged: &Staged) -> Result<()> {
-        for segment in self.unflushed_segments(end) {
-            match self.flush_or_move(&segment, end, staged) {
-                Ok(()) if segment.end() <= end => segment.close_file(),
-                Ok(()) => {}
-                Err(error) => self.fail_over(&segment, end, staged, error)?,
+        for segment in self.snapshot().segments() {
+            if flushed < segment.end() && segment.base() < target {
+                unflushed.push(Arc::clone(segment));
             }
-            // Moving a segment may have failed halfway.
-            self.check()?;
         }
-        Ok(())
-    }
-
-    /// Makes `segment` durable up to `end`. Moves it if its disk hangs or its file has vanished.
-    fn flush_or_move(&self, segment: &Arc<Segment>, end: Position, staged: &Staged) -> Result<()> {
-        let range = self.flushed().max(segment.base())..end.min(segment.end());
-        debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
-        let is_suspect = self.has_suspect_tail();
-        let flush = || flush_segment(segment, range.clone(), staged, is_suspect);
-        let id = segment.directory();
-        let Some(drive) = self.directories.drive(id).filter(|_| self.directories.has_several())
-        else {
-            return flush();
-        };
-        let may_give_up = || self.directories.has_other_than(id);
-        let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
-        let leave =
-            || self.try_move(segment, end, staged, drive.offline_error()) || segment.is_moved();
-        let vanished = match self.take_started(segment) {
-            Some(pending) => {
-                let Some(outcome) = wait_or_leave(&pending, limit, may_give_up, leave) else {
-                    return Ok(());
-                };
-                outcome?;
-                let checked = Arc::clone(segment);
-                drive.call(move || Ok(unreachable(&checked))).unwrap_or_default()
-            }
-            None if !drive.is_separate() => flush().map(|()| unreachable(segment))?,
-            None if drive.hangs() && may_give_up() && leave() => None,
-            None => {
-                let pending = drive.spawn(flush_job(segment, &range, staged, is_suspect));
-                wait_or_leave(&pending, limit, may_give_up, leave).unwrap_or(Ok(None))?
-            }
-        };
-        if let Some(cause) = vanished {
-            self.try_move(segment, end, staged, cause);
-        }
-        Ok(())
+        unflushed
     }
 
     /// Writes the unflushed records after `from` again, so that any later flush saves them. If that
-    /// fails, they become the [`Log::suspect_tail`]. Requires: nothing was appended yet.
+    /// fails, the next flush does it. Requires: nothing was appended yet.
     pub(crate) fn rewrite_unflushed(&self, from: Position) {
         let from = from.max(self.flushed());
         let end = self.appended();
@@ -188,91 +116,237 @@ impl Log {
             }
         }
     }
+}
 
-    /// Returns the end of the log, and the bytes below it that are not written to a file yet.
-    fn take_staged(&self) -> (Position, Vec<(Position, Vec<u8>)>) {
-        let mut tail = self.tail.lock();
-        tail.is_size_checked = false;
-        (self.appended(), std::mem::take(&mut tail.staged))
-    }
-
-    /// Puts back bytes that are not durable, before those that were appended since.
-    fn restage(&self, mut staged: Vec<(Position, Vec<u8>)>) {
-        let mut tail = self.tail.lock();
-        staged.append(&mut tail.staged);
-        tail.staged = staged;
-        tail.is_size_checked = false;
-    }
-
-    fn recycle_buffers(&self, staged: &mut Vec<(Position, Vec<u8>)>) {
-        let mut tail = self.tail.lock();
-        for (_, mut buffer) in staged.drain(..) {
-            buffer.clear();
-            tail.spare.push(buffer);
+impl Flusher<'_> {
+    /// Makes everything durable that was appended before the call, or before `limit`, or only the
+    /// oldest segment if its flush was started. A segment whose flush fails is moved to another
+    /// directory. For errors, see [`Log::flush_to`].
+    pub(super) fn flush(&mut self, limit: Option<Position>) -> Result<()> {
+        let log = self.log;
+        // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
+        log.status.check_not(LogState::Poisoned)?;
+        let started = end_of_started(log);
+        let end = started.or(limit.filter(|&limit| log.flushed() < limit));
+        if end.is_none() {
+            log.gauge.count_flush();
         }
-        if tail.staged.is_empty() {
-            std::mem::swap(&mut tail.staged, staged);
+        if let Some(throttle) = &log.throttle {
+            let bytes = end.unwrap_or(log.appended()).since(log.flushed());
+            // The wait for a flush that began earlier says nothing about the speed of its disk.
+            throttle.begin_flush(if started.is_some() { 0 } else { bytes });
         }
+        let (outcome, time) = timed(|| match end {
+            Some(end) => self.flush_extent(Extent { end, staged: &[] }),
+            None => self.flush_all(),
+        });
+        if let Some(throttle) = &log.throttle {
+            throttle.end_flush(log.appended().since(log.throttled_from()));
+        }
+        log.counters.add_flush(time);
+        if let Err(error) = &outcome
+            && !is_out_of_resources(error)
+        {
+            log.status.poison(&format!("a flush failed: {error}"));
+        }
+        outcome
     }
 
-    /// Returns the segments that have bytes between `flushed` and `target`.
-    pub(super) fn unflushed_segments(&self, target: Position) -> Vec<Arc<Segment>> {
-        let flushed = self.flushed();
-        let snapshot = self.snapshot();
-        let is_unflushed = |segment: &&Arc<Segment>| {
-            flushed < segment.end() && segment.base() < target && flushed < target
+    /// Flushes the whole log, with the bytes that are not written to a file yet.
+    fn flush_all(&mut self) -> Result<()> {
+        let log = self.log;
+        let mut tail = log.tail.lock();
+        let end = log.appended();
+        let staged = tail.take_staged();
+        drop(tail);
+        assert!(
+            staged.is_empty() || log.write_path() == WritePath::Staged,
+            "only staged writes wait for a flush"
+        );
+        log.acks.offer(&staged, end);
+        if let Err(error) = self.flush_extent(Extent { end, staged: &staged }) {
+            log.tail.lock().restage(staged);
+            return Err(error);
+        }
+        log.tail.lock().recycle(staged);
+        Ok(())
+    }
+
+    fn flush_extent(&mut self, extent: Extent<'_>) -> Result<()> {
+        let log = self.log;
+        for segment in log.unflushed_segments(extent.end) {
+            match self.flush_or_move(&segment, extent) {
+                Ok(()) if segment.end() <= extent.end => segment.close_file(),
+                Ok(()) => {}
+                Err(error) => fail_over(log, &segment, extent, MoveReason::Failed(error))?,
+            }
+            // Moving a segment may have failed halfway.
+            log.status.check_not(LogState::Poisoned)?;
+        }
+        log.suspect_tail.store(false, Ordering::Relaxed);
+        log.flushed.publish(extent.end);
+        log.acks.note_flushed();
+        Ok(())
+    }
+
+    /// Makes the part of `extent` in `segment` durable. Moves the segment if its disk hangs or its
+    /// file has vanished.
+    fn flush_or_move(&mut self, segment: &Arc<Segment>, extent: Extent<'_>) -> Result<()> {
+        let log = self.log;
+        let range = log.flushed().max(segment.base())..extent.end.min(segment.end());
+        debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
+        let is_suspect = log.has_suspect_tail();
+        let drive = match log.directories.drive(segment.directory()) {
+            Some(drive) if log.directories.has_several() => drive,
+            _ => return flush_segment(segment, range, extent.staged, is_suspect),
         };
-        snapshot.segments().iter().filter(is_unflushed).cloned().collect()
+        let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
+        let vanished = if let Some(pending) = take_started(log, segment) {
+            if self.wait_or_leave(&pending, limit, segment, extent)?.is_none() {
+                return Ok(());
+            }
+            let checked = Arc::clone(segment);
+            drive.call(move || Ok(checked.why_unreachable())).unwrap_or_default()
+        } else if !drive.is_separate() {
+            flush_segment(segment, range, extent.staged, is_suspect)?;
+            segment.why_unreachable()
+        } else if drive.hangs() && self.leave(segment, extent, drive.offline_error()) {
+            None
+        } else {
+            let pending = drive.spawn(flush_job(segment, &range, extent.staged, is_suspect));
+            self.wait_or_leave(&pending, limit, segment, extent)?.flatten()
+        };
+        if let Some(cause) = vanished {
+            self.try_move(segment, extent, MoveReason::Failed(cause));
+        }
+        Ok(())
     }
 
-    /// Flushes for a writer that is ahead of the disks and has appended up to `end`. Leaves the
-    /// later segments in flight.
-    pub(crate) fn flush_excess(&self, end: Position) -> Result<()> {
-        self.flush_to(self.end_of_started().unwrap_or(end))
+    /// Returns the result of the flush of `segment`, or `None` if its disk hangs and it has moved.
+    fn wait_or_leave<T>(
+        &mut self,
+        flush: &Pending<T>,
+        limit: Duration,
+        segment: &Arc<Segment>,
+        extent: Extent<'_>,
+    ) -> Result<Option<T>> {
+        let directories = &self.log.directories;
+        if let Some(outcome) = flush.wait(limit, || directories.has_other_than(segment.directory()))
+        {
+            return outcome.map(Some);
+        }
+        if self.leave(segment, extent, flush.offline_error()) {
+            return Ok(None);
+        }
+        // If the segment cannot be moved, there is nothing to do but to wait for its disk.
+        flush.wait(limit, || false).transpose()
     }
 
-    /// Returns once everything below `position` is durable. One of the waiting threads runs the
-    /// flush for all of them.
+    /// Moves a segment whose disk hangs. Returns true if the log no longer uses its file.
+    fn leave(&mut self, segment: &Arc<Segment>, extent: Extent<'_>, cause: Error) -> bool {
+        self.try_move(segment, extent, MoveReason::Failed(cause)) || segment.is_moved()
+    }
+
+    /// Moves a segment whose file still works, if another directory can take it. Returns true if
+    /// one did. See [`fail_over`].
+    pub(super) fn try_move(
+        &mut self,
+        segment: &Arc<Segment>,
+        extent: Extent<'_>,
+        reason: MoveReason,
+    ) -> bool {
+        let directories = &self.log.directories;
+        let attempt = Stranded { base: segment.base(), writing_disks: directories.writing_disks() };
+        if *self.stranded == Some(attempt) || !directories.has_other_than(segment.directory()) {
+            return false;
+        }
+        let Err(error) = fail_over(self.log, segment, extent, reason) else { return true };
+        if segment.is_moved() {
+            self.log.status.poison(&format!("a flush failed: {error}"));
+        } else if !is_out_of_resources(&error) {
+            *self.stranded = Some(attempt);
+        }
+        false
+    }
+
+    /// Moves the last segment to another directory if it cannot be opened for writing or if its
+    /// file name cannot be made durable. No flush has to fail first: all of the segment may be
+    /// durable.
     ///
     /// # Errors
-    /// The error of the flush if no other directory can take the segment. The log is poisoned then,
-    /// because a failed flush must not be repeated on the same file. A lack of process resources,
-    /// such as file descriptors, does not poison the log: the call may be repeated.
-    pub fn flush_to(&self, position: Position) -> Result<()> {
-        self.wait_flushed(position, None)
-    }
-
-    /// Like [`Log::flush_to`], but flushes nothing after `position`. Requires: a record ends there,
-    /// and records are not staged.
-    pub(crate) fn flush_only_to(&self, position: Position) -> Result<()> {
-        debug_assert_eq!(self.write_path(), WritePath::Mapped, "staged bytes are flushed together");
-        self.wait_flushed(position, Some(position))
-    }
-
-    fn wait_flushed(&self, position: Position, limit: Option<Position>) -> Result<()> {
-        let flush = || {
-            // The records were truncated since, which had flushed them first.
-            if self.appended() < position { Err(None) } else { self.flush(limit).map_err(Some) }
-        };
-        let Err(Some(error)) = self.flushed.wait_or_run(position, flush) else { return Ok(()) };
-        self.save_poison();
-        Err(error)
+    /// The original error, if no other directory can take the segment.
+    pub(super) fn ensure_last_writable(&mut self) -> Result<()> {
+        let log = self.log;
+        log.status.check_not(LogState::Poisoned)?;
+        let snapshot = log.snapshot();
+        let Some(last) = snapshot.last() else { return Ok(()) };
+        let Err(cause) = open_for_writing(last) else { return Ok(()) };
+        fail_over(log, last, Extent::durable(log, last), MoveReason::Failed(cause))
     }
 }
 
-/// Returns the outcome of a flush, or `None` if its disk hangs and `leave` has moved the segment.
-fn wait_or_leave<T>(
-    flush: &Pending<T>,
-    limit: Duration,
-    may_give_up: impl Fn() -> bool,
-    leave: impl Fn() -> bool,
-) -> Option<Result<T>> {
-    let outcome = flush.wait(limit, may_give_up);
-    if outcome.is_some() || leave() {
-        return outcome;
+fn wait_flushed(log: &Log, position: Position, limit: Option<Position>) -> Result<()> {
+    let outcome = log.flushed.wait_or_run(position, || {
+        if log.appended() < position {
+            // The records were truncated since, which had flushed them first.
+            return Err(None);
+        }
+        log.flusher().flush(limit).map_err(Some)
+    });
+    let Err(Some(error)) = outcome else { return Ok(()) };
+    log.save_poison();
+    Err(error)
+}
+
+/// Flushes the log if more than `MAX_UNFLUSHED_SEGMENTS` segments wait for it.
+pub(super) fn limit_unflushed(log: &Log) {
+    let flushed = log.flushed();
+    let snapshot = log.snapshot();
+    let in_flight = log.segments_in_flight();
+    let mut unflushed =
+        snapshot.segments().iter().rev().take_while(|segment| flushed < segment.end());
+    let Some(excess) = unflushed.nth(MAX_UNFLUSHED_SEGMENTS.max(in_flight + 2)) else { return };
+    // With several disks, the later segments are already being flushed.
+    let target = if in_flight > 0 { excess.end() } else { log.appended() };
+    if let Err(error) = log.flush_to(target) {
+        // The append itself has succeeded. The next one reports the error.
+        log::warn!("cannot flush the segments that wait for it: {error}");
     }
-    // If the segment cannot be moved, there is nothing to do but to wait for its disk.
-    flush.wait(limit, || false)
+}
+
+/// Starts the flush of a segment that has just become full, if other disks can work meanwhile.
+pub(super) fn start_flush(log: &Log, full: Arc<Segment>) {
+    let range = log.flushed().max(full.base())..full.end();
+    if log.segments_in_flight() == 0 || log.has_suspect_tail() || range.is_empty() {
+        return;
+    }
+    let Some(drive) = log.directories.drive(full.directory()) else { return };
+    let flushed = Arc::clone(&full);
+    let pending = drive.spawn(move || flushed.sync_range(range));
+    log.started.lock().push((full, pending));
+}
+
+/// Returns the flush that was started for `segment`, if there is one.
+fn take_started(log: &Log, segment: &Arc<Segment>) -> Option<Pending<()>> {
+    let mut started = log.started.lock();
+    started.retain(|(full, _)| segment.base() <= full.base());
+    let at = started.iter().position(|(full, _)| Arc::ptr_eq(full, segment))?;
+    Some(started.remove(at).1)
+}
+
+/// Returns the end of the oldest segment that is not durable, if its flush was started.
+fn end_of_started(log: &Log) -> Option<Position> {
+    let flushed = log.flushed();
+    let started = log.started.lock();
+    started.iter().find(|(full, _)| full.covers(flushed)).map(|(full, _)| full.end())
+}
+
+/// Makes the name of a segment durable, and opens and maps its file.
+fn open_for_writing(segment: &Arc<Segment>) -> Result<()> {
+    segment.sync_name()?;
+    segment.file()?;
+    segment.map_for_writing()?;
+    Ok(())
 }
 
 /// Writes the staged bytes of `segment`, and flushes `range`. `is_suspect` is true if the range
@@ -307,7 +381,7 @@ fn flush_job(
     let range = range.clone();
     move || {
         flush_segment(&segment, range, &staged, is_suspect)?;
-        Ok(unreachable(&segment))
+        Ok(segment.why_unreachable())
     }
 }
 

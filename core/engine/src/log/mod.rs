@@ -1,45 +1,61 @@
 //! The commit log: one address space of bytes, stored in segment files.
 //!
-//! Three watermarks describe its state: `start` (first byte kept), `flushed` (everything below is
-//! durable) and `appended` (everything below is written). An append claims the next position under
-//! one short lock, copies the records once and publishes `appended`. Readers load a watermark and
-//! never take the append lock. A log that is copied to other nodes also has `acknowledged`.
+//! Three watermarks describe its progress: `start` (first byte kept), `flushed` (everything below
+//! is durable) and `appended` (everything below is written). An append claims the next position
+//! under one short lock, copies the records once and publishes `appended`. Readers load a watermark
+//! and never take the append lock.
+//!
+//! | Files | Contents |
+//! |---|---|
+//! | `state.rs`, `admission.rs` | the [`LogState`] of the log; which writes it admits |
+//! | `appender.rs`, `tail.rs` | writing at the end, with the append lock |
+//! | `flush.rs`, `save.rs` | flushing, with the flush lock; the saved watermarks |
+//! | `read.rs`, `walk.rs` | reading |
+//! | `recover.rs`, `salvage.rs`, `fill.rs`, `lost.rs` | finding the end; damaged and lost ranges |
+//! | `copy.rs` | copying a segment to another directory, for all of the following |
+//! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
+//! | `relocate.rs` | moving a finished one |
+//! | `replica/` | what a log needs that is copied to or from other nodes |
 
-mod acknowledge;
-mod acks;
-mod append;
+mod admission;
+mod appender;
 mod commit_log;
+mod copy;
 mod evacuate;
+mod failed_files;
 mod failover;
 mod fill;
 mod flush;
 mod lost;
-mod poison;
-mod raw;
 mod read;
 mod recover;
 mod relocate;
+mod replica;
 mod salvage;
 mod save;
-mod suspects;
+mod state;
 mod tail;
 #[cfg(test)]
 mod tests;
 mod walk;
 
-pub use acks::{Term, read_acknowledged};
+pub use admission::Purpose;
 pub use commit_log::Log;
 pub use fill::{can_fill, fill, save_bytes, save_file};
-pub use poison::Poison;
-pub use raw::not_the_end;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
+pub use replica::{Acks, Grant, Grants, RawLog, Suspect, Suspects, Term};
+pub use replica::{not_the_end, read_acknowledged};
 pub use salvage::{as_precaution, rewrite, written_after};
-pub use suspects::{Suspect, Suspects};
+pub use save::WatermarksFile;
+pub use state::{LogState, Status};
 pub use tail::erase;
 
+pub(crate) use appender::Appender;
+pub(crate) use commit_log::Recovered;
+pub(crate) use copy::{CopyError, SegmentCopy};
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
-pub(crate) use relocate::SegmentCopy;
+pub(crate) use relocate::{Relocation, finish_move};
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
 pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

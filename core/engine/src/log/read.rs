@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{Log, Suspect, Suspects};
+use crate::log::{Log, LogState, Suspect, Suspects};
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 use crate::segment::{Segment, SegmentList};
 
@@ -63,7 +63,7 @@ impl Log {
     /// Returns a reader of everything that `visible` permits.
     pub(super) fn reader_to(&self, visible: Published) -> LogReader {
         let last_bytes = Position::new(visible.end().get().saturating_sub(FRESH_BYTES));
-        let is_poisoned = self.poison.cause().is_some();
+        let is_poisoned = self.status.is(LogState::Poisoned);
         LogReader {
             snapshot: self.snapshot(),
             start: self.start(),

@@ -19,6 +19,9 @@ pub(crate) enum WritePath {
     Staged,
 }
 
+/// Bytes that wait to be written, each with their position.
+pub(super) type Staged = [(Position, Vec<u8>)];
+
 /// The end of the log, protected by the append lock.
 #[derive(Debug)]
 pub(super) struct Tail {
@@ -131,6 +134,34 @@ impl Tail {
                 buffer.extend_from_slice(bytes);
                 self.staged.push((self.end, buffer));
             }
+        }
+    }
+
+    /// Hands the staged bytes to a flush.
+    pub(super) fn take_staged(&mut self) -> Vec<(Position, Vec<u8>)> {
+        debug_assert!(
+            self.staged.iter().all(|(at, bytes)| *at + bytes.len() as u64 <= self.end),
+            "staged bytes are before the end of the log"
+        );
+        self.is_size_checked = false;
+        std::mem::take(&mut self.staged)
+    }
+
+    /// Puts back bytes that are not durable, before those that were appended since.
+    pub(super) fn restage(&mut self, mut staged: Vec<(Position, Vec<u8>)>) {
+        staged.append(&mut self.staged);
+        self.staged = staged;
+        self.is_size_checked = false;
+    }
+
+    /// Keeps the buffers of bytes that are durable.
+    pub(super) fn recycle(&mut self, mut staged: Vec<(Position, Vec<u8>)>) {
+        for (_, mut buffer) in staged.drain(..) {
+            buffer.clear();
+            self.spare.push(buffer);
+        }
+        if self.staged.is_empty() {
+            self.staged = staged;
         }
     }
 

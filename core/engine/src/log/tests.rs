@@ -53,7 +53,19 @@ impl World {
         );
         let directories = Arc::new(found.unwrap());
         directories.probe();
-        Self { disk, log: Log::new(directories, segments, Position::new(end), path) }
+        let end = Position::new(end);
+        let recovered = Recovered {
+            start: segments.segments().first().map_or(end, |first| first.base()),
+            segments,
+            flushed: end,
+            end,
+            found_end: end,
+            has_untrusted_pages: false,
+            gaps_are_lost: false,
+            status: Status::default(),
+            saved: WatermarksFile::default(),
+        };
+        Self { disk, log: Log::new(directories, recovered, path, None) }
     }
 
     fn flush(&self) -> Result<()> {
@@ -67,13 +79,15 @@ impl World {
     /// Appends one record of `size` bytes and returns its position.
     pub(super) fn append(&self, size: u64) -> Result<u64> {
         let mut record = record(size);
-        let set = |bytes: &mut [u8], position: Position| {
-            stamp(bytes, &Stamp { position: position.get(), queue_offset: 0, store_ms: 7 });
-        };
-        let mut accepted = false;
-        let outcome = self.log.append(&mut record, false, &|_| Ok(()), set, |()| accepted = true);
-        assert_eq!(accepted, outcome.is_ok());
-        outcome.map(Position::get)
+        let mut appender = Appender::new(&self.log, Purpose::Message)?;
+        if !appender.has_room(size) {
+            appender = appender.make_room(size)?;
+        }
+        let position = appender.end().get();
+        stamp(&mut record, &Stamp { position, queue_offset: 0, store_ms: 7 });
+        appender.write(&record, false)?;
+        appender.publish();
+        Ok(position)
     }
 
     /// Appends `count` records of `size` bytes and returns the position and size of each.
@@ -215,11 +229,9 @@ fn oversized_record_is_refused_without_padding() {
 fn batch_is_not_split_across_segments() {
     let world = World::new(WritePath::Mapped);
     world.append(2000).unwrap();
-    let mut batch = [record(1500), record(1500)].concat();
-    let mut at = Position::ZERO;
-    let outcome =
-        world.log.append(&mut batch, false, &|_| Ok(()), |_, position| at = position, |()| {});
-    assert_eq!((outcome.unwrap().get(), at.get()), (LEN, LEN));
+    let appender = Appender::new(&world.log, Purpose::Message).unwrap();
+    assert!(appender.has_room(1500));
+    assert_eq!(appender.make_room(2 * 1500).unwrap().end().get(), LEN);
 }
 
 /// Nothing is written if there is no room for the next segment, not even the padding.
@@ -332,7 +344,7 @@ fn failed_flush_poisons_the_log() {
         assert_eq!(kind(world.flush()), Some(ErrorKind::Poisoned));
         assert_eq!(kind(world.flush_to(Position::new(301))), Some(ErrorKind::Poisoned));
         assert_eq!(kind(world.append(300)), Some(ErrorKind::Poisoned));
-        assert!(world.log.poison().cause().unwrap().contains("flush"));
+        assert!(world.log.status.poison_cause().unwrap().contains("flush"));
         assert_eq!((world.log.flushed().get(), world.appended()), (300, 600));
         world.bytes(0, 300).expect("reads continue");
         world.flush_to(Position::new(300)).expect("this position is durable");
@@ -357,7 +369,7 @@ fn flush_that_waited_for_a_failed_flush_fails() {
         }
         // Gives the thread time to reach the lock.
         (0..10_000).for_each(|_| thread::yield_now());
-        world.log.poison().set("a flush failed");
+        world.log.status.poison("a flush failed");
         drop(first);
         second.join().unwrap()
     });
@@ -385,7 +397,8 @@ fn unreadable_positions_report_the_reason() {
     let mut segments = found(&world.disk);
     segments.remove_before(Position::new(2 * LEN));
     let log = World::over(world.disk, segments, 12 * LEN, WritePath::Mapped).log;
-    let mut reader = log.with_start(Position::new(LEN)).reader();
+    log.start.reset(Position::new(LEN));
+    let mut reader = log.reader();
     let mut span_at = |position| reader.span(Position::new(position), 100);
     let rows = [
         (0, ErrorKind::Gone),

@@ -17,9 +17,9 @@ use crate::directory::{Abandoned, without_segments};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Scan;
-use crate::loss::draft::{Draft, link};
+use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy};
 use crate::loss::ranges::without;
+use crate::record::PADDING_BYTES;
 use crate::retention::Directory;
 use crate::segment::name::is_moving;
 use crate::segment::{Segment, SegmentList};
@@ -88,13 +88,14 @@ impl Engine {
     /// be read, if only through a mapping.
     fn rescue(&self, directory: &Directory) -> Result<()> {
         self.log.evacuate_last();
-        let holds_end = || {
-            let last = self.log.snapshot().last().cloned();
-            last.is_some_and(|last| last.directory() == directory.id)
-        };
         // The log of a follower must not get a padding that its leader does not have.
-        if self.log.no_appends().is_none() && holds_end() && !self.log.is_fenced() {
-            match self.log.end_segment() {
+        let status = &self.log.status;
+        if let Some(last) = self.log.snapshot().last()
+            && last.directory() == directory.id
+            && !status.is(LogState::EndMissing)
+            && !status.is(LogState::Following)
+        {
+            match self.log.end_segment(Purpose::Padding) {
                 Err(error) if error.kind() == ErrorKind::Full => return Err(error),
                 Err(error) => log::warn!("cannot end the last segment: {error}"),
                 Ok(_) => {}
@@ -106,10 +107,11 @@ impl Engine {
         }
         for segment in self.segments_in(directory) {
             self.check_open()?;
-            if self.use_old_file(&segment)? || !self.is_readable(directory, &segment)? {
+            if self.use_old_file(&segment)? {
                 continue;
             }
-            match self.copy_segment(&segment) {
+            let Some(used_end) = self.readable_end(directory, &segment)? else { continue };
+            match self.copy_segment(&segment, used_end) {
                 Ok(()) => log::info!("saved the segment {}", segment.path().display()),
                 // The segment is still readable, so nothing has to be lost.
                 Err(error) if !directory.is_missing() || error.kind() == ErrorKind::Full => {
@@ -131,47 +133,55 @@ impl Engine {
         let old = files.into_iter().find(|found| {
             found.directory != segment.directory()
                 && found.len == segment.len_bytes()
-                && !self.log.saved.lock().has_failed(found.directory, found.base)
+                && !self.log.saved.has_failed(found.directory, found.base)
         });
-        Ok(old.is_some_and(|old| self.log.insert(&self.directories.segment(old), Some(segment))))
+        Ok(old.is_some_and(|old| self.log.install(&self.directories.segment(old), Some(segment))))
     }
 
-    /// Returns true if all records of a segment in an offline directory can be read.
-    fn is_readable(&self, directory: &Directory, segment: &Arc<Segment>) -> Result<bool> {
+    /// Returns the end of the bytes that a copy of a segment in an offline directory needs, or
+    /// `None` if not all of its records can be read.
+    fn readable_end(
+        &self,
+        directory: &Directory,
+        segment: &Arc<Segment>,
+    ) -> Result<Option<Position>> {
         if segment.end() > self.log.flushed() {
-            return Ok(false);
+            return Ok(None);
         }
-        let end = segment.end();
-        let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
-        let mut read = move || scan.run(&mut |_| Ok(())).map(|_| scan.position() == end);
-        // A disk that has failed may also hang.
-        let outcome =
-            if directory.is_missing() { self.directories.call(directory.id, read) } else { read() };
+        let outcome = if directory.is_missing() {
+            // A disk that has failed may also hang.
+            let segment = Arc::clone(segment);
+            self.directories.call(directory.id, move || scan_to_padding(&segment))
+        } else {
+            scan_to_padding(segment)
+        };
         match outcome {
             // This says nothing about the segment.
             Err(error) if error.kind() == ErrorKind::Full || is_out_of_resources(&error) => {
                 Err(error)
             }
-            outcome => Ok(outcome.unwrap_or(false)),
+            outcome => Ok(outcome.unwrap_or(None)),
         }
     }
 
-    /// Replaces a readable segment by a copy in another directory.
-    fn copy_segment(&self, segment: &Arc<Segment>) -> Result<()> {
-        let mut draft = Draft::new(&self.directories, segment.base())?;
-        let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
-        scan.run(&mut |view| {
-            let position = view.position();
-            if draft.has_room(position, view.size()) { draft.add(&view, position) } else { Ok(()) }
-        })?;
-        if scan.position() < segment.end() {
-            let text = "the segment can no longer be read";
-            return Err(Error::new(ErrorKind::Io, text).at(segment.path()));
+    /// Replaces a segment that is readable up to `used_end` by a copy in another directory.
+    fn copy_segment(&self, segment: &Arc<Segment>, used_end: Position) -> Result<()> {
+        self.directories.probe();
+        let used = used_end - segment.base();
+        let target = self.directories.create_below_force(segment.base(), used)?;
+        let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
+        copy.copy_to(None, used_end).map_err(CopyError::into_error)?;
+        let file = target.file()?;
+        file.sync()?;
+        // The check has to read what the device has.
+        file.drop_cache(0..target.len_bytes());
+        copy.verify_records(segment.end()).map_err(CopyError::into_error)?;
+        self.directories.link_durably(&target)?;
+        if !self.log.install(&target, Some(segment)) {
+            // Retention has deleted the segment meanwhile.
+            self.directories.remove_file(&target)?;
         }
-        let copy = draft.finish()?;
-        link(&self.directories, &copy)?;
-        // Retention may have deleted the segment meanwhile.
-        if self.log.insert(&copy, Some(segment)) { Ok(()) } else { copy.remove_durably() }
+        Ok(())
     }
 
     /// Returns true if a directory other than `id` has segments that are not known.
@@ -211,8 +221,8 @@ impl Engine {
         let snapshot = self.log.snapshot();
         let mut end = snapshot.last().map_or(Position::ZERO, |last| last.end());
         end = end.max(self.log.appended());
-        if self.log.no_appends().is_some() {
-            let flushed = self.log.saved.lock().flushed;
+        if self.log.status.is(LogState::EndMissing) {
+            let flushed = self.log.saved.flushed();
             let len = self.directories.segment_len();
             let reached = self.log.appended().max(flushed).max(self.queues.records_end()?);
             // A killed process may have appended records that are not in any queue yet.
@@ -238,15 +248,15 @@ impl Engine {
             self.log.set_gaps_are_lost(true);
         }
         self.log.remove_lost(|segment| segment.directory() == directory.id);
-        self.log.forget_directory(directory.id);
+        self.log.saved.forget_directory(directory.id);
         self.losses.count_change();
-        let is_waiting = self.log.no_appends().is_some();
+        let is_waiting = self.log.status.is(LogState::EndMissing);
         // Another offline directory may have the end of the log.
         if !is_waiting || self.directories.offline().is_empty() {
             self.continue_after_loss()?;
             if is_waiting {
                 resume()?;
-                self.log.allow_appends();
+                self.log.status.leave(LogState::EndMissing);
                 self.recover_deletions()?;
             }
             if !self.needs_reopening()
@@ -276,7 +286,7 @@ impl Engine {
 
     /// Returns true if the store knows the end of its log, but is poisoned and cannot move it.
     pub(super) fn needs_reopening(&self) -> bool {
-        self.log.poison().cause().is_some() && self.log.no_appends().is_none()
+        self.log.status.is(LogState::Poisoned) && !self.log.status.is(LogState::EndMissing)
     }
 
     /// Moves the ends of the log and of the queues past everything that was lost.
@@ -302,7 +312,7 @@ impl Engine {
         };
         ends.retain(is_lost);
         self.reserve_offsets(&ends)?;
-        if self.log.no_appends().is_some() {
+        if self.log.status.is(LogState::EndMissing) {
             let _indexing = self.indexer.lock();
             for queue in self.queues.all() {
                 queue.trim(QueueOffset::ZERO, self.log.start())?;
@@ -351,7 +361,7 @@ impl Engine {
 
     /// Makes the losses of a store that was just opened visible to readers, and logs them.
     pub fn announce_losses(&self) {
-        let is_writer = !self.options.read_only && self.log.no_appends().is_none();
+        let is_writer = !self.options.read_only && !self.log.status.is(LogState::EndMissing);
         if is_writer && self.log.gaps_are_lost() && self.has_lost_ranges() {
             self.fill_lost_offsets();
         }
@@ -374,6 +384,21 @@ impl Engine {
             Err(error) => log::warn!("cannot list the lost messages: {error}"),
         }
     }
+}
+
+/// Returns the end of the head of the padding of a finished segment, or `None` if the records before
+/// it are not all valid.
+fn scan_to_padding(segment: &Arc<Segment>) -> Result<Option<Position>> {
+    let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
+    let mut end = segment.base() + PADDING_BYTES;
+    scan.run(&mut |view| {
+        end += u64::from(view.size());
+        Ok(())
+    })?;
+    if scan.position() != segment.end() {
+        return Ok(None);
+    }
+    Ok(Some(end.min(segment.end())))
 }
 
 fn numbers(ranges: &[Range<Position>]) -> Vec<Range<u64>> {

@@ -31,7 +31,7 @@ impl Draft {
     pub(super) fn new(directories: &Directories, base: Position) -> Result<Self> {
         directories.probe();
         Ok(Self {
-            segment: directories.create_below_force(base)?,
+            segment: directories.create_below_force(base, 0)?,
             end: base,
             last: None,
             buffer: Vec::new(),
@@ -115,15 +115,4 @@ impl Draft {
         }
         Ok(self.segment)
     }
-}
-
-/// Gives a finished draft its name, durably. Gives up if its disk hangs, because reports may wait.
-pub(super) fn link(directories: &Directories, segment: &Arc<Segment>) -> Result<()> {
-    let segment = Arc::clone(segment);
-    directories.call(segment.directory(), move || {
-        segment.link()?;
-        segment.sync_name().inspect_err(|_| drop(segment.remove()))?;
-        segment.close_file();
-        Ok(())
-    })
 }

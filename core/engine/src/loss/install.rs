@@ -12,7 +12,7 @@ use crate::checkpoint::QueueName;
 use crate::consume_queue::{ConsumeQueue, IndexEntry};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
-use crate::loss::draft::{Draft, link};
+use crate::loss::draft::Draft;
 use crate::segment::Segment;
 
 /// The offsets of messages that get new index entries, in order, with these entries.
@@ -164,8 +164,8 @@ impl Engine {
         if starts_earlier || has_other_last {
             self.write_checkpoint(false)?;
         }
-        link(&self.directories, segment)?;
-        let is_inserted = self.log.insert(segment, None);
+        self.directories.link_durably(segment)?;
+        let is_inserted = self.log.install(segment, None);
         if !is_inserted {
             // Retention has passed it.
             segment.remove_durably()?;

@@ -11,6 +11,7 @@ use crate::consume_queue::ConsumeQueue;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::layout::{LOSSES, is_unreadable, private_dir, rebuilding_bad_files};
+use crate::log::LogState;
 
 /// A set of offsets of several queues: the end of each run, by queue and start.
 #[derive(Debug, Default)]
@@ -107,7 +108,7 @@ impl Engine {
     /// missing.
     pub fn assigned_end(&self, queue: &ConsumeQueue) -> Result<QueueOffset> {
         let end = queue.reserved_end();
-        if self.log.no_appends().is_none() {
+        if !self.log.status.is(LogState::EndMissing) {
             return Ok(end);
         }
         Ok(end.max(queue.end_in_files(Position::MAX_STORED)?.unwrap_or(end)))

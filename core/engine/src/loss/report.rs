@@ -52,7 +52,7 @@ impl Engine {
     /// Returns the offline ranges in order, each with its directory if that is known.
     fn offline_ranges(&self, lost: &[Range<Position>]) -> Vec<(Option<PathBuf>, Range<Position>)> {
         // The end is read first: an older list would lack a segment that was added since.
-        let end = self.log.appended().max(self.log.saved.lock().flushed);
+        let end = self.log.appended().max(self.log.saved.flushed());
         let snapshot = self.log.snapshot();
         let mut offline = self.directories.registry().directories;
         // A disk that is only read-only or frozen still serves its messages.

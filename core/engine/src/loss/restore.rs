@@ -34,7 +34,7 @@ impl Engine {
         let Some(_restoring) = self.losses.restoring.try_lock() else {
             return Err(Error::new(ErrorKind::Locked, "another restore is running").at(&self.root));
         };
-        if let Some(why) = self.log.no_appends() {
+        if let Some(why) = self.log.status.missing_end() {
             let error = Error::new(ErrorKind::Offline, why);
             return Err(error.with_advice("remove the directory before restoring its segments"));
         }

@@ -106,7 +106,7 @@ impl ReadOnlyView {
         if worker.is_some() || !engine.options.background || engine.is_closed() {
             return Ok(());
         }
-        let mut started = Workers::new(&engine.root, &engine.clock, engine.log.poison());
+        let mut started = Workers::new(&engine.root, &engine.clock, engine.log.status());
         let view = Arc::clone(self);
         let poll = Box::new(move |now_ms| view.poll(now_ms));
         started.add("follow", &engine.notifiers.index, poll, || false);
@@ -297,9 +297,7 @@ impl ReadOnlyView {
                 self.moved(&found)
             };
             if let Some(old) = old {
-                let copy = directories.segment(found);
-                engine.log.segments.write().replace(&copy);
-                old.set_moved(&copy);
+                engine.log.install(&directories.segment(found), Some(&old));
                 changed = true;
             } else if found.base <= past_lost(&lost, end) && end < found.base + found.len {
                 end = found.base + found.len;
@@ -349,8 +347,7 @@ impl ReadOnlyView {
     fn follow_start(&self, start: Position) -> Result<()> {
         let engine = &self.engine;
         if start > engine.log.start() {
-            let removed = engine.log.remove_before(start);
-            removed.iter().for_each(|segment| segment.set_deleted());
+            engine.log.remove_before(start);
             engine.queues.refresh(engine.log.start())?;
         }
         Ok(())

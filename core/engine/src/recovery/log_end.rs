@@ -54,7 +54,11 @@ impl Survey {
 
     /// Returns why the store must not accept appends, if records may be missing at the end. This
     /// includes a last segment whose flush had failed: its valid copy may be offline.
-    pub(crate) fn why_no_appends(&self, expected: Position, report: &Recovery) -> Option<String> {
+    pub(crate) fn why_end_is_missing(
+        &self,
+        expected: Position,
+        report: &Recovery,
+    ) -> Option<String> {
         if self.end_of_lost(report.end).is_some() {
             return None;
         }

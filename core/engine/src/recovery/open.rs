@@ -7,14 +7,14 @@ use std::mem;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::changes::Unlogged;
 use crate::checkpoint::{Checkpoints, Floors};
-use crate::directory::{SavedWatermarks, with_reserve};
+use crate::directory::{Removal, SavedWatermarks, with_reserve};
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::{Engine, Notifiers};
@@ -24,7 +24,10 @@ use crate::key_index::KeyIndex;
 use crate::layout::{
     ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
 };
-use crate::log::{Log, Scan, Stuck, WritePath, salvage, truncate_where_possible};
+use crate::log::{
+    Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, salvage,
+    truncate_where_possible,
+};
 use crate::losses::Losses;
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
@@ -184,27 +187,33 @@ impl Survey {
         let start = self.start(report.end);
         self.warn_if_removed(start);
         report.offline = self.offline_in(start..expected);
-        let no_appends = self.why_no_appends(expected, &report);
+        let missing_end = self.why_end_is_missing(expected, &report);
         *is_whole = self.clean && !truncate;
         let is_changed = !*is_whole || report.records > 0 || restored.is_none();
         let is_changed = is_changed || self.end_of_lost(report.end).is_some();
         // Index entries after the last message are kept while their records may come back online.
-        let checks_files = is_changed && no_appends.is_none();
+        let checks_files = is_changed && missing_end.is_none();
         let stuck = if self.options.read_only {
             Stuck::default()
         } else {
             self.save(*is_whole, &mut report)?
         };
         self.follow_start(start, &report)?;
-        let mut log = self.log(start, *is_whole, &report);
-        log.found_end = found_end;
-        log.missing_end = no_appends;
-        // Also with group durability, which can be changed while the store is open.
-        let (interval_ms, _) = self.options.durability.flush_limits();
-        let limits = self.disk.limits();
-        log.throttle = Some(Throttle::new(clock, limits, interval_ms, self.options.background));
         let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
-        let (log, mut floors) = self.open_progress_files(log, expected)?;
+        let (saved, mut floors) = self.open_progress_files(expected)?;
+        let recovered = Recovered {
+            segments: self.snapshot.clone(),
+            start,
+            // After a crash, records of the earlier process may not be durable: flush them again.
+            flushed: if *is_whole { report.end } else { self.flushed().max(start) },
+            end: report.end,
+            found_end,
+            has_untrusted_pages: !self.options.read_only && self.has_untrusted_pages(),
+            gaps_are_lost: report.offline.is_empty(),
+            status: Status::opened(self.options.read_only, missing_end),
+            saved,
+        };
+        let log = self.log(clock, recovered);
         self.reserve_offsets(&report, checks_files, floors.as_mut())?;
         self.hide_unacknowledged(&log)?;
         let indexer = Indexer::new(log.acknowledged_end(), last);
@@ -254,7 +263,6 @@ impl Survey {
             waiting: Waiters::default(),
             tail_interest: Interest::default(),
             notifiers: Notifiers { clean, prepare, ..Notifiers::default() },
-            closed: AtomicBool::new(false),
             root: self.root,
             disk: self.disk,
             clock: Arc::clone(clock),
@@ -268,7 +276,12 @@ impl Survey {
             return Ok(());
         };
         let path = private_dir(&self.root).join(ACKNOWLEDGED);
-        log.limit_to(self.disk.as_ref(), &path, saved.clamp(log.start(), log.appended()))
+        log.acks.limit_to(
+            self.disk.as_ref(),
+            &self.directories,
+            &path,
+            saved.clamp(log.start(), log.appended()),
+        )
     }
 
     /// Prepares the queues for the records of the log. `is_restored` is true if they continue from
@@ -302,22 +315,17 @@ impl Survey {
         gaps.filter(|gap| !self.is_lost(gap)).collect()
     }
 
-    /// Creates the log, which ends where recovery ended. `is_whole` is true if it was closed
-    /// cleanly and nothing was truncated.
-    fn log(&self, start: Position, is_whole: bool, report: &Recovery) -> Log {
+    fn log(&self, clock: &Arc<Clock>, recovered: Recovered) -> Log {
         let path = match self.options.durability {
             Durability::Group if !self.options.read_only => WritePath::Staged,
             // Without a writer in this process, all records are visible.
             _ => WritePath::Mapped,
         };
-        // After a crash, records of the earlier process may not be durable: flush them again.
-        let flushed = if is_whole { report.end } else { self.flushed().max(start) };
-        let suspect_tail = !self.options.read_only && self.has_untrusted_pages();
-        Log::new(Arc::clone(&self.directories), self.snapshot.clone(), report.end, path)
-            .with_start(start)
-            .with_flushed(flushed)
-            .suspect_tail(suspect_tail)
-            .with_lost_gaps(report.offline.is_empty())
+        // Also with group durability, which can be changed while the store is open.
+        let (interval_ms, _) = self.options.durability.flush_limits();
+        let throttle =
+            Throttle::new(clock, self.disk.limits(), interval_ms, self.options.background);
+        Log::new(Arc::clone(&self.directories), recovered, path, Some(throttle))
     }
 
     /// Returns true if a flush has failed, and no copy has replaced the file.
@@ -338,21 +346,20 @@ impl Survey {
     /// no watermarks were saved, the log was durable up to its `expected` end.
     fn open_progress_files(
         &mut self,
-        log: Log,
         expected: Position,
-    ) -> Result<(Log, Option<Floors>)> {
+    ) -> Result<(WatermarksFile, Option<Floors>)> {
         let mut saved = SavedWatermarks {
             clean: self.clean_end().is_some(),
             flushed: self.watermarks.as_ref().map_or(expected, |saved| saved.flushed),
             ..SavedWatermarks::default()
         };
         if self.options.read_only {
-            return Ok((log.with_watermarks(None, saved), None));
+            return Ok((WatermarksFile::new(None, saved), None));
         }
         let file = Slots::open_or_create(self.disk.as_ref(), &self.watermarks_path())?.0;
         let floors = Floors::open(self.disk.as_ref(), private_dir(&self.root).join(FLOORS))?;
         saved.failed_segments = self.remove_failed_segments();
-        Ok((log.with_watermarks(Some(file), saved), Some(floors)))
+        Ok((WatermarksFile::new(Some(file), saved), Some(floors)))
     }
 
     /// Deletes segment files that were replaced after a failed flush, and returns the entries to
@@ -366,7 +373,7 @@ impl Survey {
         let directories = &self.directories;
         inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
         for found in &inventory.failed_segments {
-            directories.remove_later(found.directory, &found.path);
+            directories.remove_later(found.directory, &found.path, Removal::Incomplete);
         }
         let is_partial = !directories.offline().is_empty();
         let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
@@ -447,13 +454,18 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
     engine.recover_deletions()?;
     // On a full disk this may fail until cleaning frees space; the next append tries again.
     if !engine.options.read_only
-        && engine.log.no_appends().is_none()
+        && !engine.log.status.is(LogState::EndMissing)
         && let Err(error) = engine.log.ensure_last_segment()
     {
         log::warn!("cannot create the next segment yet: {error}");
     }
-    if !engine.options.read_only && engine.log.no_appends().is_none() {
-        engine.log.open_last_file();
+    if !engine.options.read_only && !engine.log.status.is(LogState::EndMissing) {
+        // If its disk is unmounted before the first append, a failover could not read it otherwise.
+        if let Some(last) = engine.log.snapshot().last()
+            && let Err(error) = last.file()
+        {
+            log::debug!("cannot open the last segment yet: {error}");
+        }
     }
     if let Some(from) = unflushed_from
         && !engine.options.read_only
@@ -462,7 +474,7 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
         engine.log.rewrite_unflushed(from);
     }
     let is_staged = engine.log.write_path() == WritePath::Staged;
-    if engine.log.has_suspect_tail() || is_staged || engine.log.requires_acks() {
+    if engine.log.has_suspect_tail() || is_staged || engine.log.acks.are_required() {
         engine.log.flush_to(engine.log.appended())?;
     }
     Ok(())

@@ -124,22 +124,16 @@ impl Segment {
         self.file()?.link(&self.path)
     }
 
-    /// Redirects all further access to `copy`, which replaces this segment.
+    /// Redirects all further access to `copy`, which replaces this segment. Takes no lock.
     ///
     /// # Panics
     /// If the segment was already replaced, or if `copy` covers a different range.
-    pub(crate) fn set_moved(&self, copy: &Arc<Self>) {
-        self.forward_to(copy);
-        self.release_file();
-    }
-
-    /// The first half of [`Segment::set_moved`], which takes no lock.
     pub(crate) fn forward_to(&self, copy: &Arc<Self>) {
         assert_eq!((self.base, self.len), (copy.base, copy.len), "the copy covers another range");
         assert!(self.moved_to.set(Arc::clone(copy)).is_ok(), "the segment was already replaced");
     }
 
-    /// The second half of [`Segment::set_moved`].
+    /// Closes the file and the mapping of a segment that was replaced.
     pub(crate) fn release_file(&self) {
         self.close_file();
         // The old disk gets its space back, and can be unmounted, once the last reader is done.
@@ -171,6 +165,18 @@ impl Segment {
     /// Returns true if there is a file at the segment's path.
     pub(crate) fn exists(&self) -> Result<bool> {
         Ok(self.disk.stat(&self.path)?.is_some())
+    }
+
+    /// Returns the reason why the path no longer leads to a file, if it does not.
+    pub(crate) fn why_unreachable(&self) -> Option<Error> {
+        match self.exists() {
+            Ok(false) => {
+                let error = Error::new(ErrorKind::Offline, "the segment file does not exist");
+                Some(error.at(&self.path))
+            }
+            Err(error) if error.kind() == ErrorKind::Offline => Some(error),
+            _ => None,
+        }
     }
 
     /// Returns true if the segment is mapped.
@@ -382,6 +388,11 @@ impl Segment {
     /// Closes the file. The mapping is kept.
     pub fn close_file(&self) {
         *self.file.lock() = None;
+    }
+
+    /// Like [`Segment::close_file`], but leaves it to the caller to drop the file.
+    pub(crate) fn take_file(&self) -> Option<Arc<dyn File>> {
+        self.file.lock().take()
     }
 
     /// Makes all written bytes of the file durable and, on the first call, its name.

@@ -1,0 +1,82 @@
+//! Removes segment files, at once or when their disk allows it. See also `leftovers.rs`.
+
+use std::path::{Path, PathBuf};
+
+use crate::base::offsets::Position;
+use crate::directory::{Directories, Removal};
+use crate::error::Result;
+use crate::segment::Segment;
+
+impl Directories {
+    /// Removes the file of a segment durably.
+    ///
+    /// # Errors
+    /// `Offline` if its directory is missing or hangs, or an error of the disk.
+    pub(crate) fn remove_file(&self, segment: &Segment) -> Result<()> {
+        segment.set_deleted();
+        self.remove_path(segment.directory(), segment.path())
+    }
+
+    /// Like [`Directories::remove_file`], for any file in directory `id`. It need not exist.
+    pub(crate) fn remove_path(&self, id: u64, path: &Path) -> Result<()> {
+        let disk = self.disk_of(id);
+        let path = path.to_owned();
+        self.call(id, move || {
+            if let Err(error) = disk.remove(&path)
+                && !matches!(disk.stat(&path), Ok(None))
+            {
+                return Err(error);
+            }
+            disk.sync_dir(path.parent().expect("the file is in a directory"))
+        })
+    }
+
+    /// Has the file at `path` removed once directory `id` allows it.
+    pub fn remove_later(&self, id: u64, path: &Path, removal: Removal) {
+        if let Some(drive) = self.drive(id) {
+            drive.remove_later(path, removal);
+        }
+    }
+
+    /// Returns the files of deleted segments with their directories, oldest first.
+    pub(crate) fn expired_files(&self) -> Vec<(u64, PathBuf)> {
+        let mut files = Vec::new();
+        for (id, drive) in self.drives() {
+            for path in drive.with_leftovers(|leftovers| leftovers.expired()) {
+                files.push((id, path));
+            }
+        }
+        files.sort_by(|(_, a), (_, b)| a.file_name().cmp(&b.file_name()));
+        files
+    }
+
+    /// Removes as many of the [`Directories::expired_files`] as possible. Requires: a start of the
+    /// log was saved that is past them.
+    pub(crate) fn remove_expired(&self, files: Vec<(u64, PathBuf)>) {
+        for (id, path) in files {
+            let Some(drive) = self.drive(id) else { continue };
+            match self.remove_path(id, &path) {
+                Ok(()) => drive.with_leftovers(|leftovers| leftovers.set_removed(&path)),
+                Err(error) if drive.is_ready() => {
+                    log::warn!("cannot remove a segment file yet: {error}");
+                }
+                // The reason of an offline directory was logged once.
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the directory and the base of each [`Removal::Failed`] that has ended since the last
+    /// call, in the directories that are online.
+    pub(crate) fn take_removed_failures(&self) -> Vec<(u64, Position)> {
+        let mut removed = Vec::new();
+        for (id, drive) in self.drives() {
+            if drive.is_online() {
+                for base in drive.with_leftovers(|leftovers| leftovers.take_removed_failures()) {
+                    removed.push((id, base));
+                }
+            }
+        }
+        removed
+    }
+}

@@ -1,0 +1,384 @@
+//! [`Appender`], the holder of the append lock: makes room at the end of the log, and writes there.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::Position;
+use crate::base::sync::MutexGuard;
+use crate::directory::Limit;
+use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::admission::{Allowance, SpacePressure};
+use crate::log::flush::{limit_unflushed, start_flush};
+use crate::log::tail::{Tail, WritePath, Writer};
+use crate::log::{Log, Purpose};
+use crate::record::PADDING_BYTES;
+use crate::segment::Segment;
+
+/// Full segments that may be waiting for their index entries. After a crash, RocketMQ 5.5 reads no
+/// more than the last 10 segments again (`commitLogRecoverMaxNum`). It would never index older
+/// messages whose entries are missing.
+const MAX_UNINDEXED_SEGMENTS: u64 = 8;
+
+/// The exclusive right to write at the end of the log, for one purpose.
+///
+/// An append calls [`Appender::make_room`], stamps its records with [`Appender::end`], and calls
+/// [`Appender::write`] and [`Appender::publish`]. Nothing was appended if it stops before `write`
+/// has succeeded.
+#[derive(Debug)]
+pub(crate) struct Appender<'a> {
+    pub(super) log: &'a Log,
+    pub(super) tail: MutexGuard<'a, Tail>,
+    purpose: Purpose,
+}
+
+impl<'a> Appender<'a> {
+    /// Takes the append lock.
+    ///
+    /// # Errors
+    /// Those of a [`LogState`](crate::log::LogState) that refuses `purpose`.
+    #[inline]
+    pub(crate) fn new(log: &'a Log, purpose: Purpose) -> Result<Self> {
+        let tail = log.tail.lock();
+        // The caller has asked about space. Only changes of the state wait for this lock.
+        log.allowance(SpacePressure::None, purpose)?;
+        Ok(Self { log, tail, purpose })
+    }
+
+    /// Returns the position of the next record.
+    #[inline]
+    pub(crate) fn end(&self) -> Position {
+        self.tail.end
+    }
+
+    /// Returns true if `size` bytes can be written without [`Appender::make_room`].
+    #[inline]
+    pub(crate) fn has_room(&self, size: u64) -> bool {
+        self.tail.has_room(size)
+    }
+
+    /// Returns the position below which records must be indexed before the log takes more space.
+    pub(crate) fn must_be_indexed(&self) -> Position {
+        let Some((segment, _)) = &self.tail.open else { return Position::ZERO };
+        let lag = MAX_UNINDEXED_SEGMENTS * segment.len_bytes();
+        Position::new(segment.end().get().saturating_sub(lag))
+    }
+
+    /// Makes room for `size` bytes. If the last segment cannot be opened, or its name cannot be
+    /// made durable, it moves to another directory first. The lock is released meanwhile.
+    ///
+    /// # Errors
+    /// `TooLarge` if the bytes do not fit in a segment, and `Full` or `Io` if no directory can take
+    /// a new one.
+    #[cold]
+    pub(crate) fn make_room(mut self, size: u64) -> Result<Self> {
+        let Err(error) = self.grow_or_roll(size) else { return Ok(self) };
+        if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline) {
+            return Err(error);
+        }
+        if let Some((segment, _)) = &self.tail.open
+            && segment.is_name_durable()
+        {
+            return Err(error);
+        }
+        let Self { log, tail, purpose } = self;
+        drop(tail);
+        log.flusher().ensure_last_writable()?;
+        let mut appender = Self::new(log, purpose)?;
+        appender.grow_or_roll(size)?;
+        Ok(appender)
+    }
+
+    /// Writes records for which there is room. `will_flush` is true if the caller flushes them next.
+    #[inline]
+    pub(crate) fn write(&mut self, records: &[u8], will_flush: bool) -> Result<()> {
+        let size = records.len() as u64;
+        debug_assert!(self.has_room(size), "the records and a padding fit in the open segment");
+        debug_assert_eq!(self.end(), self.log.appended(), "every earlier append was published");
+        if will_flush || self.log.write_path() == WritePath::Staged {
+            self.prepare_flush()?;
+        }
+        self.tail.put(records, &self.log.gauge)?;
+        self.tail.end += size;
+        Ok(())
+    }
+
+    /// Advances `appended` past the records that were written, and releases the lock.
+    #[inline]
+    pub(crate) fn publish(self) {
+        let Self { log, tail, .. } = self;
+        let (segment, _) = tail.open.as_ref().expect("records were written");
+        let begins_segment = segment.base() == log.appended();
+        log.appended.publish(tail.end);
+        drop(tail);
+        if begins_segment {
+            limit_unflushed(log);
+        }
+    }
+
+    /// Checks what the flush of an append needs before the records are in the log: descriptors,
+    /// durable file names, and a file size limit that admits the whole segment. If only the flush
+    /// failed, the caller would repeat the append and the records would be in the log twice. That
+    /// can still happen if the file size limit (`ulimit -f`) is lowered between this check and the
+    /// flush. Only a lack of process resources is an error here; other failures are left to the
+    /// flush.
+    fn prepare_flush(&mut self) -> Result<()> {
+        let tail = &mut *self.tail;
+        let (last, _) = tail.open.as_ref().expect("`make_room` opened the tail");
+        if self.log.write_path() == WritePath::Mapped {
+            // After a crash, older segments may be neither open nor flushed.
+            for segment in self.log.unflushed_segments(tail.end).iter().chain([last]) {
+                if ok_unless_exhausted(segment.file())?.is_some() {
+                    ok_unless_exhausted(segment.sync_name())?;
+                }
+            }
+            return Ok(());
+        }
+        ok_unless_exhausted(last.sync_name())?;
+        if !tail.is_size_checked {
+            if let Some(file) = ok_unless_exhausted(last.file())? {
+                ok_unless_exhausted(file.check_size_limit())?;
+            }
+            tail.is_size_checked = true;
+        }
+        Ok(())
+    }
+
+    /// Grows the last segment by `size` bytes, or rolls to a new one.
+    fn grow_or_roll(&mut self, size: u64) -> Result<()> {
+        let segment = self.open_segment()?;
+        if self.has_room(size) {
+            return Ok(());
+        }
+        let limit = segment.len_bytes() - PADDING_BYTES;
+        if size > limit {
+            return Err(Error::new(ErrorKind::TooLarge, "the records do not fit in a segment")
+                .with_advice("append fewer at once, or create the store with a larger segment_size")
+                .with_offset(size)
+                .with_limit(limit));
+        }
+        let fits = size + PADDING_BYTES <= segment.end() - self.end();
+        let is_empty = segment.base() == self.end();
+        if fits {
+            match self.grow(size) {
+                // Another directory may have space.
+                Err(error) if !is_empty && !is_out_of_resources(&error) => {
+                    log::debug!("cannot grow the segment, trying a new one: {error}");
+                }
+                outcome => return outcome,
+            }
+        } else {
+            self.tail.refused = None;
+        }
+        self.end_segment()?;
+        self.grow(size)
+    }
+
+    /// Reserves disk space for `size` bytes and a padding record, which fit in the open segment.
+    pub(super) fn grow(&mut self, size: u64) -> Result<()> {
+        let tail = &mut *self.tail;
+        let (segment, writer) = tail.open.as_mut().expect("the caller opened the tail");
+        debug_assert!(tail.end + size + PADDING_BYTES <= segment.end(), "the bytes fit");
+        let end = if segment.file()?.is_reserved() {
+            segment.end()
+        } else {
+            segment.increment_end(tail.end + size + PADDING_BYTES)
+        };
+        let is_reserved = match segment.grow(tail.end, end) {
+            Ok(is_reserved) => is_reserved,
+            Err(error) => {
+                tail.refused = Some(end);
+                return Err(error);
+            }
+        };
+        match (&*writer, is_reserved) {
+            (Writer::File(_), true) => *writer = reserved_writer(self.log, segment)?,
+            (Writer::Map(_) | Writer::Stage, false) => {
+                let text = "the file system did not allocate the blocks of the segment";
+                return Err(Error::new(ErrorKind::Io, text).at(segment.path()));
+            }
+            _ => {}
+        }
+        tail.limit = end;
+        Ok(())
+    }
+
+    /// Returns the segment that records are appended to. Opens it where recovery left off, or
+    /// creates it if the log ends where a segment begins.
+    pub(super) fn open_segment(&mut self) -> Result<Arc<Segment>> {
+        if let Some((segment, _)) = &self.tail.open {
+            return Ok(Arc::clone(segment));
+        }
+        let end = self.end();
+        if let Some(last) = self.log.snapshot().last()
+            && end < last.end()
+        {
+            self.tail.open = Some((Arc::clone(last), writer(self.log, last)?));
+            return Ok(Arc::clone(last));
+        }
+        if !end.get().is_multiple_of(self.log.directories.segment_len()) {
+            let text = "cannot append: the segment with the end of the log is missing";
+            return Err(Error::new(ErrorKind::Offline, text).with_offset(end.get()));
+        }
+        self.roll(end)
+    }
+
+    /// Ends the current segment and returns the position at which the next one begins.
+    ///
+    /// # Errors
+    /// See [`Appender::make_room`].
+    pub(super) fn end_segment(&mut self) -> Result<Position> {
+        let last = self.open_segment()?;
+        // If only the name of the later file were durable, a crash would leave a gap.
+        last.sync_name()?;
+        self.roll(last.end())?;
+        Ok(self.end())
+    }
+
+    /// Creates the segment at `base`, pads the current one and continues in the new one.
+    fn roll(&mut self, base: Position) -> Result<Arc<Segment>> {
+        let log = self.log;
+        // Only a log that fills its segments gets whole ones. A segment can also end early, for
+        // example because its directory is drained.
+        let len = log.directories.segment_len();
+        let is_filled = self.tail.open.is_some() && base - self.end() <= len / 2;
+        let segment = self.create_segment(base, if is_filled { len } else { 0 })?;
+        log.prepare_notifier.notify();
+        let writer = match self.pad_before(&segment) {
+            Ok(writer) => writer,
+            Err(error) => {
+                drop(segment.remove());
+                return Err(error);
+            }
+        };
+        assert_eq!(self.end(), base, "the last segment is padded to its end");
+        log.segments.write().push(Arc::clone(&segment));
+        let full = self.tail.open.replace((Arc::clone(&segment), writer));
+        self.tail.refused = None;
+        // The padding is part of the log, even if the record that follows is refused.
+        log.appended.publish(base);
+        if let Some((full, Writer::Map(_) | Writer::File(_))) = full {
+            start_flush(log, full);
+        }
+        Ok(segment)
+    }
+
+    /// Creates the segment at `base`, with space for `used` bytes, wherever the purpose may.
+    pub(super) fn create_segment(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
+        let log = self.log;
+        let full = match log.directories.next_segment(base, used, Limit::Refuse) {
+            Err(error) if error.kind() == ErrorKind::Full => error,
+            outcome => return outcome,
+        };
+        // That attempt has measured the disks.
+        let allowance = match log.allowance(log.pressure(), self.purpose) {
+            Ok(Allowance::BelowRefuse) | Err(_) => return Err(full),
+            Ok(allowance) => allowance,
+        };
+        let segment = log.directories.next_segment(base, used, Limit::Disk)?;
+        if allowance == Allowance::LastSegment {
+            log.emptied_end.reset(log.oldest_end().unwrap_or_default());
+        }
+        Ok(segment)
+    }
+
+    /// Pads the open segment once nothing else can keep `next` from following it. Returns the
+    /// writer of `next`.
+    fn pad_before(&mut self, next: &Arc<Segment>) -> Result<Writer> {
+        let writer = writer(self.log, next)?;
+        // Otherwise a power failure could leave only a file that recovery failed to remove.
+        if self.log.saved.has_failed_anywhere(next.base()) {
+            next.sync_name()?;
+        }
+        self.tail.pad(&self.log.gauge)?;
+        Ok(writer)
+    }
+}
+
+impl Log {
+    /// Ends the current segment and returns the position at which the next one begins.
+    ///
+    /// # Errors
+    /// Those of a [`LogState`](crate::log::LogState) that refuses `purpose`, and `Full` or `Io` if no
+    /// directory can take the next segment.
+    pub fn end_segment(&self, purpose: Purpose) -> Result<Position> {
+        Appender::new(self, purpose)?.end_segment()
+    }
+
+    /// Returns true if an append was refused because the open segment could not grow, and the space
+    /// is reserved now.
+    pub(crate) fn retry_growth(&self) -> bool {
+        let tail = self.tail.lock();
+        let Some((segment, _)) = &tail.open else { return false };
+        let Some(end) = tail.refused else { return false };
+        segment.grow(tail.end, end).is_ok()
+    }
+
+    /// Creates the segment in which the log continues, if the last one ends before that position:
+    /// RocketMQ finds the end of the log by its last file.
+    ///
+    /// # Errors
+    /// See [`Log::end_segment`].
+    pub(crate) fn ensure_last_segment(&self) -> Result<()> {
+        let mut appender = Appender::new(self, Purpose::Maintenance)?;
+        let segments_end = match self.snapshot().last() {
+            Some(last) => last.end(),
+            None => self.start(),
+        };
+        if segments_end < appender.end() {
+            appender.open_segment()?;
+        }
+        Ok(())
+    }
+
+    /// Changes the write path to [`WritePath::Mapped`], so that records survive a crash of the
+    /// process without a flush. After an error, records are still staged.
+    pub(crate) fn stop_staging(&self) -> Result<()> {
+        if self.write_path() == WritePath::Mapped {
+            return Ok(());
+        }
+        let _flusher = self.flusher();
+        let mut tail = Appender::new(self, Purpose::Maintenance)?.tail;
+        let snapshot = self.snapshot();
+        for (at, bytes) in &tail.staged {
+            let segment = snapshot.find(*at).expect("a segment is kept until it is flushed");
+            let file = segment.file()?;
+            file.check_size_limit()?;
+            file.write_head_last(*at - segment.base(), bytes, HEAD_BYTES)?;
+        }
+        if let Some((segment, writer @ Writer::Stage)) = &mut tail.open {
+            let map = segment.map_for_writing()?;
+            *writer = Writer::Map(map.writer().expect("a segment has only one writer"));
+        }
+        tail.staged.clear();
+        self.is_staged.store(false, Ordering::Release);
+        Ok(())
+    }
+}
+
+/// Prepares appending to `segment`.
+pub(super) fn writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
+    let file = segment.file()?;
+    if log.write_path() == WritePath::Staged || !file.is_reserved() {
+        // Checked now, so that nothing is accepted that cannot be written.
+        file.check_size_limit()?;
+    }
+    // Without reserved blocks, each append writes to the file, so that a full disk is an error of
+    // that append.
+    if file.is_reserved() { reserved_writer(log, segment) } else { Ok(Writer::File(file)) }
+}
+
+/// Prepares appending to reserved blocks of `segment`.
+pub(super) fn reserved_writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
+    if log.write_path() == WritePath::Staged {
+        // Once its disk has died, the file can neither be read nor mapped for a failover.
+        if log.directories.can_work_without(segment.directory())
+            && let Err(error) = segment.map_for_writing()
+        {
+            log::debug!("cannot map the active segment: {error}");
+        }
+        return Ok(Writer::Stage);
+    }
+    let map = segment.map_for_writing()?;
+    Ok(Writer::Map(map.writer().expect("a segment has only one writer")))
+}

@@ -1,0 +1,198 @@
+//! [`SegmentCopy`], the one way in which the bytes of a segment get to another directory.
+//!
+//! The copy is a file without a name until it is complete, so one that fails or is interrupted
+//! leaves nothing behind. [`Log::install`] then lets the log use it.
+//!
+//! | caller | source | check of the copy |
+//! |---|---|---|
+//! | `failover.rs` | a flush has failed, and appends continue | the checksums of its records |
+//! | `rescue` in `abandon.rs` | its directory is offline | the same |
+//! | `relocate.rs` | finished and healthy | the device returns the bytes of the source |
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::base::watermark::Published;
+use crate::directory::Directories;
+use crate::disk::{Access, File};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::recover::CHUNK_BYTES;
+use crate::log::{Log, Scan};
+use crate::segment::{Segment, SegmentList};
+
+/// The side of a copy that has failed.
+#[derive(Debug)]
+pub(crate) enum CopyError {
+    /// The bytes of the segment cannot be read completely. Another target does not help.
+    Source(Error),
+    /// The directory of the copy has failed. Another one may work.
+    Target(Error),
+}
+
+impl CopyError {
+    pub(crate) fn into_error(self) -> Error {
+        let (Self::Source(error) | Self::Target(error)) = self;
+        error
+    }
+}
+
+pub(crate) type CopyResult<T> = std::result::Result<T, CopyError>;
+
+/// A copy of a segment that is not installed yet.
+#[derive(Debug)]
+pub(crate) struct SegmentCopy {
+    pub(crate) source: Arc<Segment>,
+    /// The new segment, whose file has no name at first.
+    pub(crate) target: Arc<Segment>,
+    /// The bytes before this position are in the target.
+    pub(crate) copied: Position,
+    /// Checks the records of the target.
+    scan: Scan,
+}
+
+impl SegmentCopy {
+    pub(crate) fn new(source: Arc<Segment>, target: Arc<Segment>) -> Self {
+        assert_eq!(source.base(), target.base(), "the copy covers the same range");
+        assert_eq!(source.end(), target.end(), "the copy covers the same range");
+        let copied = source.base();
+        let scan = Scan::new(SegmentList::new(vec![Arc::clone(&target)]), copied);
+        Self { source, target, copied, scan }
+    }
+
+    /// Copies the bytes up to `end` from `file`, which is that of the source. What cannot be read
+    /// there, or everything without a file, is taken from the mapping: it still shows the cached
+    /// pages of a file system that has shut down.
+    pub(crate) fn copy_to(&mut self, file: Option<&dyn File>, end: Position) -> CopyResult<()> {
+        assert!(self.copied <= end && end <= self.source.end(), "the range is within the segment");
+        let target = self.target.file().map_err(CopyError::Target)?;
+        let mut chunk = vec![0; CHUNK_BYTES.min(end - self.copied) as usize];
+        while self.copied < end {
+            chunk.truncate((end - self.copied) as usize);
+            let at = self.copied - self.source.base();
+            match file.map(|file| file.read_at(at, &mut chunk)) {
+                Some(Ok(())) => {
+                    write_used(target.as_ref(), at, &chunk).map_err(CopyError::Target)?;
+                }
+                Some(Err(error)) if !self.source.is_mapped() => {
+                    return Err(CopyError::Source(error));
+                }
+                Some(Err(_)) | None => {
+                    copy_mapped(&self.source, target.as_ref(), at..at + chunk.len() as u64)?;
+                }
+            }
+            self.copied += chunk.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Adds bytes that were never written to the source. Requires: they follow those of the copy.
+    pub(super) fn add(&mut self, at: Position, bytes: &[u8]) -> CopyResult<()> {
+        let file = self.target.file().map_err(CopyError::Target)?;
+        file.write_at(at - self.target.base(), bytes).map_err(CopyError::Target)?;
+        self.copied = at + bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Checks that the copy has valid records that reach exactly to `end`.
+    pub(crate) fn verify_records(&mut self, end: Position) -> CopyResult<()> {
+        let stop = self.scan.run(&mut |_| Ok(())).map_err(CopyError::Target)?;
+        if self.scan.position() == end {
+            // The rest of a padding need not be copied.
+            self.copied = end;
+            return Ok(());
+        }
+        let text = format!("cannot copy the segment completely: {stop:?}");
+        let error = Error::new(ErrorKind::Corrupt, text)
+            .at(self.source.path())
+            .with_offset(self.scan.position().get())
+            .with_limit(end.get());
+        Err(CopyError::Source(error))
+    }
+
+    /// Copies the bytes of a finished segment up to `end`, flushes them and compares them with what
+    /// the device returns. Gives up if either disk hangs. Returns the number of bytes that had to
+    /// be written.
+    pub(super) fn copy_and_compare(
+        &mut self,
+        directories: &Directories,
+        end: Position,
+    ) -> CopyResult<u64> {
+        let at = self.copied - self.source.base();
+        let mut bytes = vec![0; (end - self.copied) as usize];
+        let source = Arc::clone(&self.source);
+        let read = directories.call_to_read(source.directory(), move || {
+            let file = source.file_to_read()?;
+            source.close_file();
+            file.read_at(at, &mut bytes)?;
+            Ok(bytes)
+        });
+        let bytes = read.map_err(CopyError::Source)?;
+        let file = self.target.file().map_err(CopyError::Target)?;
+        let written = directories.call(self.target.directory(), move || {
+            let written = write_used(file.as_ref(), at, &bytes)?;
+            compare_with_device(file.as_ref(), at, &bytes)?;
+            Ok(written)
+        });
+        let dir = self.target.path().parent().expect("a segment file is in a directory");
+        let written = written.map_err(|error| CopyError::Target(error.at(dir)))?;
+        self.copied = end;
+        Ok(written)
+    }
+}
+
+impl Log {
+    /// Puts `new` in the place of `old`, or into a gap. Returns false if the log has changed there,
+    /// for example because retention has deleted the segment.
+    pub(crate) fn install(&self, new: &Arc<Segment>, old: Option<&Arc<Segment>>) -> bool {
+        let mut segments = self.segments.write();
+        let listed = segments.find(new.base()).map(Arc::as_ptr);
+        // Retention moves the start before it takes this lock.
+        if listed != old.map(Arc::as_ptr) || new.base() < self.start() {
+            return false;
+        }
+        let Some(old) = old else {
+            segments.insert(Arc::clone(new));
+            return true;
+        };
+        assert!(segments.replace(new), "the old segment is listed");
+        // Before retention can delete the new file, which readers of the old one must notice.
+        old.forward_to(new);
+        drop(segments);
+        old.release_file();
+        true
+    }
+}
+
+/// Writes `bytes` to a new file, without the zeros at their end: the hole after an early padding
+/// must not take space. Returns the number of bytes that were written.
+fn write_used(file: &dyn File, at: u64, bytes: &[u8]) -> Result<u64> {
+    let Some(last) = bytes.iter().rposition(|&byte| byte != 0) else { return Ok(0) };
+    file.write_at(at, &bytes[..=last])?;
+    Ok(last as u64 + 1)
+}
+
+/// Copies a range that is no longer written from the mapping of `source`. Only the system touches
+/// the pages, so one that it drops meanwhile causes an error and no SIGBUS.
+fn copy_mapped(source: &Arc<Segment>, target: &dyn File, range: Range<u64>) -> CopyResult<()> {
+    let map = source.map().map_err(CopyError::Source)?;
+    map.populate(range.clone(), Access::Read).map_err(CopyError::Source)?;
+    let bytes = map.bytes(range.clone(), Published::all()).expect("the whole file is mapped");
+    target.write_at(range.start, bytes).map_err(CopyError::Target)
+}
+
+/// Flushes `file`, and fails with `Corrupt` unless its device has `bytes` at offset `at`.
+fn compare_with_device(file: &dyn File, at: u64, bytes: &[u8]) -> Result<()> {
+    let range = at..at + bytes.len() as u64;
+    file.sync()?;
+    file.drop_cache(range.clone());
+    let mut stored = vec![0; bytes.len()];
+    file.read_at(at, &mut stored)?;
+    // The pages of an old segment would displace those that readers need.
+    file.drop_cache(range);
+    if stored != bytes {
+        let text = "the copy of the segment differs from the bytes that were written";
+        return Err(Error::new(ErrorKind::Corrupt, text).with_offset(at));
+    }
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! The segment files whose flush has failed.
+//!
+//! Such a file gets a mark in the saved watermarks before it is replaced, so that recovery prefers
+//! any other file of the segment. The mark stays until the file is deleted.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::directory::{Removal, SavedWatermarks};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::Log;
+use crate::segment::Segment;
+use crate::segment::name::segment_name;
+
+/// What has kept [`clear`] from removing a mark.
+#[derive(Debug)]
+pub(super) enum ClearError {
+    /// The directory of the failed file. Another directory may take the segment.
+    Directory(Error),
+    /// The saved watermarks.
+    Watermarks(Error),
+}
+
+impl ClearError {
+    pub(super) fn into_error(self) -> Error {
+        let (Self::Directory(error) | Self::Watermarks(error)) = self;
+        error
+    }
+}
+
+/// Saves that a copy of the segment file takes precedence over it. `was_failing` means that an
+/// earlier flush in its directory had failed.
+pub(super) fn mark(log: &Log, failed: &Segment, was_failing: bool) -> Result<()> {
+    if !log.saved.content.lock().add_failed(failed.directory(), failed.base(), was_failing) {
+        return Err(too_many());
+    }
+    log.save_watermarks(false)
+}
+
+/// Lets `copy` return to a directory in which the flush of its segment has failed: deletes the old
+/// file there, and its mark. Requires: the segment is in another directory, with a durable name
+/// unless the old file is gone.
+pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearError> {
+    let id = copy.directory();
+    let base = copy.base();
+    if !log.saved.has_failed(id, base) {
+        if log.saved.has_forgotten_failed.load(Ordering::Acquire) {
+            log.save_watermarks(false).map_err(ClearError::Watermarks)?;
+        }
+        return Ok(());
+    }
+    // A disk that has failed may show a deleted file again.
+    let path = copy.path().with_file_name(segment_name(base));
+    log.directories.remove_path(id, &path).map_err(ClearError::Directory)?;
+    if !log.saved.content.lock().remove_failed(id, base, copy.len_bytes()) {
+        return Err(ClearError::Watermarks(too_many()));
+    }
+    if let Err(error) = log.save_watermarks(false) {
+        // The file still has the mark, so the next attempt has to find it.
+        log.saved.content.lock().add_failed(id, base, false);
+        return Err(ClearError::Watermarks(error));
+    }
+    Ok(())
+}
+
+/// Deletes the file of `failed`, which a durable copy has replaced, if its disk allows that.
+pub(super) fn remove(log: &Log, failed: &Arc<Segment>) {
+    if let Err(error) = log.directories.remove_file(failed) {
+        log::debug!("cannot delete the failed segment file yet: {error}");
+        remove_later(log, failed);
+        return;
+    }
+    log.saved.forget_failed(failed);
+    if let Err(error) = log.save_watermarks(false) {
+        log::warn!("cannot record the moved segment in the saved watermarks yet: {error}");
+    }
+}
+
+/// Has the file of `failed` deleted before its directory is used again.
+pub(super) fn remove_later(log: &Log, failed: &Segment) {
+    log.directories.remove_later(failed.directory(), failed.path(), Removal::Failed(failed.base()));
+}
+
+impl Log {
+    /// Forgets the marks of the files that were deleted in the meantime, so that a disk that fails
+    /// again and again does not fill the list.
+    pub(crate) fn forget_removed_files(&self) {
+        let removed = self.directories.take_removed_failures();
+        if removed.is_empty() {
+            return;
+        }
+        let mut content = self.saved.content.lock();
+        content.failed_segments.retain(|(id, bases)| {
+            !removed.contains(&(*id, *bases.start())) || !removed.contains(&(*id, *bases.end()))
+        });
+        self.saved.has_forgotten_failed.store(true, Ordering::Release);
+    }
+}
+
+fn too_many() -> Error {
+    let text = "too many segment files whose flush failed";
+    Error::new(ErrorKind::Full, text).with_limit(SavedWatermarks::MAX_FAILED as u64)
+}

@@ -1,0 +1,253 @@
+//! The log as raw bytes, for copies: reads them, and appends those of another log.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::base::bytes::read_i32;
+use crate::base::offsets::Position;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::tail::Tail;
+use crate::log::{Appender, Log, LogReader, LogState, Purpose, Suspects, truncate_log};
+use crate::record::{MessageView, PADDING_BYTES};
+
+/// The operations of a log that disregard its messages.
+#[derive(Clone, Copy, Debug)]
+pub struct RawLog<'a> {
+    log: &'a Log,
+}
+
+impl Log {
+    /// Returns the log as raw bytes.
+    #[must_use]
+    pub fn raw(&self) -> RawLog<'_> {
+        RawLog { log: self }
+    }
+}
+
+impl<'a> RawLog<'a> {
+    /// Begins or ends [`LogState::Following`]. Appends that were admitted before the call have ended
+    /// when it returns.
+    pub fn set_fenced(&self, is_fenced: bool) {
+        let _tail = self.log.tail.lock();
+        if is_fenced {
+            self.log.status.enter(LogState::Following);
+        } else {
+            self.log.status.leave(LogState::Following);
+        }
+    }
+
+    /// Returns the end of the records that recovery found. A read-only log ends before those that
+    /// are not known to be acknowledged.
+    #[must_use]
+    pub fn found_end(&self) -> Position {
+        self.log.found_end
+    }
+
+    /// Announces that the caller repairs corrupt records. Returns where readers report them.
+    #[must_use]
+    pub fn collect_suspects(&self) -> Arc<Suspects> {
+        Arc::clone(self.log.suspects.get_or_init(Arc::default))
+    }
+
+    /// Returns the result of [`RawLog::collect_suspects`], if that was called.
+    #[must_use]
+    pub fn suspects(&self) -> Option<&'a Arc<Suspects>> {
+        self.log.suspects.get()
+    }
+
+    /// Returns the visible bytes of `range`, but none past the end of a segment.
+    ///
+    /// # Errors
+    /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
+    pub fn read(&self, range: Range<Position>) -> Result<Vec<u8>> {
+        self.read_file(&self.log.reader(), range)
+    }
+
+    /// Like [`RawLog::read`], but up to [`Acks::copyable`](super::Acks::copyable). The result may end earlier than that.
+    pub fn read_copyable(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
+        // Readers use the file, so a check of their records must not get a copy in memory.
+        if position >= self.log.visible().end()
+            && let Some(bytes) = self.log.acks.read_offered(position, max_bytes)
+        {
+            return Ok(bytes);
+        }
+        let range = position..position + max_bytes;
+        self.read_file(&self.log.reader_to(self.log.flushed.published()), range)
+    }
+
+    fn read_file(&self, reader: &LogReader, range: Range<Position>) -> Result<Vec<u8>> {
+        let position = range.start;
+        if position == reader.end() {
+            return Ok(Vec::new());
+        }
+        if position > reader.end() {
+            let error = Error::new(ErrorKind::Invalid, "the position is past the end of the log");
+            return Err(error.with_offset(position.get()).with_limit(reader.end().get()));
+        }
+        let segment = reader.segment_at(position)?;
+        let end = range.end.min(reader.end()).min(segment.end());
+        let mut bytes = vec![0; end.since(position) as usize];
+        // Not through the mapping: a padding may cover a hole, which a full tmpfs cannot map.
+        let file = segment.file_to_read()?;
+        if segment.end() <= self.log.flushed() {
+            segment.close_file();
+        }
+        file.read_at(position - segment.base(), &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Returns the range of the record or padding that contains `position`, which is visible. The
+    /// search begins at `from`, where a record begins.
+    pub fn record_around(&self, mut from: Position, position: Position) -> Result<Range<Position>> {
+        loop {
+            let mut start = from;
+            let chunk = self.log.walk_chunk(from, &mut |view| {
+                let end = view.position() + u64::from(view.size());
+                if end <= position {
+                    start = end;
+                }
+            })?;
+            if position < chunk.end {
+                let head = self.read(start..start + PADDING_BYTES)?;
+                let len = read_i32(&head, 0).unwrap_or(0).unsigned_abs();
+                return Ok(start..start + u64::from(len));
+            }
+            from = chunk.end;
+        }
+    }
+
+    /// Makes a log without segments begin at `base`, a multiple of the segment length.
+    ///
+    /// # Errors
+    /// `Invalid` if the log has segments; otherwise see [`Log::end_segment`].
+    pub fn start_at(&self, base: Position, purpose: Purpose) -> Result<()> {
+        let _flusher = self.log.flusher();
+        let mut appender = Appender::new(self.log, purpose)?;
+        if self.log.snapshot().last().is_some() || base < appender.end() {
+            return Err(not_the_end(base, appender.end()));
+        }
+        let segment = appender.create_segment(base, 0)?;
+        // The saved watermarks must not refer to a file that a power failure removes.
+        if let Err(error) = segment.sync_name() {
+            drop(segment.remove());
+            return Err(error);
+        }
+        assert_eq!(segment.base(), base, "the first segment begins where the log does");
+        self.log.segments.write().push(segment);
+        *appender.tail = Tail::at(base);
+        self.log.start.publish(base);
+        self.log.appended.publish(base);
+        self.log.flushed.publish(base);
+        Ok(())
+    }
+
+    /// Makes the log continue at `base`, a later segment, without any of its records. The files
+    /// wait for [`Log::remove_expired_files`]. Requires: the log is fenced, durable and
+    /// acknowledged.
+    pub(crate) fn restart_at(&self, base: Position) -> Result<()> {
+        let _flusher = self.log.flusher();
+        let mut tail = Appender::new(self.log, Purpose::Maintenance)?.tail;
+        assert!(
+            tail.end < base && self.log.acks.acknowledged() == Some(tail.end),
+            "nothing is skipped"
+        );
+        *tail = Tail::at(base);
+        self.log.advance_start(base);
+        self.log.appended.publish(base);
+        self.log.flushed.publish(base);
+        self.log.acks.set_replicated(base);
+        Ok(())
+    }
+
+    /// Removes the records from `end` on. Requires: the log is fenced and durable.
+    ///
+    /// # Errors
+    /// Any error of the disk, which poisons the log. Recovery then completes the truncation, or
+    /// finds the records again.
+    pub(crate) fn truncate(&self, end: Position) -> Result<()> {
+        let _flusher = self.log.flusher();
+        let mut tail = Appender::new(self.log, Purpose::Maintenance)?.tail;
+        assert!(self.log.status.is(LogState::Following), "only a fenced log is truncated");
+        assert!(
+            self.log.visible().end() <= end && end <= tail.end,
+            "no reader has seen the records"
+        );
+        self.log.acks.set_replicated(Position::ZERO);
+        *tail = Tail::at(end);
+        self.log.started.lock().clear();
+        self.log.flushed.reset(end);
+        self.log.appended.reset(end);
+        let mut segments = self.log.snapshot();
+        let mut outcome = self.log.save_watermarks(false);
+        if outcome.is_ok() {
+            outcome = self.log.directories.write_with_reserve(|| truncate_log(&mut segments, end));
+        }
+        if let Some(last) = segments.last() {
+            self.log.segments.write().remove_after(last.end());
+            last.forget_growth();
+        }
+        if let Err(error) = &outcome {
+            self.log.status.poison(&format!("a truncation failed: {error}"));
+        }
+        outcome
+    }
+
+    /// Returns true if another node will probably replace a corrupt record. Whatever is derived
+    /// from the log then waits for that, because a wrong result would outlast the repair.
+    #[must_use]
+    pub fn expects_repair(&self) -> bool {
+        match self.log.suspects.get() {
+            Some(suspects) => !suspects.has_unrepaired(),
+            None => self.log.acks.are_required(),
+        }
+    }
+
+    /// Fails, and has the record repaired, if it is corrupt and [`RawLog::expects_repair`].
+    pub fn check_repaired(&self, view: &MessageView<'_>) -> Result<()> {
+        if !self.expects_repair() || view.verify().is_ok() {
+            return Ok(());
+        }
+        self.log.reader().suspect(view.position());
+        let error = Error::new(ErrorKind::Corrupt, "a corrupt record is being repaired");
+        Err(error.with_offset(view.position().get()))
+    }
+
+    /// Replaces corrupt bytes at `position` by `bytes`, durably. Requires: they are the bytes that
+    /// were appended there, and end within their segment.
+    pub fn overwrite(&self, position: Position, bytes: &[u8]) -> Result<()> {
+        let reader = self.log.reader_to(self.log.flushed.published());
+        let segment = reader.segment_at(position)?;
+        let range = position..position + bytes.len() as u64;
+        assert!(range.end <= segment.end().min(reader.end()), "only durable bytes are replaced");
+        segment.file()?.write_at(position - segment.base(), bytes)?;
+        segment.sync_bytes(range)
+    }
+}
+
+impl Appender<'_> {
+    /// Appends valid `records` of another log at `position`. They leave room for a padding in their
+    /// segment, so no segment ends early.
+    ///
+    /// # Errors
+    /// `Invalid` if the log does not end at `position`; otherwise see [`Log::end_segment`].
+    pub(crate) fn append_at(mut self, position: Position, records: &[u8]) -> Result<()> {
+        let size = records.len() as u64;
+        if self.end() != position {
+            return Err(not_the_end(position, self.end()));
+        }
+        self.open_segment()?;
+        if !self.has_room(size) {
+            self.grow(size)?;
+        }
+        assert!(self.has_room(size), "the caller has checked that the records fit their segment");
+        self.write(records, false)?;
+        self.publish();
+        Ok(())
+    }
+}
+
+/// Returns the error for bytes at `position` that do not continue a log.
+pub fn not_the_end(position: Position, end: Position) -> Error {
+    let error = Error::new(ErrorKind::Invalid, "the bytes do not begin at the end of the log");
+    error.with_offset(position.get()).with_limit(end.get())
+}

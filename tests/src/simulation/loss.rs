@@ -9,10 +9,10 @@ use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
 use spanlog::report::{Loss, LostMessages};
-use spanlog::{CursorOptions, Store};
+use spanlog::{CursorOptions, ErrorKind, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
-use super::guarantees::{Checked, ensure};
+use super::guarantees::{Checked, Stop, ensure};
 use super::maintenance::{BACKUP_ROOT, back_up, check_sound, verify};
 use super::model::{JOBS, Sent, State};
 use super::overlap::Other;
@@ -59,7 +59,17 @@ fn run(world: &mut World) -> Checked {
     let lost: Messages = lost.into_iter().filter(is_job).collect();
     let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
     ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
-    restore(world)?;
+    match restore(world) {
+        // Nothing can show that the backup belongs to a store without any message.
+        Err(Stop::Failed(error))
+            if error.kind() == ErrorKind::Foreign
+                && before.is_empty()
+                && world.model.has_unused_offsets() =>
+        {
+            return Err(Stop::KnownFault("restore-misses-unused-offsets"));
+        }
+        outcome => outcome?,
+    }
     let after = readable(world, world.owner())?;
     ensure!(Backup, before.is_subset(&after), "{before:?} became {after:?} after a restore");
     let (mut delivered, _) = audit(world)?;

@@ -32,10 +32,27 @@ pub struct Backup {
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
-    /// The start of the log of the store before the last update, if that stopped early.
-    interrupted_start: Option<u64>,
+    /// What the store had deleted before the last update, if that stopped early.
+    interrupted: Option<Deleted>,
     /// The end of the log of the store when the last update ended.
     pub source_end: u64,
+}
+
+/// How much a store has deleted: the start of its log, and the number of deleted topics.
+#[derive(Clone, Copy, Debug)]
+struct Deleted {
+    start: u64,
+    topics: u64,
+}
+
+impl Deleted {
+    fn of(world: &World) -> Self {
+        Self { start: world.model.start, topics: world.model.deleted_topics }
+    }
+
+    fn has_grown(self, world: &World) -> bool {
+        self.start < world.model.start || self.topics < world.model.deleted_topics
+    }
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -184,7 +201,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false, interrupted_start: None, source_end: 0 }
+        Self { disk, next: Vec::new(), is_complete: false, interrupted: None, source_end: 0 }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
@@ -249,11 +266,12 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let source_disk = world.new_disk();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let start = world.model.start;
+    let deleted = Deleted::of(world);
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
-    let interrupted_start = backup.interrupted_start;
+    let interrupted = backup.interrupted;
     let has_succeeded = matches!(copied, Ok(Ok(())));
-    backup.interrupted_start = if has_succeeded { None } else { interrupted_start.or(Some(start)) };
-    let is_overtaken = interrupted_start.is_some_and(|earlier| earlier < world.model.start);
+    backup.interrupted = if has_succeeded { None } else { interrupted.or(Some(deleted)) };
+    let is_overtaken = interrupted.is_some_and(|earlier| earlier.has_grown(world));
     backup.is_complete = false;
     backup.source_end = world.model.end;
     world.backup = Some(backup);

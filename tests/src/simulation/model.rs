@@ -215,6 +215,8 @@ pub struct Model {
     pub has_lost_unsaved: bool,
     /// True once the store was replaced by a copy of its backup.
     pub is_copy: bool,
+    /// Number of attempts to delete a topic.
+    pub deleted_topics: u64,
 }
 
 impl Model {

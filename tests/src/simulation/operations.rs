@@ -514,6 +514,7 @@ fn delete_topic(world: &mut World) -> Checked {
         message.id_ms = None;
     }
     world.snapshot = None;
+    world.model.deleted_topics += 1;
     world.any_store().delete_topic(topic, false)?;
     for message in world.model.of_topic(topic) {
         if matches!(message.state(), State::Stored(_)) {

@@ -1,10 +1,10 @@
-# On Debian and Ubuntu, the targets first install what they need: see scripts/setup.sh.
+# On Debian and Ubuntu, the targets first install what they need: see tools/setup.sh.
 .PHONY: help demo demo-replication test test-system stress lint fmt docs bench bench-brokers
 .PHONY: release install clean
 
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 # Sets up for all targets of the command line at once, so that sudo asks only once.
-XTASK = scripts/setup.sh $@ $(filter-out help fmt install clean,$(MAKECMDGOALS)) && exec cargo xtask
+XTASK = tools/setup.sh $@ $(filter-out help fmt install clean,$(MAKECMDGOALS)) && exec cargo xtask
 
 help:
 	@echo "make demo               build spanlog and demonstrate it"
@@ -37,7 +37,7 @@ lint:
 
 fmt:
 	@cargo fmt --all
-	@cargo fmt --manifest-path brokers/rocketmq/Cargo.toml
+	@cargo fmt --manifest-path integrations/rocketmq/Cargo.toml
 
 bench-brokers:
 	@$(XTASK) bench rocketmq mosquitto mqtt celery
@@ -45,9 +45,9 @@ bench-brokers:
 PREFIX ?= /usr/local
 PROFILE = release
 install:
-	@PROFILE="$(PROFILE)" scripts/install.sh "$(PREFIX)"
+	@PROFILE="$(PROFILE)" tools/install.sh "$(PREFIX)"
 
 clean:
 	@cargo clean
-	@rm -rf tests/interop/target benches/peers/target brokers/rocketmq/target brokers/rocketmq/tests/java/target
-	@rm -rf tests/cluster/java/target
+	@rm -rf tests/interop/target tests/cluster/java/target tools/benches/peers/target
+	@rm -rf integrations/rocketmq/target integrations/rocketmq/tests/java/target

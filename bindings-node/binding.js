@@ -1,6 +1,6 @@
 'use strict';
-// Loads the native module from the package that npm chose for this platform. packaging/npm.mjs
-// creates these packages.
+// Loads the native module from the package that npm chose for this platform.
+// tools/packaging/npm.mjs creates these packages.
 
 const fs = require('node:fs');
 const { version } = require('./package.json');

@@ -1,5 +1,5 @@
-//! Sets the install name of the shared library for macOS. On Linux, `packaging/install.sh` links
-//! the shared library that is installed, and gives it its soname.
+//! Sets the install name of the shared library for macOS. On Linux, `tools/packaging/install.sh`
+//! links the shared library that is installed, and gives it its soname.
 #![allow(clippy::print_stdout, reason = "cargo reads the output")]
 
 const HEADER: &str = include_str!("../include/spanlog.h");

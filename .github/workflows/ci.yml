@@ -116,10 +116,10 @@ jobs:
           echo TMPDIR=/Volumes/scratch >>"$GITHUB_ENV"
       - name: Install the packages
         run: |
-          pip install --constraint xtask/requirements/test.txt pytest pytest-timeout
+          pip install --constraint tools/xtask/requirements/test.txt pytest pytest-timeout
           pip install --no-index --find-links target/packages --only-binary :all: spanlog
           mkdir "$SPANLOG_PREFIX" "$SPANLOG_NODE_PROJECT"
-          node packaging/npm.mjs install target/packages "$SPANLOG_NODE_PROJECT"
+          node tools/packaging/npm.mjs install target/packages "$SPANLOG_NODE_PROJECT"
           tar -xzf target/packages/spanlog-*-${{ matrix.platform }}.tar.gz --strip-components=1 -C "$SPANLOG_PREFIX"
           sed -i '' "s|^prefix=.*|prefix=$SPANLOG_PREFIX|" "$SPANLOG_PREFIX/lib/pkgconfig/spanlog.pc"
       - name: Test the wheel
@@ -137,6 +137,6 @@ jobs:
       - name: Build the crate, and follow the tutorials in all languages and with the command
         if: ${{ !cancelled() }}
         run: |
-          scripts/setup.sh
+          tools/setup.sh
           cargo build --locked --package spanlog
           python -m pytest tests/documents

@@ -1,5 +1,5 @@
 'use strict';
-// The worker for the package and for lmdb-js. benches/src/protocol.rs describes the commands.
+// The worker for the package and for lmdb-js. tools/benches/src/protocol.rs describes the commands.
 //
 // Usage: worker.js FOLDER, where the package is installed in FOLDER.
 //

@@ -9,7 +9,7 @@ const path = require('node:path');
 const { before, test } = require('node:test');
 const { folder } = require('./folder');
 
-const NPM = path.join(process.env.SPANLOG_TOOLS, '../../packaging/npm.mjs');
+const NPM = path.join(process.env.SPANLOG_TOOLS, '../../tools/packaging/npm.mjs');
 const TARBALLS = folder();
 const TARGETS = {
   'aarch64-apple-darwin': ['darwin', 'arm64'],

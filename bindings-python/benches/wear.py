@@ -8,7 +8,7 @@ As root, each measurement gets a file system of its own on a loop device, with e
 Otherwise they use the device of the folder one by one, and other programs' writes count too.
 A measurement lasts as long as Linux keeps dirty pages, and ends with `sync`.
 
-Usage: wear.py FOLDER. The output is that of benches/src/main.rs.
+Usage: wear.py FOLDER. The output is that of tools/benches/src/main.rs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""The worker for the Python package, lmdb and litequeue. benches/src/protocol.rs has the commands.
+"""The worker for the Python package, lmdb and litequeue.
+
+tools/benches/src/protocol.rs has the commands.
 
 lmdb runs in its fastest mode: ascending keys that exist already, and no flushing.
 """

@@ -1,5 +1,5 @@
-//! The `spanlog` command-line tool. It is a library only so that `brokers/rocketmq` can select a
-//! store with the same options; this interface is not stable.
+//! The `spanlog` command-line tool. It is a library only so that `integrations/rocketmq` can
+//! select a store with the same options; this interface is not stable.
 // clippy.toml restricts the use of files, clock and threads in the library, not in the command.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

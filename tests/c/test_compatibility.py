@@ -23,7 +23,7 @@ VERSION = re.search(r'#define SPANLOG_VERSION "(.*)"', CODE)[1]
 ABI_VERSION = re.search(r'#define SPANLOG_ABI_VERSION "(.*)"', CODE)[1]
 SHARED = PREFIX / "lib/libspanlog.so"
 FROZEN = {"spanlog_bytes", "spanlog_lease", "spanlog_name", "spanlog_property"}
-INTERFACE = runpy.run_path(str(REPOSITORY / "packaging/interface.py"))
+INTERFACE = runpy.run_path(str(REPOSITORY / "tools/packaging/interface.py"))
 
 
 def test_soname_and_symbols_have_the_abi_version():
@@ -44,7 +44,7 @@ def test_soname_and_symbols_have_the_abi_version():
 def test_cmake_accepts_the_earlier_versions_with_the_same_soname(
     tmp_path, version, abi_version, accepted, refused
 ):
-    template = (REPOSITORY / "packaging/spanlogConfigVersion.cmake.in").read_text()
+    template = (REPOSITORY / "tools/packaging/spanlogConfigVersion.cmake.in").read_text()
 
     def filled(version, abi_version):
         return template.replace("@version@", version).replace("@abi_version@", abi_version)

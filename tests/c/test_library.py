@@ -19,7 +19,7 @@ from programs import (
 SHARED = PREFIX / "lib/libspanlog.so"
 STATIC = PREFIX / "lib/libspanlog.a"
 QUICKSTART = EXAMPLES / "c/quickstart.c"
-EXPORTED = (REPOSITORY / "packaging/exported-symbols.txt").read_text().split()
+EXPORTED = (REPOSITORY / "tools/packaging/exported-symbols.txt").read_text().split()
 
 
 def defined_symbols(*arguments):
@@ -79,7 +79,7 @@ def test_cmake_project(tmp_path, data):
 def test_variables_that_the_installation_prints_are_sufficient(tmp_path, monkeypatch):
     monkeypatch.delenv("PKG_CONFIG_PATH", raising=False)
     monkeypatch.delenv("LD_LIBRARY_PATH", raising=False)
-    output = run(REPOSITORY / "packaging/install.sh", tmp_path / "prefix")
+    output = run(REPOSITORY / "tools/packaging/install.sh", tmp_path / "prefix")
     exports = [line for line in output.splitlines() if line.startswith("  export ")]
     assert len(exports) == 2
     script = [*exports, 'gcc "$0" $(pkg-config --cflags --libs spanlog)', "./a.out store"]

@@ -11,7 +11,7 @@
 set -euo pipefail
 [ "$(id -u)" = 0 ] || exec sudo --preserve-env "$0" "$@"
 cd "$(dirname "$0")/../.."
-source scripts/paths.sh
+source tools/paths.sh
 account=$1
 case $account in
 root) home=/root packages=(make) prompts=0 ;;

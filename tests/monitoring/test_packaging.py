@@ -1,4 +1,4 @@
-"""The alert rules and the unit of systemd, as packaging/install-command.sh installs them."""
+"""The alert rules and the unit of systemd, as tools/packaging/install-command.sh installs them."""
 
 import os
 import re

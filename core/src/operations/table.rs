@@ -40,7 +40,7 @@ use crate::store::LocalStore;
 ///
 /// In the other languages, arguments can be numbers, booleans, texts, paths, durations, positions
 /// and offsets. Results can also be reports, and lists or options of them.
-/// `xtask/codegen/src/operations/types.rs` has the exact lists.
+/// `tools/xtask/codegen/src/operations/types.rs` has the exact lists.
 ///
 /// The documentation has paragraphs, and then these sections: `# Arguments`, with an item for each;
 /// `# Returns`, unless the result is a report or `()`; `# Errors`, a list whose items begin with

@@ -7,16 +7,16 @@ use crate::source::{self, Source};
 
 /// The crates whose files must not import each other in a loop.
 const CRATES: [&str; 10] = [
-    "benches/peers/src",
-    "benches/src",
     "bindings-node/src",
     "bindings-python/src",
-    "brokers/rocketmq/src",
     "cli/src",
     "core/engine/src",
     "core/src",
-    "etcd/src",
     "ffi/src",
+    "integrations/etcd/src",
+    "integrations/rocketmq/src",
+    "tools/benches/peers/src",
+    "tools/benches/src",
 ];
 
 /// The folders of `core/src` that stand side by side.

@@ -162,8 +162,8 @@ fn libraries_start_threads_only_through_the_engine() {
         "bindings-python/src",
         "core/engine/src",
         "core/src",
-        "etcd/src",
         "ffi/src",
+        "integrations/etcd/src",
     ];
     let mut files = Vec::new();
     for source in source::parse(&folders).iter().filter(|source| !source.is_test()) {

@@ -17,13 +17,13 @@ const FOLDERS: &[&str] = &[
     "cli/src",
     "core/engine/src",
     "core/src",
-    "etcd/src",
     "examples/rust",
     "examples/tests",
     "ffi/src",
+    "integrations/etcd/src",
     "tests/src",
     "tests/tests",
-    "xtask",
+    "tools/xtask",
 ];
 
 /// Returns the text of a file of the repository. Panics if it cannot be read.

@@ -16,12 +16,13 @@ use serde_json::{Value, json};
 use spanlog::internal::record::java_hash;
 use spanlog::record::MessageView;
 use spanlog::{Error, ErrorKind, Message, Position, Receipt, Store};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::Creating;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
-use crate::opening::StoreArgs;
-use crate::options::Creating;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 
@@ -203,7 +204,7 @@ impl Appender<'_> {
         bar.finish_and_clear();
         let done = self.tally.messages;
         outcome.map_err(|failure| match failure.cause {
-            crate::failure::Cause::Store(_) => {
+            spanlog_args::failure::Cause::Store(_) => {
                 failure.during(format!("after {}", counted(done, "message")))
             }
             _ => failure,
@@ -242,7 +243,7 @@ impl Appender<'_> {
 
 fn at_line(failure: Failure, lines: &Lines) -> Failure {
     match failure.cause {
-        crate::failure::Cause::Store(_) => failure.during(lines.location()),
+        spanlog_args::failure::Cause::Store(_) => failure.during(lines.location()),
         _ => failure,
     }
 }

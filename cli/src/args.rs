@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 use spanlog::{Options, QueueOptions};
+use spanlog_args::failure::Failure;
 
-use crate::failure::Failure;
 use crate::{
     append, bench, clean, config, copy, cursors, delete_topic, destroy, disks, dump, generate,
     import, inspect, parked, query, queue, read, recover, repair, replication, rocketmq, serve,

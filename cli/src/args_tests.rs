@@ -36,7 +36,7 @@ fn command_definition_is_valid() {
 
 #[test]
 fn help_lists_all_exit_codes() {
-    for (kind, code) in crate::failure::STORE_CODES {
+    for (kind, code) in spanlog_args::failure::STORE_CODES {
         assert!(AFTER_HELP.contains(&format!("{code:>4}  {:<12} ", kind.name())), "{kind}");
     }
 }

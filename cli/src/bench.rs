@@ -11,11 +11,12 @@ use indicatif::{HumanBytes, HumanCount, ProgressBar};
 use serde_json::json;
 use spanlog::read::ReadStatus;
 use spanlog::{Message, QueueOffset, ReadLimits, Result, Store, quantity};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::AllFlags;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::opening::StoreArgs;
-use crate::options::AllFlags;
+use crate::opening::Open;
 use crate::output::Output;
 use crate::progress::{self, Unit};
 

@@ -10,10 +10,11 @@ use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::report::{CleanPlan, Reason, SegmentDecision};
 use spanlog::{Position, Store};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::{StoreArgs, Target};
 
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::opening::{StoreArgs, Target};
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::progress::{self, Unit};

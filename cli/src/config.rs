@@ -7,11 +7,12 @@ use serde_json::json;
 use spanlog::config::{DirectoryOptions, OptionChange, OptionInfo, OptionScope};
 use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::{Error, ErrorKind, Options, Store};
+use spanlog_args::directory::{self, NewPaths};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::{Initial, Saved};
+use spanlog_args::store::{StoreArgs, Target};
 
-use crate::directory::{self, NewPaths};
-use crate::failure::{Failure, Outcome};
-use crate::opening::{StoreArgs, Target};
-use crate::options::{Initial, Saved};
+use crate::opening::Open;
 use crate::output::Output;
 use crate::table::Table;
 

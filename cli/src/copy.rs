@@ -10,11 +10,12 @@ use serde_json::json;
 use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Options, Position, Store, quantity};
+use spanlog_args::directory;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::StoreArgs;
 
-use crate::directory;
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 use crate::verify::run_steps;

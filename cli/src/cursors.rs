@@ -3,7 +3,6 @@
 mod config;
 mod jobs;
 mod name;
-pub mod rocketmq;
 
 use std::fs::File;
 use std::io;
@@ -15,12 +14,14 @@ use serde_json::json;
 use spanlog::jobs::Seek;
 use spanlog::report::{CursorReport, JobCounts, Lag};
 use spanlog::{Error, QueueOffset, Store};
+use spanlog_args::broker::consumer_offsets;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::input::read_whole;
+use spanlog_args::store::StoreArgs;
 
 use self::name::CursorName;
-use crate::failure::{Failure, Outcome};
-use crate::lines::read_whole;
 use crate::message::{since_ms, time_text};
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::table::{Cell, Table};
@@ -171,7 +172,7 @@ pub fn run(args: &CursorsArgs, output: &mut Output) -> Outcome<()> {
         CursorsCommand::Import(args) => args.run(output),
         CursorsCommand::Export(store) => {
             let store = store.target()?.open_read_only(output)?;
-            output.styled_line(rocketmq::to_text(&store.cursors()?))
+            output.styled_line(consumer_offsets::to_text(&store.cursors()?))
         }
     }
 }
@@ -202,7 +203,7 @@ impl Import {
         };
         let name = self.file.clone().unwrap_or_else(|| "standard input".into());
         let text = read.map_err(|error| Failure::from(Error::io("read", &name, error)))?;
-        let cursors = rocketmq::parse(&text)?;
+        let cursors = consumer_offsets::parse(&text)?;
         let store = self.apply.open(self.store.target()?, output)?;
         if self.apply.is_given {
             store.set_cursors(&cursors)?;

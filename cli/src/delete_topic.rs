@@ -5,9 +5,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use spanlog::{Error, ErrorKind};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
-use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 

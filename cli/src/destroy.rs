@@ -4,9 +4,9 @@ use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::{ErrorKind, Store};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
-use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 

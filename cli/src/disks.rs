@@ -6,9 +6,9 @@ mod restore;
 mod show;
 
 use clap::{Arg, Args, Subcommand};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
-use crate::opening::StoreArgs;
 use crate::output::Output;
 use crate::plan::Apply;
 use crate::status::{TimeoutArgs, Watchdog};

@@ -11,8 +11,8 @@ use spanlog::internal::disk::OsDisk;
 use spanlog::internal::{DescribeOptions, Element, describe_file};
 use spanlog::record::MessageView;
 use spanlog::repair::{FileKind, StoreFile};
+use spanlog_args::failure::{Failure, Outcome};
 
-use crate::failure::{Failure, Outcome};
 use crate::message::time_text;
 use crate::output::Output;
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Command, Subcommand};
 use clap_complete::Shell;
+use spanlog_args::failure::{Failure, Outcome};
 
-use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
 const AFTER_HELP: &str = "\

@@ -7,8 +7,8 @@ use serde::{Serialize, Serializer};
 use spanlog::ErrorKind;
 use spanlog::config::Role;
 use spanlog::report::{DirectoryReport, Loss, Replication, ReplicationState};
+use spanlog_args::failure::{Cause, Failure};
 
-use crate::failure::{Cause, Failure};
 use crate::losses;
 use crate::output::counted;
 use crate::status::{Reports, Status};

@@ -11,14 +11,15 @@ use spanlog::internal::describe_file;
 use spanlog::record::MessageView;
 use spanlog::repair::FileKind;
 use spanlog::{Message, Store};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::Creating;
+use spanlog_args::store::StoreArgs;
 
 use crate::dump::locate;
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
 use crate::message::Line;
-use crate::opening::StoreArgs;
-use crate::options::Creating;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 

@@ -6,11 +6,12 @@ use anstyle::{AnsiColor, Style};
 use clap::{Arg, Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount};
 use spanlog::report::Inspection;
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::{StoreArgs, Target};
 
 use crate::disks::directory_table;
-use crate::failure::Outcome;
 use crate::message::time_text;
-use crate::opening::{StoreArgs, Target};
+use crate::opening::Open;
 use crate::output::Output;
 use crate::status::TimeoutArgs;
 use crate::table::Table;

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
-
-use crate::failure::{Failure, Outcome};
+use spanlog_args::failure::{Failure, Outcome};
 
 /// A flag that is set by SIGINT and SIGTERM. Clones share the flag.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::failure::{Failure, Outcome};
+use spanlog_args::failure::{Failure, Outcome};
 
 const CHUNK_BYTES: usize = 1 << 16;
 
@@ -17,23 +17,6 @@ const CHUNKS_AHEAD: usize = 8;
 
 /// The source is idle after this time without a line.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
-
-/// The maximum size of a source that is read completely into memory, in bytes.
-const MAX_WHOLE_BYTES: u64 = 128 << 20;
-
-/// Reads a small source completely.
-///
-/// # Errors
-/// `InvalidData` if it has more than 128 MiB.
-pub fn read_whole(source: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    source.take(MAX_WHOLE_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 <= MAX_WHOLE_BYTES {
-        return Ok(bytes);
-    }
-    let text = format!("the file has more than {MAX_WHOLE_BYTES} bytes");
-    Err(io::Error::new(io::ErrorKind::InvalidData, text))
-}
 
 /// The result of waiting for the next line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -216,7 +199,7 @@ fn read_chunks(mut source: Box<dyn Read + Send>, chunks: &SyncSender<io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::Cause;
+    use spanlog_args::failure::Cause;
 
     fn lines(text: &[u8], max_len: u64) -> Outcome<Vec<Vec<u8>>> {
         let source = Box::new(io::Cursor::new(text.to_vec()));

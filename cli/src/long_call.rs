@@ -4,8 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog::Store;
+use spanlog_args::failure::{Failure, Outcome};
 
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 use crate::progress::{Unit, bar};

@@ -7,9 +7,10 @@ mod log_bar;
 mod page;
 mod tables;
 
-use crate::failure::Outcome;
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
+
 use crate::health::Health;
-use crate::opening::StoreArgs;
 use crate::output::Output;
 use crate::status::{TimeoutArgs, Watchdog};
 

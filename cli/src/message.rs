@@ -10,9 +10,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use spanlog::record::{MessageView, property, sys_flag};
+use spanlog_args::escape::visible;
+use spanlog_args::failure::Outcome;
 
-use crate::escape::visible;
-use crate::failure::Outcome;
 use crate::output::Output;
 
 /// The JSON form of a message, which `spanlog import` reads back. Scripts rely on the field names

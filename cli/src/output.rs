@@ -7,9 +7,9 @@ use anstream::{AutoStream, ColorChoice};
 use anstyle::Style;
 use indicatif::{HumanCount, ProgressBar};
 use serde::Serialize;
+use spanlog_args::escape::{visible, write_json};
+use spanlog_args::failure::{Failure, Outcome};
 
-use crate::escape::{visible, write_json};
-use crate::failure::{Failure, Outcome};
 use crate::progress;
 
 /// Returns `count` and the noun in singular or plural, as in "2 records".

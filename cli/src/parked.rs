@@ -7,11 +7,12 @@ use serde_json::json;
 use spanlog::embedding::{Next, Task};
 use spanlog::report::ParkedMessage;
 use spanlog::{Error, ErrorKind, Store, quantity};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
 use crate::count::Count;
-use crate::failure::Outcome;
 use crate::message::time_text;
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::table::{Cell, Table};

@@ -7,9 +7,10 @@ use std::path::Path;
 use clap::Args;
 use serde_json::{Value, json};
 use spanlog::Store;
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::Target;
 
-use crate::failure::Outcome;
-use crate::opening::Target;
+use crate::opening::Open;
 use crate::output::Output;
 
 /// Whether a command carries out its plan.

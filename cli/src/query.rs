@@ -4,11 +4,12 @@ use clap::{Args, ValueEnum};
 use spanlog::read::{KeyKind, KeyQuery};
 use spanlog::record::MessageView;
 use spanlog::{Error, ErrorKind, Position, Store};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::StoreArgs;
 
 use crate::count::Count;
-use crate::failure::{Failure, Outcome};
 use crate::message::{self, since_ms, until_ms};
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::Output;
 
 const AFTER_HELP: &str = "\

@@ -11,8 +11,8 @@ mod satellite;
 mod stat;
 
 use clap::{Args, Subcommand};
+use spanlog_args::failure::Outcome;
 
-use crate::failure::Outcome;
 use crate::output::Output;
 
 const AFTER_HELP: &str = "\

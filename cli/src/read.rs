@@ -13,14 +13,15 @@ use spanlog::record::MessageView;
 use spanlog::report::QueueReport;
 use spanlog::{ErrorKind, Store};
 
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::message::{self, Line, since_ms, until_ms};
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 
 use merge::{Begin, Merge, Step};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::StoreArgs;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -242,7 +243,7 @@ impl ReadArgs {
 impl Tally {
     fn fail(&mut self, failure: Failure) {
         log::error!("{failure}");
-        let is_offline = failure.cause == crate::failure::Cause::Store(ErrorKind::Offline);
+        let is_offline = failure.cause == spanlog_args::failure::Cause::Store(ErrorKind::Offline);
         *(if is_offline { &mut self.offline } else { &mut self.damaged }) += 1;
         self.first.get_or_insert(failure);
     }

@@ -3,9 +3,10 @@
 use clap::Args;
 use serde_json::json;
 use spanlog::report::{Damaged, Recovery};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 

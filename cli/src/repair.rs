@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::json;
 use spanlog::repair::{RepairAction, RepairPlan, Verification};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::{StoreArgs, Target};
 
-use crate::failure::{Failure, Outcome};
-use crate::opening::{StoreArgs, Target};
 use crate::output::Output;
 use crate::plan::Apply;
 use crate::verify::{print_finding, run_steps};

@@ -5,9 +5,10 @@ mod truncate;
 use clap::{Arg, Args, Subcommand};
 use serde_json::{Value, json};
 use spanlog::report::{FollowerReport, Replication, ReplicationState};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::{StoreArgs, Target};
 
-use crate::failure::{Failure, Outcome};
-use crate::opening::{StoreArgs, Target};
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::table::Table;

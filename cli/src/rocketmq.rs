@@ -2,11 +2,13 @@
 
 mod groups;
 mod hand_over;
+mod offsets;
+mod settings;
 
 use clap::{Args, Subcommand};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
-use crate::opening::StoreArgs;
 use crate::output::Output;
 
 const AFTER_HELP: &str = "\

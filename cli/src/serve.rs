@@ -1,11 +1,9 @@
 //! `spanlog serve`: serves the state of a store over HTTP, and keeps a store open, so that it leads
 //! or follows.
 
-pub mod cluster;
 mod exposition;
 mod http;
 mod monitor;
-mod remoting;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,13 +14,15 @@ use clap::Args;
 use serde_json::{Value, json};
 use spanlog::report::Replication;
 use spanlog::{ErrorKind, Options, Store};
+use spanlog_args::cluster::ClusterArgs;
+use spanlog_args::directory::NewPaths;
+use spanlog_args::failure::{Cause, Failure, Outcome};
+use spanlog_args::options::Serving;
+use spanlog_args::store::{StoreArgs, Target};
 use spanlog_etcd::{Agent, EtcdArgs};
 
-use crate::directory::NewPaths;
-use crate::failure::{Cause, Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::opening::{StoreArgs, Target};
-use crate::options::Serving;
+use crate::opening::Open;
 use crate::output::Output;
 use crate::replication::{summary, to_json};
 use crate::status::{TimeoutArgs, Watchdog};
@@ -85,7 +85,7 @@ pub struct ServeArgs {
     #[command(flatten)]
     etcd: EtcdArgs,
     #[command(flatten)]
-    cluster: cluster::ClusterArgs,
+    cluster: ClusterArgs,
     #[command(flatten)]
     pub store: StoreArgs<Serving>,
 }

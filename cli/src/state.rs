@@ -8,10 +8,11 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use spanlog::state::{StateEntry, StateUpdate};
 use spanlog::{Error, ErrorKind, quantity};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
 use crate::message::{body_text, text_or_base64, time_text};
-use crate::opening::StoreArgs;
+use crate::opening::Open;
 use crate::output::Output;
 use crate::plan::Apply;
 

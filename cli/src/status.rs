@@ -14,10 +14,9 @@ use spanlog::report::{
     CleanPlan, CursorReport, DeletedSegment, Inspection, Metrics, MoveReport, Observer, Replication,
 };
 use spanlog::{Error, ErrorKind, Options};
-
-use crate::failure::{Cause, Failure, Outcome};
-use crate::logger;
-use crate::opening::{StoreArgs, Target};
+use spanlog_args::failure::{Cause, Failure, Outcome};
+use spanlog_args::logger;
+use spanlog_args::store::{StoreArgs, Target};
 
 /// The limit on the time of a look.
 #[derive(Args, Clone, Copy, Debug)]

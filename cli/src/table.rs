@@ -1,9 +1,9 @@
 //! Tables with aligned columns.
 
 use anstyle::{AnsiColor, Style};
+use spanlog_args::escape::visible;
+use spanlog_args::failure::Outcome;
 
-use crate::escape::visible;
-use crate::failure::Outcome;
 use crate::output::Output;
 
 /// A table. A heading that starts with `>` aligns its column to the right.

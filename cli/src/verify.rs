@@ -7,11 +7,11 @@ use clap::Args;
 use indicatif::HumanBytes;
 use spanlog::ErrorKind;
 use spanlog::repair::{Finding, Verification, VerificationReport};
+use spanlog_args::escape::visible;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::StoreArgs;
 
-use crate::escape::visible;
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 

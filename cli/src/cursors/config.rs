@@ -6,9 +6,10 @@ use clap::Args;
 use spanlog::CursorOptions;
 use spanlog::quantity::{format_duration, format_size_bytes, parse_duration, parse_size_bytes};
 use spanlog::report::CursorReport;
+use spanlog_args::failure::Outcome;
 
 use super::name::CursorName;
-use crate::failure::Outcome;
+use crate::opening::Open;
 use crate::output::Output;
 use crate::table::Table;
 

@@ -6,11 +6,12 @@ use serde_json::json;
 use spanlog::jobs::JobState;
 use spanlog::report::JobReport;
 use spanlog::{Error, ErrorKind};
+use spanlog_args::failure::Outcome;
 
 use super::name::CursorName;
 use crate::count::Count;
-use crate::failure::Outcome;
 use crate::message::time_text;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::table::{Cell, Table};

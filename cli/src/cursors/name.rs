@@ -4,9 +4,9 @@ use clap::Args;
 use serde_json::json;
 use spanlog::report::CursorReport;
 use spanlog::{Error, ErrorKind, Store};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::StoreArgs;
 
-use crate::failure::Outcome;
-use crate::opening::StoreArgs;
 use crate::output::Output;
 use crate::plan::Apply;
 

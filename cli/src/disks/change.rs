@@ -8,13 +8,14 @@ use serde_json::json;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::report::{DirectoryReport, Loss};
 use spanlog::{Error, ErrorKind, Store};
+use spanlog_args::directory;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::Target;
 
 use super::show::print_losses;
-use crate::directory;
-use crate::failure::{Failure, Outcome};
 use crate::health::{command_line, quoted};
 use crate::losses;
-use crate::opening::Target;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::status::{Reports, TimeoutArgs, Watchdog};

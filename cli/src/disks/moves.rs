@@ -8,11 +8,12 @@ use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::Store;
 use spanlog::report::Move;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::Target;
 
-use crate::failure::{Failure, Outcome};
 use crate::health::{command_line, quoted};
 use crate::long_call;
-use crate::opening::Target;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 use crate::table::Table;

@@ -6,11 +6,12 @@ use clap::Args;
 use indicatif::HumanBytes;
 use spanlog::report::Restoration;
 use spanlog::{Error, ErrorKind, Store};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::store::Target;
 
-use crate::failure::{Failure, Outcome};
 use crate::long_call;
 use crate::losses;
-use crate::opening::Target;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 
 const AFTER_HELP: &str = "\

@@ -4,8 +4,8 @@ use anstyle::{AnsiColor, Style};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use spanlog::report::{CleanPlan, DirectoryReport, Loss, Pressure};
+use spanlog_args::failure::{Failure, Outcome};
 
-use crate::failure::{Failure, Outcome};
 use crate::health::{Health, appends_text, refusal};
 use crate::losses;
 use crate::output::{Output, counted};

@@ -1,9 +1,9 @@
 //! `spanlog inspect metrics`: prints the metrics of a store.
 
 use spanlog::report::Observer;
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::Target;
 
-use crate::failure::Outcome;
-use crate::opening::Target;
 use crate::output::Output;
 
 /// The end of the help.

@@ -7,10 +7,10 @@ use clap::{Args, value_parser};
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::json;
 use spanlog::{Queue, QueueBatch, quantity};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::AllFlags;
 
 use super::opening::QueueOptionArgs;
-use crate::failure::{Failure, Outcome};
-use crate::options::AllFlags;
 use crate::output::Output;
 
 /// Default number of body bytes per record size.

@@ -4,11 +4,11 @@ use clap::Args;
 use serde_json::json;
 use spanlog::config::OptionChange;
 use spanlog::{Queue, QueueOptions};
+use spanlog_args::directory::{self, NewPaths};
+use spanlog_args::failure::Outcome;
+use spanlog_args::options::{Initial, Saved};
 
 use crate::config::{exists, lasting, print_options};
-use crate::directory::{self, NewPaths};
-use crate::failure::Outcome;
-use crate::options::{Initial, Saved};
 use crate::output::Output;
 use crate::queue::opening::QueueArgs;
 

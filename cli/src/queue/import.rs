@@ -8,12 +8,12 @@ use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::Queue;
 use spanlog::internal::disk::OsDisk;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::Creating;
 
 use super::opening::{QueueArgs, close_after};
 use super::satellite::SatelliteQueue;
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
-use crate::options::Creating;
 use crate::output::{Output, counted};
 
 /// Number of records per push.

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use spanlog::{Queue, QueueOptions};
-
-use crate::directory::{self, NewPaths};
-use crate::failure::{Failure, Outcome};
-use crate::options::{Flags, OptionArgs, Usual};
+use spanlog_args::directory::{self, NewPaths};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::{Flags, OptionArgs, Usual};
 
 /// The options that select a record queue.
 #[derive(Args, Debug)]

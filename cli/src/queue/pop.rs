@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, value_parser};
 use serde_json::{Value, json};
 use spanlog::{Error, ErrorKind, Queue, QueueBatch, QueueReader, QueueRecord, quantity};
+use spanlog_args::failure::Outcome;
 
 use super::opening::{QueueArgs, close_after};
-use crate::failure::Outcome;
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 

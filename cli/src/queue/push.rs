@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use clap::{Args, value_parser};
 use serde_json::json;
 use spanlog::{Position, Queue};
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::options::Creating;
 
 use super::opening::{QueueArgs, close_after};
-use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
-use crate::options::Creating;
 use crate::output::{Output, counted};
 
 /// The arguments of `spanlog queue push`.

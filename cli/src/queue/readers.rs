@@ -3,9 +3,9 @@
 use clap::Args;
 use serde_json::json;
 use spanlog::{Error, ErrorKind};
+use spanlog_args::failure::Outcome;
 
 use super::opening::{QueueArgs, close_after};
-use crate::failure::Outcome;
 use crate::output::Output;
 use crate::plan::Apply;
 

@@ -5,9 +5,9 @@ use indicatif::HumanBytes;
 use spanlog::repair::VerificationReport;
 use spanlog::report::QueueStat;
 use spanlog::{Error, ErrorKind};
+use spanlog_args::failure::Outcome;
 
 use super::opening::{QueueArgs, close_after};
-use crate::failure::Outcome;
 use crate::output::{Output, counted};
 use crate::table::{Cell, Table};
 

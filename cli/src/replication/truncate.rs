@@ -4,9 +4,10 @@ use clap::Args;
 use serde_json::json;
 use spanlog::internal::record::{PADDING_BYTES, is_padding};
 use spanlog::{Position, Store};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::Target;
 
-use crate::failure::Outcome;
-use crate::opening::Target;
+use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
 

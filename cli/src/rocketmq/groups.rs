@@ -9,13 +9,15 @@ use spanlog::read::Bounds;
 use spanlog::record::is_system_topic;
 use spanlog::report::QueueReport;
 use spanlog::{QueueOffset, ReadLimits, Result, Store};
+use spanlog_args::broker::topics::{TABLE, Topics};
+use spanlog_args::broker::{self, consumer_offsets};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::Target;
 
-use crate::broker::topics::{TABLE, Topics};
-use crate::broker::{self, offsets};
-use crate::cursors::{age_text, rocketmq};
-use crate::failure::Outcome;
-use crate::opening::Target;
+use crate::cursors::age_text;
+use crate::opening::Open;
 use crate::output::Output;
+use crate::rocketmq::offsets;
 use crate::table::Table;
 
 /// The end of the help.
@@ -93,7 +95,8 @@ fn topics(store: &Store, queues: &[QueueReport]) -> Result<Vec<Topic>> {
 }
 
 fn groups(store: &Store, queues: &[QueueReport]) -> Result<Vec<Group>> {
-    let mut all = broker::read_live(store, offsets::FILE, rocketmq::parse)?.unwrap_or_default();
+    let mut all =
+        broker::read_live(store, offsets::FILE, consumer_offsets::parse)?.unwrap_or_default();
     all.retain(|report| !is_system_topic(&report.topic));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let group = |CursorOffsets { topic, name, offsets }| {

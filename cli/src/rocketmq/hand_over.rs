@@ -5,15 +5,16 @@ use std::path::Path;
 use serde_json::json;
 use spanlog::repair::Verification;
 use spanlog::{Error, ErrorKind, Store};
+use spanlog_args::broker::topics::{self, Topics};
+use spanlog_args::broker::{self, Object};
+use spanlog_args::conf::{Conf, INDEX_ENTRIES, INDEX_SLOTS};
+use spanlog_args::failure::Outcome;
+use spanlog_args::store::Target;
 
-use crate::broker::offsets::{self, Offsets};
-use crate::broker::settings::{self, Setting};
-use crate::broker::topics::{self, Topics};
-use crate::broker::{self, Object};
-use crate::conf::{Conf, INDEX_ENTRIES, INDEX_SLOTS};
-use crate::failure::Outcome;
-use crate::opening::Target;
+use crate::opening::Open;
 use crate::output::{Output, counted};
+use crate::rocketmq::offsets::{self, Offsets};
+use crate::rocketmq::settings::{self, Setting};
 use crate::verify::run_steps;
 
 /// The end of the help.

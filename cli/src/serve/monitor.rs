@@ -5,10 +5,11 @@ use std::net::{SocketAddr, TcpListener};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use spanlog_args::escape::visible;
+use spanlog_args::failure::{Failure, Outcome};
+
 use super::exposition::exposition;
 use super::http::{Documents, Site};
-use crate::escape::visible;
-use crate::failure::{Failure, Outcome};
 use crate::growth::Growth;
 use crate::health::Health;
 use crate::map;

@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use rocketmq_proxy::v2::Code;
 use serde::Deserialize;
 use sha1::Sha1;
-use spanlog_cli::{Failure, Outcome};
+use spanlog_args::failure::{Failure, Outcome};
 
 use crate::catalog::RETRY_PREFIX;
 use crate::status::{Refusal, Reply};

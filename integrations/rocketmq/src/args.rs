@@ -9,7 +9,9 @@ use std::time::Duration;
 use clap::builder::Resettable::Reset;
 use clap::{ArgAction, Parser};
 use spanlog::quantity::parse_duration;
-use spanlog_cli::{ClusterArgs, StoreArgs};
+use spanlog_args::cluster::ClusterArgs;
+use spanlog_args::options::AllFlags;
+use spanlog_args::store::StoreArgs;
 use spanlog_etcd::EtcdArgs;
 
 use crate::catalog::{Group, MAX_QUEUES, Settings, Topic};
@@ -67,7 +69,7 @@ pub struct Args {
     #[command(flatten)]
     pub name_servers: ClusterArgs,
     #[command(flatten)]
-    pub store: StoreArgs<spanlog_cli::AllFlags>,
+    pub store: StoreArgs<AllFlags>,
 }
 
 fn check_address(text: &str) -> Parsed<String> {

@@ -34,7 +34,9 @@ use std::sync::Arc;
 
 use clap::Parser;
 use spanlog::{Error, ErrorKind, Options, Store};
-use spanlog_cli::{Failure, NewPaths, Outcome};
+use spanlog_args::directory::NewPaths;
+use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::logger;
 use spanlog_etcd::{Agent, Leaders};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -58,7 +60,7 @@ const ANY_REMOTE: &str = "192.0.2.1:9";
 #[tokio::main]
 async fn main() -> ExitCode {
     let args = Args::parse();
-    spanlog_cli::start_logger(args.verbose, false);
+    logger::start(args.verbose, false);
     // Each connection and each subscription has a descriptor, and the store needs some too.
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         log::warn!("cannot raise the limit on open files: {error}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
 use spanlog::report::ReplicationState;
-use spanlog_cli::Outcome;
+use spanlog_args::failure::Outcome;
 
 use crate::broker::{Broker, Role};
 use crate::catalog;

@@ -11,7 +11,8 @@ use spanlog::jobs::{CursorOffsets, Seek};
 use spanlog::report::QueueReport;
 use spanlog::state::StateUpdate;
 use spanlog::{CursorOptions, Error, ErrorKind, ReadLimits, Result, Store};
-use spanlog_cli::{Failure, Outcome, parse_consumer_offsets};
+use spanlog_args::broker::consumer_offsets;
+use spanlog_args::failure::{Failure, Outcome};
 
 use crate::catalog::{self, Group, GroupConfig, RETRY_PREFIX, Settings, Topic, TopicConfig};
 use crate::subscription::Address;
@@ -93,7 +94,7 @@ fn read<T>(store: &Store, name: &str, parse: impl Fn(&[u8]) -> Result<T>) -> Out
 /// Imports the consumer offsets if a broker has changed them since the last import. After a crash,
 /// the next call repeats the import.
 pub fn import_offsets(store: &Store) -> Outcome<()> {
-    let Some(all) = read(store, "consumerOffset.json", parse_consumer_offsets)? else {
+    let Some(all) = read(store, "consumerOffset.json", consumer_offsets::parse)? else {
         return Ok(());
     };
     let checksum = checksum(&all);

@@ -19,24 +19,7 @@ use spanlog::read::{KeyQuery, PropertyFilter, TagFilter};
 use spanlog::record::MessageView;
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
-
-// The command is not a library, so its configuration parser is included as source.
-#[allow(dead_code)]
-#[path = "../../../cli/src/conf.rs"]
-mod conf;
-#[allow(dead_code)]
-#[path = "../../../cli/src/escape.rs"]
-mod escape;
-#[allow(dead_code)]
-#[path = "../../../cli/src/failure.rs"]
-mod failure;
-#[allow(dead_code)]
-#[path = "../../../cli/src/lines.rs"]
-mod lines;
-#[path = "../../../cli/src/properties.rs"]
-mod properties;
-#[path = "../../../cli/src/spelling.rs"]
-mod spelling;
+use spanlog_args::conf::Conf;
 
 /// Parses a record, at position 0 and at the position that it contains.
 pub fn record(data: &[u8]) {
@@ -268,11 +251,11 @@ fn consume(store: &Store) {
 
 /// Parses a broker's configuration.
 pub fn conf(data: &[u8]) {
-    let _ = self::properties::parse(data);
+    let _ = spanlog_args::properties::parse(data);
     // Skip host names, because they would be resolved by DNS.
     let names_host = data.windows(8).any(|window| window.eq_ignore_ascii_case(b"brokerIP"));
     if !names_host {
-        let _ = self::conf::Conf::parse(data, Path::new("broker.conf"));
+        let _ = Conf::parse(data, Path::new("broker.conf"));
     }
 }
 

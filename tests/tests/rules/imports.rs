@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::source::{self, Source};
 
 /// The crates whose files must not import each other in a loop.
-const CRATES: [&str; 10] = [
+const CRATES: [&str; 11] = [
     "bindings-node/src",
     "bindings-python/src",
+    "cli/args/src",
     "cli/src",
     "core/engine/src",
     "core/src",

@@ -14,6 +14,7 @@ use syn::visit::{self, Visit};
 const FOLDERS: &[&str] = &[
     "bindings-node/src",
     "bindings-python/src",
+    "cli/args/src",
     "cli/src",
     "core/engine/src",
     "core/src",

@@ -151,7 +151,7 @@ pub fn crates(step: &Step) -> Result<()> {
     let target = sh.create_temp_dir()?;
     let target = target.path();
     sh.set_var("CARGO_TARGET_DIR", target);
-    let crates = ["spanlog-engine", "spanlog", "spanlog-etcd", "spanlog-cli"];
+    let crates = ["spanlog-engine", "spanlog", "spanlog-args", "spanlog-etcd", "spanlog-cli"];
     let mut flags = vec!["--locked"];
     flags.extend(crates.iter().flat_map(|name| ["--package", name]));
     if step.session.profile == "draft" {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rocketmq_proxy::{DefaultMessagingProcessor, ProxyConfig, ProxyGrpcService, RuntimeConfig};
 use spanlog::record::MAX_DELAY_MS;
-use spanlog_cli::{Failure, Outcome};
+use spanlog_args::failure::{Failure, Outcome};
 use tokio::sync::Semaphore;
 
 use crate::broker::Broker;

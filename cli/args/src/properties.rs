@@ -11,6 +11,7 @@ const VERTICAL_TAB: u8 = 0x0B;
 /// A key and its value, not yet validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
+    /// The key, without escapes.
     pub key: String,
     /// The value, including trailing whitespace, which Java keeps.
     pub value: String,

@@ -1,7 +1,6 @@
-//! The files that a RocketMQ broker keeps in `config/`, and the settings that it needs for a store.
+//! The files that a RocketMQ broker keeps in `config/`.
 
-pub mod offsets;
-pub mod settings;
+pub mod consumer_offsets;
 pub mod topics;
 
 use std::path::PathBuf;
@@ -45,7 +44,7 @@ pub fn write(store: &Store, name: &str, content: &Object) -> Result<()> {
 }
 
 /// Returns the member `key` of `object`, after making it an empty object if it is not an object.
-fn member<'a>(object: &'a mut Object, key: &str) -> &'a mut Object {
+pub fn member<'a>(object: &'a mut Object, key: &str) -> &'a mut Object {
     let value = object.entry(key).or_insert(Value::Null);
     if !value.is_object() {
         *value = Object::new().into();

@@ -4,9 +4,8 @@ use serde_json::Value;
 use spanlog::record::check_topic;
 use spanlog::report::CursorReport;
 use spanlog::{Result, Store};
-
-use crate::broker::{self, Object, member};
-use crate::cursors::rocketmq::{SEPARATOR, parse_object};
+use spanlog_args::broker::consumer_offsets::{SEPARATOR, parse_object};
+use spanlog_args::broker::{self, Object, member};
 
 /// Name of the file.
 pub const FILE: &str = "consumerOffset.json";

@@ -8,10 +8,9 @@ use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::internal::parse_segment_name;
 use spanlog::report::DirectoryReport;
 use spanlog::{Options, Store};
-
-use crate::broker::topics::queue_counts;
-use crate::conf::Conf;
-use crate::failure::{Failure, Outcome};
+use spanlog_args::broker::topics::queue_counts;
+use spanlog_args::conf::Conf;
+use spanlog_args::failure::{Failure, Outcome};
 
 /// Maximum length of a topic for RocketMQ's clients, and in the records that RocketMQ 4.9 can read.
 const MAX_TOPIC_BYTES: usize = 127;

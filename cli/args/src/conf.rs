@@ -5,8 +5,6 @@
 //! and one that is out of range is clamped, both with a warning. Unrelated keys are ignored, since
 //! a broker has hundreds. `ignored.rs` lists those that deserve a warning.
 
-// The fuzz target includes this file by its path.
-#[path = "conf/ignored.rs"]
 mod ignored;
 
 use std::fs::{self, File};
@@ -19,7 +17,7 @@ use spanlog::config::{DeleteHours, DirectoryOptions, Role};
 use spanlog::{Durability, Error, ErrorKind, Options};
 
 use crate::failure::{Failure, Outcome};
-use crate::lines::read_whole;
+use crate::input::read_whole;
 use crate::properties::{self, Property};
 use crate::spelling::VERBATIM;
 

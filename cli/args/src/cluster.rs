@@ -19,9 +19,9 @@ use serde_json::{Value, json};
 use spanlog::Store;
 use spanlog::report::{Replication, ReplicationState};
 
-use super::remoting::{Connection, SUCCESS};
+use crate::broker::consumer_offsets::parse_object;
 use crate::broker::topics::{TABLE, Topics};
-use crate::cursors::rocketmq::parse_object;
+use crate::remoting::{Connection, SUCCESS};
 
 /// Time between two checks for changes.
 const POLL: Duration = Duration::from_millis(200);

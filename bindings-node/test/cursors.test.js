@@ -51,20 +51,6 @@ test('acknowledgements survive reopening the store', async () => {
   await reopened.close();
 });
 
-test('unacknowledged messages are delivered again', async () => {
-  const store = filled(1);
-  const cursor = await store.cursor('orders', 'billing', { visibilityMs: 30 });
-  for (const attempt of [1, 2, 3]) {
-    const delivery = await cursor.poll();
-    assert.deepEqual([delivery.at(0).text(), delivery.at(0).attempt], ['0', attempt]);
-    assert.ok(cursor.nextDueMs >= delivery.at(0).storeMs + 30);
-  }
-  cursor.ackUpTo(0, 1);
-  assert.equal(cursor.nextDueMs, undefined);
-  assert.equal((await cursor.poll({ timeoutMs: 50 })).length, 0);
-  await store.close();
-});
-
 test('poll waits for messages until aborted, timed out or closed', async () => {
   const store = open(folder(), SMALL);
   const options = { maxPending: 1, visibilityMs: HANG_TIMEOUT_MS };

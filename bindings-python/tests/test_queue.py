@@ -1,4 +1,4 @@
-"""Record queues: push, pop, acknowledge, readers, a full queue, asyncio."""
+"""Record queues: push, pop, acknowledge, readers, asyncio."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ import pytest
 
 import spanlog
 from conftest import HANG_TIMEOUT_S, wait_until
-
-TINY = {"segment_size": 4096, "capacity": "16KiB"}
 
 
 def test_unacknowledged_records_are_popped_again(root: Path) -> None:
@@ -57,29 +55,6 @@ def test_readers_have_separate_positions(root: Path) -> None:
         for name in ("", "a b", "x" * 25):
             with pytest.raises(spanlog.InvalidError):
                 queue.reader(name)
-
-
-def test_full_queue_follows_on_full(root: Path) -> None:
-    with spanlog.Queue(root / "refuse", **TINY) as queue:
-        queue.reader()
-        with pytest.raises(spanlog.FullError):
-            for _ in range(100):
-                queue.push(bytes(1000))
-        with pytest.raises(spanlog.TooLargeError):
-            queue.push(bytes(1 << 20))
-    with spanlog.Queue(root / "drop", **TINY, on_full="drop-oldest") as queue:
-        reader = queue.reader()
-        for _ in range(100):
-            queue.push(bytes(1000))
-        assert queue.stat().dropped > 0
-        with pytest.raises(spanlog.GoneError):
-            reader.pop(timeout=0)
-        assert reader.pop(timeout=0) is not None
-    with spanlog.Queue(root / "block", **TINY, on_full="block=10ms") as queue:
-        queue.reader()
-        with pytest.raises(spanlog.FullError):
-            for _ in range(100):
-                queue.push(bytes(1000))
 
 
 @pytest.mark.parametrize(

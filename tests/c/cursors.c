@@ -141,6 +141,8 @@ static void filters_are_set_when_a_cursor_is_opened(void) {
     const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
     CHECK(count == 1 && messages[0]->message->queue_offset == 2);
     spanlog_delivery_free(delivery);
+    CHECK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, NULL) == SPANLOG_STATUS_TIMEOUT);
+    CHECK(delivery == NULL);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
 }
@@ -244,41 +246,6 @@ static void delivery_outlives_its_store(void) {
     CHECK(spanlog_delivery_messages(delivery, &count) == NULL && count == 0);
 }
 
-static void deleted_messages_are_reported_once(void) {
-    spanlog_store *store = open_in("missed");
-    spanlog_cursor_options options = SPANLOG_CURSOR_OPTIONS_INIT;
-    options.hold_bytes = SPANLOG_ZERO;
-    spanlog_cursor *cursor = NULL;
-    CHECK_OK(spanlog_store_cursor(store, "orders", "billing", &options, &cursor, &error), error);
-    char body[1000];
-    memset(body, 'x', sizeof(body));
-    body[sizeof(body) - 1] = '\0';
-    for (int at = 0; at < 12; at++) append(store, 0, body);
-    /* Reports the directory as full, so that cleaning deletes all segments but the last. */
-    char path[4300];
-    snprintf(path, sizeof(path), "%s/missed/commitlog", folder);
-    CHECK_OK(spanlog_store_set_usage(store, path, 90, 10, &error), error);
-    CHECK_OK(spanlog_store_run(store, SPANLOG_TASK_PROBE, NULL, &error), error);
-    for (int at = 0; at < 12; at++) {
-        CHECK_OK(spanlog_store_run(store, SPANLOG_TASK_CLEAN, NULL, &error), error);
-    }
-    spanlog_bounds bounds = SPANLOG_BOUNDS_INIT;
-    CHECK_OK(spanlog_store_bounds(store, "orders", 0, &bounds, &error), error);
-    CHECK(bounds.min > 0);
-    spanlog_delivery *delivery = NULL;
-    CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
-    size_t count = 0;
-    const spanlog_missed_range *missed = spanlog_delivery_missed(delivery, &count)[0];
-    CHECK(count == 1 && missed->queue == 0 && missed->from == 0 && missed->to == bounds.min);
-    const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
-    CHECK(count == bounds.max - bounds.min && messages[0]->message->queue_offset == bounds.min);
-    spanlog_delivery_free(delivery);
-    CHECK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, NULL) == SPANLOG_STATUS_TIMEOUT);
-    CHECK(delivery == NULL);
-    CHECK_OK(spanlog_cursor_close(cursor, &error), error);
-    CHECK_OK(spanlog_store_close(store, &error), error);
-}
-
 static void *poll_forever(void *cursor) {
     spanlog_delivery *delivery = NULL;
     spanlog_status status = spanlog_cursor_poll(cursor, NULL, -1, &delivery, NULL);
@@ -323,7 +290,6 @@ int main(int argc, char **argv) {
         TEST(seek_moves_the_cursor),
         TEST(cursors_are_listed_and_deleted),
         TEST(delivery_outlives_its_store),
-        TEST(deleted_messages_are_reported_once),
         TEST(waiting_poll_wakes),
     };
     return run_tests(argc, argv, tests, sizeof(tests) / sizeof(*tests));

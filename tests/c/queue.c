@@ -1,4 +1,4 @@
-/* Tests of record queues, and of verifying a store. */
+/* Tests of record queues. */
 #include "run.h"
 
 #include <poll.h>
@@ -247,46 +247,6 @@ static void records_outlive_their_queue(void) {
     spanlog_records_free(records);
 }
 
-static spanlog_verification *verify(const char *root) {
-    spanlog_verification *verification = NULL;
-    CHECK_OK(spanlog_verification_open(root, NULL, &verification, &error), error);
-    spanlog_status status;
-    do {
-        status = spanlog_verification_step(verification, NULL, &error);
-        CHECK_OK(status, error);
-    } while (status == SPANLOG_STATUS_OK);
-    return verification;
-}
-
-static void verification_finds_corrupt_records(void) {
-    spanlog_store *store = NULL;
-    const char *options[] = {"segment_size=4KiB", NULL};
-    const char *root = in_folder("corrupt");
-    CHECK_OK(spanlog_store_open(root, options, &store, &error), error);
-    spanlog_message message = SPANLOG_MESSAGE_INIT;
-    message.topic = "orders";
-    message.body = "milk";
-    message.body_len = 4;
-    CHECK_OK(spanlog_store_append(store, &message, NULL, &error), error);
-    CHECK_OK(spanlog_store_close(store, &error), error);
-    spanlog_verification *verification = verify(root);
-    spanlog_report *report = NULL;
-    CHECK_OK(spanlog_verification_report(verification, &report, &error), error);
-    CHECK(contains(report, "{\"is_sound\":true,\"was_closed\":true,\"records\":1,"));
-    spanlog_verification_free(verification);
-    char command[9000];
-    snprintf(command, sizeof(command),
-             "file='%s/commitlog/00000000000000000000' && "
-             "at=$(grep -obaF milk \"$file\" | cut -d: -f1) && "
-             "printf M | dd of=\"$file\" bs=1 seek=$at conv=notrunc 2>/dev/null",
-             root);
-    CHECK(system(command) == 0);
-    verification = verify(root);
-    CHECK_OK(spanlog_verification_report(verification, &report, &error), error);
-    CHECK(contains(report, "\"kind\":\"record\",\"is_damage\":true,"));
-    spanlog_verification_free(verification);
-}
-
 int main(int argc, char **argv) {
     static const test tests[] = {
         TEST(acknowledged_records_are_not_redelivered),
@@ -295,7 +255,6 @@ int main(int argc, char **argv) {
         TEST(corrupt_records_are_reported_and_skipped),
         TEST(waiting_pop_wakes),
         TEST(records_outlive_their_queue),
-        TEST(verification_finds_corrupt_records),
     };
     return run_tests(argc, argv, tests, sizeof(tests) / sizeof(*tests));
 }

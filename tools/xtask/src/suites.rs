@@ -45,7 +45,7 @@ const SUITES: &[Suite] = &{
         row(Test, "c", c, "the library for C and C++"),
         row(Test, "languages", languages, "the tutorials; all languages exchange a store"),
         row(Test, "source", source, "format, generated files and examples in doc comments"),
-        row(System, "rocketmq", rocketmq, "the RocketMQ broker with the official clients and mqadmin"),
+        row(System, "rocketmq", rocketmq, "the broker with the official clients and mqadmin"),
         row(System, "long", long, "all seeds of the simulations, and all corrupt bytes"),
         row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
         row(System, "chaos", chaos, "groups on etcd in namespaces, with faults of all kinds"),

@@ -14,16 +14,17 @@ use syn::visit::{self, Visit};
 const FOLDERS: &[&str] = &[
     "bindings-node/src",
     "bindings-python/src",
+    "cli/args/src",
     "cli/src",
     "core/engine/src",
     "core/src",
-    "etcd/src",
     "examples/rust",
     "examples/tests",
     "ffi/src",
+    "integrations/etcd/src",
     "tests/src",
     "tests/tests",
-    "xtask",
+    "tools/xtask",
 ];
 
 /// Returns the text of a file of the repository. Panics if it cannot be read.

@@ -2,7 +2,9 @@
 //! Any release may change it.
 
 pub use spanlog_engine::base::bytes;
+pub use spanlog_engine::checkpoint::OffsetTable;
 pub use spanlog_engine::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
+pub use spanlog_engine::directory::SavedWatermarks;
 pub use spanlog_engine::disk::{
     Call, Deadline, EventFd, Job, Limits, Pool, TimeUnit, is_out_of_resources, process_number,
     slots, start_thread, unit_of_time, wait_readable, without_signals,

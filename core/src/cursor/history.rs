@@ -1,15 +1,13 @@
 //! The values that openings have given a cursor, and the options that an operator has set.
 
-use spanlog_engine::base::bytes::array;
+use serde::{Deserialize, Serialize};
 use spanlog_engine::directory::MAX_GIVEN_VALUES;
 
 use crate::cursor::settings::Settings;
 
-/// The length of an encoded option with its value.
-const VALUE_BYTES: usize = 9;
-
-/// An option that is saved with a cursor, and its number in the journal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An option that is saved with a cursor, and its number in the journal. serde counts the
+/// variants, so their order must not change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SavedOption {
     HoldAge = 0,
     HoldBytes = 1,
@@ -49,7 +47,7 @@ impl SavedOption {
 }
 
 /// The origin of the saved options of a cursor.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// One bit for each option whose saved value an operator has set.
     configured: u8,
@@ -101,25 +99,5 @@ impl History {
             self.given.remove(oldest);
         }
         self.given.push((option, value));
-    }
-
-    /// Appends the bytes that follow the settings (`FORMAT.md`, section 8).
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.configured);
-        for &(option, value) in &self.given {
-            out.push(option as u8);
-            out.extend(value.to_be_bytes());
-        }
-    }
-
-    /// Returns `None` if the bytes are invalid.
-    pub fn decode(from: &[u8]) -> Option<Self> {
-        let Some((&configured, values)) = from.split_first() else { return Some(Self::default()) };
-        let mut given = Vec::new();
-        for bytes in values.chunks(VALUE_BYTES) {
-            let option = *SavedOption::ALL.get(usize::from(bytes[0]))?;
-            given.push((option, u64::from_be_bytes(array(bytes, 1)?)));
-        }
-        Some(Self { configured, given })
     }
 }

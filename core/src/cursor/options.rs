@@ -196,7 +196,7 @@ impl CursorOptions {
     pub(super) fn settings(&self) -> Settings {
         let Self { max_pending, max_attempts, by_priority, ordered, .. } = *self;
         let visibility_ms = self.visibility.map(saved_ms);
-        // The journal has 32 bits for it.
+        // The journal may be read on a platform of 32 bits.
         let max_pending = max_pending.map(|most| most.min(u32::MAX as usize));
         Settings { visibility_ms, max_pending, max_attempts, by_priority, ordered }
     }

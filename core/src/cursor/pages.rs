@@ -7,12 +7,6 @@ use std::ops::Range;
 
 use crate::cursor::progress::{PAGE_LEN, Pending, Progress, Stage, UNCLAIMED};
 
-/// Maximum number of pending messages in a head without pages, as earlier versions wrote it.
-const MAX_UNPAGED: u64 = 1 << 16;
-
-/// Follows the next offset in a head with pages. Without pages, it would be an empty run.
-const PAGED: [u8; 2] = [0, 0];
-
 /// Terse pages round the times of retries up to a multiple of this, in milliseconds.
 const TERSE_STEP_MS: u64 = 60_000;
 
@@ -102,7 +96,6 @@ fn has_value(progress: &Progress, page: u64) -> bool {
 fn encode_head(progress: &Progress, pages: usize, out: &mut Vec<u8>) {
     put_number(out, progress.next());
     if !progress.pending().is_empty() {
-        out.extend(PAGED);
         put_number(out, pages as u64);
         encode_page(progress, progress.next() / PAGE_LEN, out);
     }
@@ -164,14 +157,11 @@ fn as_terse(pending: &Pending) -> Pending {
 pub fn decode_head(mut from: &[u8]) -> Option<Progress> {
     let next = take_number(&mut from)?;
     let mut progress = Progress::new(next);
-    if let Some(mut from) = from.strip_prefix(&PAGED) {
+    if !from.is_empty() {
         progress.pages.expected = take_number(&mut from)?;
         decode_runs(&mut progress, offsets(next / PAGE_LEN).start..next, from)?;
-    } else {
-        decode_unpaged(&mut progress, from)?;
     }
-    // The next change divides the messages of an unpaged head into pages.
-    progress.pages.is_head_changed = !progress.pages.changed.is_empty();
+    progress.pages.is_head_changed = false;
     Some(progress)
 }
 
@@ -210,22 +200,6 @@ fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> 
         for offset in run {
             let reason = (!reason.is_empty()).then(|| reason.to_owned());
             progress.set(offset, Pending { attempts, due_ms, delivery, stage, is_alone }, reason);
-        }
-    }
-    Some(())
-}
-
-fn decode_unpaged(progress: &mut Progress, mut from: &[u8]) -> Option<()> {
-    let mut end = 0;
-    while !from.is_empty() {
-        let (run, attempts, due_ms) = take_run(&mut from, end..progress.next())?;
-        if run.end - run.start > MAX_UNPAGED - progress.pending().len() as u64 {
-            return None;
-        }
-        let stage = if due_ms == 0 { Stage::Abandoned } else { Stage::Rejected };
-        end = run.end;
-        for offset in run {
-            progress.set(offset, Pending::new(attempts, due_ms, 0, stage), None);
         }
     }
     Some(())

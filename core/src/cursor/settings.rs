@@ -1,11 +1,11 @@
 //! The saved options that decide how a cursor delivers.
 
-use spanlog_engine::base::bytes::array;
+use serde::{Deserialize, Serialize};
 
 use crate::cursor::progress::{Pending, Progress};
 
 /// A value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub visibility_ms: Option<u64>,
     pub max_pending: Option<usize>,
@@ -14,13 +14,7 @@ pub struct Settings {
     pub ordered: Option<bool>,
 }
 
-const BY_PRIORITY: u8 = 1;
-const ORDERED: u8 = 2;
-
 impl Settings {
-    /// The length of the encoding.
-    pub const BYTES: usize = 17;
-
     /// Returns these settings, and those of `saved` that they lack.
     #[must_use]
     pub fn or(self, saved: Self) -> Self {
@@ -86,30 +80,10 @@ impl Settings {
         first.map(|(&offset, &pending)| (offset, pending)).into_iter().collect()
     }
 
-    /// Returns the bytes that follow the hold (`FORMAT.md`, section 8).
-    pub fn encode(self) -> Vec<u8> {
-        let flags = if self.by_priority() { BY_PRIORITY } else { 0 }
-            | if self.ordered() { ORDERED } else { 0 };
-        let max_pending = self.max_pending.map_or(0, |most| most as u32);
-        let mut bytes = vec![flags];
-        bytes.extend(self.visibility_ms.unwrap_or(0).to_be_bytes());
-        bytes.extend(max_pending.to_be_bytes());
-        bytes.extend(self.max_attempts.unwrap_or(0).to_be_bytes());
-        bytes
-    }
-
-    /// Returns `None` if the bytes are invalid.
-    pub fn decode(from: &[u8]) -> Option<Self> {
-        let Some(&flags) = from.first() else { return Some(Self::default()) };
-        let visibility_ms = u64::from_be_bytes(array(from, 1)?);
-        let max_pending = u32::from_be_bytes(array(from, 9)?) as usize;
-        let max_attempts = u32::from_be_bytes(array(from, 13)?);
-        Some(Self {
-            visibility_ms: (visibility_ms > 0).then_some(visibility_ms),
-            max_pending: (max_pending > 0).then_some(max_pending),
-            max_attempts: (max_attempts > 0).then_some(max_attempts),
-            by_priority: (flags & BY_PRIORITY != 0).then_some(true),
-            ordered: (flags & ORDERED != 0).then_some(true),
-        })
+    /// Returns true if options can have these values.
+    pub fn is_valid(self) -> bool {
+        self.visibility_ms() > 0
+            && (1..=u32::MAX as usize).contains(&self.max_pending())
+            && self.max_attempts != Some(0)
     }
 }

@@ -1,7 +1,7 @@
 //! The state of a cursor, and the encoding of its settings. `FORMAT.md`, section 8, describes the
 //! bytes.
 
-use spanlog_engine::base::bytes::{array, put};
+use serde::{Deserialize, Serialize};
 
 use crate::cursor::history::History;
 use crate::cursor::progress::Progress;
@@ -9,15 +9,9 @@ use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::settings::Settings;
 use crate::cursor::time::CursorTime;
 
-const SETTINGS_BYTES: usize = 17;
-
-const HAS_AGE: u8 = 1;
-const HAS_BYTES: u8 = 2;
-const FIXED_QUEUES: u8 = 4;
-const HAS_DEAD_FROM: u8 = 8;
-
-/// The state of a cursor.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The state of a cursor. Its *settings* are the fields that serde does not skip, in this order.
+/// The progress and the time are saved under keys of their own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorState {
     /// See [`CursorOptions::hold_age`](field@crate::CursorOptions::hold_age).
     pub hold_age_ms: Option<u64>,
@@ -30,18 +24,24 @@ pub struct CursorState {
     /// True if the cursor has a fixed list of queues. False if it also covers queues created later.
     pub fixed_queues: bool,
     /// Progress by queue id.
+    #[serde(skip)]
     pub queues: ProgressMap,
     /// The offset of the dead-letter topic before which its letters were sent back or purged.
     pub dead_from: u64,
     /// True while dead letters are sent back. Not saved.
+    #[serde(skip)]
     pub is_redriving: bool,
     /// True if its topic was deleted, and no handle was opened since. Not saved.
+    #[serde(skip)]
     pub is_deleted: bool,
     /// Id of the queue that was served last. Not saved.
+    #[serde(skip)]
     pub served: Option<u32>,
     /// The time in which messages become due.
+    #[serde(skip)]
     pub time: CursorTime,
     /// True if an ordered handle was opened. Not saved.
+    #[serde(skip)]
     pub is_ordered: bool,
 }
 
@@ -97,45 +97,17 @@ impl CursorState {
     }
 }
 
-/// Encodes the settings.
+/// Encodes the settings. They need no envelope, because the journal has checksums and a version.
 #[must_use]
 pub fn encode_settings(state: &CursorState) -> Vec<u8> {
-    let age = state.hold_age_ms;
-    let bytes = state.hold_bytes;
-    let mut out = vec![0; SETTINGS_BYTES];
-    out[0] = if age.is_some() { HAS_AGE } else { 0 }
-        | if bytes.is_some() { HAS_BYTES } else { 0 }
-        | if state.fixed_queues { FIXED_QUEUES } else { 0 };
-    put(&mut out, 1, &age.unwrap_or(0).to_be_bytes());
-    put(&mut out, 9, &bytes.unwrap_or(0).to_be_bytes());
-    if state.dead_from > 0 {
-        out[0] |= HAS_DEAD_FROM;
-        out.extend(state.dead_from.to_be_bytes());
-    }
-    if state.settings != Settings::default() || state.history != History::default() {
-        out.extend(state.settings.encode());
-        state.history.encode(&mut out);
-    }
-    out
+    postcard::to_allocvec(state).expect("postcard supports all saved types")
 }
 
 /// Decodes the settings. Returns a state without queues.
 #[must_use]
 pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
-    let flags = *from.first()?;
-    let number = |at| array(from, at).map(u64::from_be_bytes);
-    let age = number(1)?;
-    let bytes = number(9)?;
-    let has_dead_from = flags & HAS_DEAD_FROM != 0;
-    let dead_from = if has_dead_from { number(SETTINGS_BYTES)? } else { 0 };
-    let len = SETTINGS_BYTES + if has_dead_from { 8 } else { 0 };
-    Some(CursorState {
-        hold_age_ms: (flags & HAS_AGE != 0).then_some(age),
-        hold_bytes: (flags & HAS_BYTES != 0).then_some(bytes),
-        settings: Settings::decode(&from[len..])?,
-        history: History::decode(from.get(len + Settings::BYTES..).unwrap_or_default())?,
-        dead_from,
-        fixed_queues: flags & FIXED_QUEUES != 0,
-        ..CursorState::default()
-    })
+    match postcard::take_from_bytes::<CursorState>(from) {
+        Ok((state, [])) if state.settings.is_valid() => Some(state),
+        _ => None,
+    }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::ErrorKind;
 
+use super::history::SavedOption;
 use super::pages::{Part, check_pages, decode_head, decode_page, encode_changes, set_saved};
 use super::progress::Stage;
 use super::state::{decode_settings, encode_settings};
@@ -232,13 +233,31 @@ fn queue_starts_again_if_its_head_or_a_page_is_missing() {
 }
 
 #[test]
-fn head_without_pages_is_divided_by_the_next_save() {
-    let mut saved = Saved::from([(None, vec![100, 5, 90, 2, 7])]);
-    let mut progress = load(&saved);
-    save(&mut progress, &mut saved);
-    let expected: Vec<_> = (5..95).map(|offset| (offset, 2)).collect();
-    assert_eq!((due(&load(&saved), 6), due(&load(&saved), 7)), (vec![], expected));
-    assert_eq!(saved.len(), 4);
+fn bytes_of_the_settings_are_stable() {
+    let mut state = CursorState {
+        hold_age_ms: Some(2),
+        hold_bytes: Some(3),
+        fixed_queues: true,
+        dead_from: 9,
+        ..CursorState::default()
+    };
+    state.settings.visibility_ms = Some(4);
+    state.settings.max_pending = Some(5);
+    state.settings.max_attempts = Some(6);
+    state.settings.ordered = Some(true);
+    state.history.mark_configured(SavedOption::MaxPending);
+    for option in SavedOption::ALL {
+        state.history.remember(option, 7);
+    }
+    let bytes = encode_settings(&state);
+    assert_eq!(bytes[..13], [1, 2, 1, 3, 1, 4, 1, 5, 1, 6, 0, 1, 1]);
+    assert_eq!(bytes[13..], [8, 7, 0, 7, 1, 7, 2, 7, 3, 7, 4, 7, 5, 7, 6, 7, 1, 9]);
+    assert_eq!(decode_settings(&bytes), Some(state));
+    for at in [5, 7, 9] {
+        let mut zeroed = bytes.clone();
+        zeroed[at] = 0;
+        assert_eq!(decode_settings(&zeroed), None, "byte {at}");
+    }
 }
 
 #[test]
@@ -248,17 +267,18 @@ fn invalid_encodings_are_rejected() {
     deliver(&mut progress, 5..9, 100);
     save(&mut progress, &mut saved);
     let bytes = &saved[&None];
-    assert_eq!(bytes, &[9, 0, 0, 0, 5, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
+    assert_eq!(bytes, &[9, 0, 5, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
     for len in 0..bytes.len() {
-        assert_eq!(decode_head(&bytes[..len]).is_some(), len == 1 || len == 4, "{len} bytes");
+        assert_eq!(decode_head(&bytes[..len]).is_some(), len == 1 || len == 2, "{len} bytes");
     }
     // A message past the next offset, too many messages, and numbers above 64 bits.
     let huge = [0xFF; 9];
-    let rows =
-        [vec![8, 5, 4, 1, 0], [&huge[..], &[1, 0], &huge, &[1, 1, 0]].concat(), vec![0xFF; 20]];
+    let past_next = [&[8][..], &bytes[1..]].concat();
+    let too_many = [&huge[..], &[1, 0, 0], &huge, &[1], &bytes[4..]].concat();
+    let rows = [past_next, too_many, vec![0xFF; 20]];
     rows.iter().for_each(|bytes| assert_eq!(decode_head(bytes), None, "{bytes:?}"));
     // A run that leaves its page, and a page past the last offset.
-    let run = [&[30][..], &bytes[5..]].concat();
+    let run = [&[30][..], &bytes[3..]].concat();
     assert_eq!(decode_page(&mut progress, 0, &run), None);
     assert_eq!(decode_page(&mut progress, u64::MAX, &[]), None);
     assert_eq!(decode_settings(&[0; 9]), None);

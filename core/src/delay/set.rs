@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
-use spanlog_engine::base::crc::checksum;
+use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::layout::envelope::{self, Kind};
 use spanlog_engine::record::DELAY_TOPIC;
 
 use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC};
@@ -21,9 +22,6 @@ pub const UNMARKED: u64 = 66;
 
 /// The time of a block whose records have to be read.
 pub const UNKNOWN_MS: i64 = i64::MIN;
-
-/// Magic and version of a snapshot.
-const MAGIC: u64 = u64::from_be_bytes(*b"SPLP\0\0\0\x01");
 
 /// Returns the topic and queue of a lane.
 pub fn queue_of(lane: u64) -> (&'static str, u32) {
@@ -56,6 +54,14 @@ pub struct ParkedSet {
     postponed: BTreeSet<(u64, u64)>,
     /// Whether the set has changed since it was saved.
     pub is_dirty: bool,
+}
+
+/// The part of a [`ParkedSet`] that is saved (`FORMAT.md`, section 3).
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    position: Position,
+    next: BTreeMap<u64, u64>,
+    blocks: Vec<((u64, u64), u64, i64)>,
 }
 
 impl ParkedSet {
@@ -192,33 +198,28 @@ impl ParkedSet {
 
     /// Returns the snapshot of the set.
     pub fn encode(&self) -> Vec<u8> {
-        let next = (0..=HALF).map(|lane| self.next(lane));
-        let blocks = self.blocks.iter();
-        let blocks = blocks.flat_map(|(block, &(bits, time_ms))| {
+        let mut blocks = Vec::new();
+        for (block, &(bits, time_ms)) in &self.blocks {
             let time_ms = if self.postponed.contains(block) { UNKNOWN_MS } else { time_ms };
-            [block.0, block.1, bits, time_ms as u64]
-        });
-        let words = [MAGIC, self.position.get()].into_iter().chain(next).chain(blocks);
-        let mut bytes: Vec<_> = words.flat_map(u64::to_be_bytes).collect();
-        bytes.extend(checksum(&bytes).to_be_bytes());
-        bytes
+            blocks.push((*block, bits, time_ms));
+        }
+        let snapshot = Snapshot { position: self.position, next: self.next.clone(), blocks };
+        envelope::encode(Kind::Parked, &snapshot)
     }
 
     /// Decodes a snapshot. Returns `None` if it is corrupt or has another version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let is_intact = |(bytes, sum): &(&[u8], &[u8; 4])| checksum(bytes).to_be_bytes() == **sum;
-        let (bytes, _) = bytes.split_last_chunk().filter(is_intact)?;
-        let words: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
-        let [MAGIC, position, rest @ ..] = &words[..] else { return None };
-        let (next, blocks) = rest.split_at_checked(HALF as usize + 1)?;
-        let next = (0..).zip(next.iter().copied()).filter(|&(_, next)| next > 0).collect();
-        let mut set = Self { position: Position::new(*position), next, ..Self::default() };
-        for &[lane, first, bits, time_ms] in blocks.as_chunks().0 {
+        let Snapshot { position, next, blocks } = envelope::decode(Kind::Parked, bytes).ok()?;
+        if next.iter().any(|(&lane, &offset)| lane > HALF || offset == 0) {
+            return None;
+        }
+        let mut set = Self { position, next, ..Self::default() };
+        for ((lane, first), bits, time_ms) in blocks {
             let last = first.checked_add(bits.checked_ilog2()?.into())?;
             if lane > UNMARKED || first % 64 != 0 || last >= set.next(lane.min(HALF)) {
                 return None;
             }
-            set.set((lane, first), bits, time_ms as i64);
+            set.set((lane, first), bits, time_ms);
         }
         Some(Self { is_dirty: false, ..set })
     }
@@ -238,6 +239,16 @@ mod tests {
         let mut set = ParkedSet::default();
         set.extend(TIMER, 0..64_000);
         assert!(set.encode().len() < 33_000);
+    }
+
+    #[test]
+    fn bytes_are_stable() {
+        let mut set = ParkedSet { position: Position::new(9), ..ParkedSet::default() };
+        set.extend(TIMER, 1..3);
+        set.set_time((TIMER, 0), 5);
+        let bytes = set.encode();
+        assert_eq!(bytes[..10], *b"SPAN\x05\x01\0\0\0\x09");
+        assert_eq!(bytes[10..19], [9, 1, 64, 3, 1, 64, 0, 0b110, 10]);
     }
 
     #[test]

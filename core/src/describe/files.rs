@@ -159,7 +159,7 @@ fn slots(path: &Path, page: &[u8], decoder: Decoder) -> Vec<Element> {
 }
 
 fn watermarks(mut element: Element, payload: &[u8]) -> Option<Element> {
-    let saved = SavedWatermarks::decode(payload)?;
+    let saved = SavedWatermarks::decode(payload).ok()?;
     element.add("clean", saved.clean);
     element.add("poisoned", saved.poisoned);
     element.add("start", saved.start);

@@ -34,11 +34,10 @@ const CHECKSUM_AT: usize = 4;
 const POSITION_AT: usize = 8;
 const NUMBER_AT: usize = 16;
 
-/// Returns the initial CRC for the header checksums of a queue. Queues of format version 1 have no
-/// identity.
+/// Returns the initial CRC for the header checksums of a queue.
 #[must_use]
-pub fn frame_seed(identity: Option<u64>) -> u32 {
-    identity.map_or(0, |identity| crc(&identity.to_be_bytes()))
+pub fn frame_seed(identity: u64) -> u32 {
+    crc(&identity.to_be_bytes())
 }
 
 /// Header of a record.

@@ -3,17 +3,18 @@ use spanlog_engine::base::crc::checksum;
 use super::*;
 
 const SEGMENT: u64 = 4096;
+const IDENTITY: u64 = 0xAB;
 
 fn framed(position: u64, number: u64, more: bool, body: &[u8]) -> Vec<u8> {
     let head = FrameHead { len: body.len() as u32, more, position, number };
-    [&head.encode(frame_seed(None), checksum(body))[..], body].concat()
+    [&head.encode(frame_seed(IDENTITY), checksum(body))[..], body].concat()
 }
 
 /// Reads the frame at `position` and verifies its checksum, as a queue reader does.
 fn read(bytes: &[u8], position: u64) -> Option<(FrameHead, Vec<u8>)> {
     let head = FrameHead::decode(bytes, position)?;
     let body = bytes.get(24..24 + head.len as usize)?;
-    head.is_valid(frame_seed(None), bytes, checksum(body)).then(|| (head, body.to_vec()))
+    head.is_valid(frame_seed(IDENTITY), bytes, checksum(body)).then(|| (head, body.to_vec()))
 }
 
 #[test]
@@ -24,7 +25,7 @@ fn frame_bytes_match_format_document() {
     assert_eq!(bytes[8..], *b"\0\0\0\0\0\0\x10\0\0\0\0\0\0\0\0\x07tea");
     assert_eq!(head.frame_bytes(), 32);
     assert_eq!(framed(4096, 7, true, b"tea")[..4], [0x80, 0, 0, 3]);
-    assert_eq!(framed(0, 0, false, b"tea")[..8], [0, 0, 0, 3, 0x4a, 0xc3, 0xe0, 0xd2]);
+    assert_eq!(framed(0, 0, false, b"tea")[..8], [0, 0, 0, 3, 0x74, 0xea, 0x25, 0xd4]);
 }
 
 #[test]
@@ -56,12 +57,12 @@ fn frame_of_earlier_lap_is_rejected() {
 
 #[test]
 fn frame_of_another_queue_is_rejected() {
-    let seed = frame_seed(Some(7));
-    let other = frame_seed(Some(8));
+    let seed = frame_seed(7);
+    let other = frame_seed(8);
     let head = FrameHead { len: 3, more: false, position: 0, number: 0 };
     let bytes = head.encode(seed, checksum(b"tea"));
     let is_valid = |seed| head.is_valid(seed, &bytes, checksum(b"tea"));
-    assert!(is_valid(seed) && !is_valid(other) && !is_valid(frame_seed(None)));
+    assert!(is_valid(seed) && !is_valid(other) && !is_valid(0));
 }
 
 #[test]

@@ -4,6 +4,9 @@
 //! precedence over it: recovery reads the records after `flushed` to find the end of the queue, and
 //! moves readers past that end back to it. The page ends with the identity of the queue, so that
 //! the page of another queue is ignored.
+//!
+//! The page is not in an envelope. Its fields have fixed lengths, so that eight readers always fit
+//! into a slot, and so that an acknowledgement can encode and compare it without allocating.
 
 use std::mem;
 use std::ops::Range;
@@ -39,8 +42,8 @@ pub struct Meta {
     pub dropped: u64,
     /// The readers, in the order of their creation.
     pub readers: Vec<ReaderPositions>,
-    /// Identity of the queue. None for queues of format version 1.
-    pub identity: Option<u64>,
+    /// Identity of the queue.
+    pub identity: u64,
     /// None once the queue is closed, because another process may then write the file.
     slots: Option<Slots>,
     buffer: Vec<u8>,
@@ -95,7 +98,7 @@ impl Meta {
     pub fn open(
         disk: &dyn Disk,
         path: &Path,
-        identity: Option<u64>,
+        identity: u64,
         readable: &Waiters<Reader>,
     ) -> Result<Self> {
         let (slots, payload) = Slots::open_or_create(disk, path)?;
@@ -109,7 +112,7 @@ impl Meta {
     pub fn read(
         disk: &dyn Disk,
         path: &Path,
-        identity: Option<u64>,
+        identity: u64,
         readable: &Waiters<Reader>,
     ) -> Result<Self> {
         // A read can overlap a write of the process that has the queue open.
@@ -122,15 +125,14 @@ impl Meta {
     fn of_payload(
         payload: Option<&[u8]>,
         path: &Path,
-        identity: Option<u64>,
+        identity: u64,
         readable: &Waiters<Reader>,
     ) -> Option<Self> {
-        let suffix = identity.map_or(Vec::new(), |identity| identity.to_be_bytes().to_vec());
-        let content = payload?.strip_suffix(&suffix[..]);
-        if content.is_none() {
+        let Some(content) = payload?.strip_suffix(&identity.to_be_bytes()) else {
             log::warn!("ignored the meta page of another queue: {}", path.display());
-        }
-        Self::decode(content?, readable)
+            return None;
+        };
+        Self::decode(content, readable)
     }
 
     /// Returns the positions of a reader.
@@ -234,9 +236,7 @@ impl Meta {
                 out.extend_from_slice(&number.to_be_bytes());
             }
         }
-        if let Some(identity) = self.identity {
-            out.extend_from_slice(&identity.to_be_bytes());
-        }
+        out.extend_from_slice(&self.identity.to_be_bytes());
     }
 
     /// Decodes the payload of a slot, and registers its readers at `readable`.

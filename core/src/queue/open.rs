@@ -11,8 +11,8 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::base::watermark::{Published, Watermark};
 use spanlog_engine::directory::{
-    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QUEUE_VERSION, Registry,
-    claim_links, create_root, read_registry, refuse_segment_directory,
+    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, Registry, claim_links,
+    create_root, read_registry, refuse_segment_directory,
 };
 use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
@@ -217,8 +217,7 @@ impl RecordQueue {
         let has_capacity = given.iter().any(|(name, _)| name == "capacity");
         let directories =
             Arc::new(find_directories(disk, &clock, &budget, &root, &options, registry)?);
-        let registry = directories.registry();
-        let identity = (registry.version >= QUEUE_VERSION).then_some(registry.store);
+        let identity = directories.registry().store;
         let path = root.join(PRIVATE_DIR).join(QUEUE_META);
         let readable = Waiters::default();
         let open = if options.read_only { Meta::read } else { Meta::open };

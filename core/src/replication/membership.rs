@@ -3,17 +3,13 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::envelope::{self, Kind};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 
-use crate::encoding::decode;
 use crate::options::Options;
-
-/// The first bytes of the file.
-const MAGIC: &[u8] = b"SPLR\0\0\0\x02";
 
 /// The highest epoch number and id. All languages and JSON represent it exactly.
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
@@ -50,10 +46,8 @@ pub struct Membership {
 impl Membership {
     /// Returns the content of the file.
     #[cfg(feature = "replication")]
-    pub fn encode(&self) -> Result<Vec<u8>> {
-        let mut bytes = [MAGIC, &crate::encoding::encode(self)?].concat();
-        bytes.extend(checksum(&bytes).to_be_bytes());
-        Ok(bytes)
+    pub fn encode(&self) -> Vec<u8> {
+        envelope::encode(Kind::Replication, self)
     }
 }
 
@@ -67,17 +61,14 @@ pub fn are_valid(epochs: &[Epoch]) -> bool {
 /// Reads the file. Returns `None` for a store that was never replicated.
 pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership>> {
     let Some(bytes) = disk.read(path)? else { return Ok(None) };
-    let intact = bytes
-        .split_last_chunk()
-        .filter(|(content, stored)| checksum(content) == u32::from_be_bytes(**stored));
-    let text = "the replication state is corrupt";
-    let corrupt = || Error::new(ErrorKind::Corrupt, text).at(path).with_offset(0);
-    let Some(fields) = intact.ok_or_else(corrupt)?.0.strip_prefix(MAGIC) else {
-        let text = "another release of spanlog has written the replication state";
-        return Err(Error::new(ErrorKind::Version, text).at(path));
-    };
-    let member = decode::<Membership>(fields).ok().filter(|member| are_valid(&member.epochs));
-    member.map(Some).ok_or_else(corrupt)
+    match envelope::decode::<Membership>(Kind::Replication, &bytes) {
+        Ok(member) if are_valid(&member.epochs) => Ok(Some(member)),
+        Err(error) if error.kind() == ErrorKind::Version => Err(error.at(path)),
+        _ => {
+            let error = Error::new(ErrorKind::Corrupt, "the replication state is corrupt");
+            Err(error.at(path).with_offset(0))
+        }
+    }
 }
 
 /// Returns the id of the group whose log the store at `root` has, if any, and its last epoch.
@@ -114,10 +105,10 @@ mod tests {
             former_leader: Some("a:1".into()),
             epochs: vec![Epoch { number: 5, id: 6, start: Position::new(7) }],
         };
-        let bytes = member.encode().unwrap();
+        let bytes = member.encode();
         assert_eq!(
             bytes[..bytes.len() - 4],
-            *b"SPLR\0\0\0\x02\xAC\x02\x01\x01g\x01\x04\x01\x03a:1\x01\x05\x06\x07"
+            *b"SPAN\x06\x01\0\0\0\x10\xAC\x02\x01\x01g\x01\x04\x01\x03a:1\x01\x05\x06\x07"
         );
     }
 }

@@ -180,7 +180,7 @@ impl Node {
         change(&mut member);
         if saved.as_ref() != Some(&member) {
             engine.check_writable()?;
-            let bytes = member.encode()?;
+            let bytes = member.encode();
             let path = private_dir(&engine.root).join(REPLICATION);
             engine.directories.write_with_reserve(|| engine.disk.replace(&path, &bytes))?;
             self.state.lock().member = Some(member);

@@ -156,7 +156,7 @@ fn watermarks(survey: &Survey, end: Position) -> Result<Vec<Finding>> {
     for (number, slot) in slots.iter().enumerate() {
         let is_corrupt = match slot {
             Ok(None) => false,
-            Ok(Some((_, payload))) => SavedWatermarks::decode(payload).is_none(),
+            Ok(Some((_, payload))) => SavedWatermarks::decode(payload).is_err(),
             Err(_) => true,
         };
         if is_corrupt {

@@ -355,37 +355,6 @@ fn records_of_another_queue_are_rejected() {
     }
 }
 
-/// The first format version can be read and continued. Its records do not contain the queue's ID.
-#[test]
-fn a_queue_of_the_first_format_version_can_be_used() {
-    let disk = Arc::new(MemDisk::new());
-    let mut registry = "spanlog 1\nstore 00000000000000ab\nsegment_len 4096\nqueue_file_len 0\n\
-                        directory 0 read-write /a\n"
-        .to_owned();
-    let sum = spanlog::internal::record::checksum(registry.as_bytes());
-    registry.push_str(&format!("checksum {sum:08x}\n"));
-    disk.write(Path::new("/queue/.spanlog/store"), registry.as_bytes());
-    let mut segment = [0; 4096];
-    segment[..8].copy_from_slice(&[0, 0, 0, 3, 0x4A, 0xC3, 0xE0, 0xD2]);
-    segment[24..27].copy_from_slice(b"tea");
-    disk.write(Path::new("/a/00000000000000000000"), &segment);
-    disk.set_label(Path::new("/a"), Some("spanlog 1 00000000000000ab 0")).unwrap();
-    let queue = open(&disk).unwrap();
-    assert_eq!(*queue.pop(NO_WAIT).unwrap().unwrap().body, *b"tea");
-    queue.push(b"tea").unwrap();
-    queue.close().unwrap();
-    let head = disk.read(Path::new("/a/00000000000000000000")).unwrap().unwrap();
-    let sum = u32::from_be_bytes(head[36..40].try_into().unwrap());
-    let mut second = head[32..56].to_vec();
-    second[4..8].copy_from_slice(&spanlog::internal::record::checksum(b"tea").to_be_bytes());
-    assert_eq!(
-        sum,
-        spanlog::internal::record::checksum(&second),
-        "expected a checksum of the first version"
-    );
-    assert_eq!(open(&disk).unwrap().stat().unwrap().end.get(), 64);
-}
-
 /// Regression test: opening an empty directory left a lock file there.
 #[test]
 fn opening_an_empty_directory_without_create_changes_nothing() {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use spanlog::Message;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::repair::{RepairPlan, Verification};
+use spanlog::internal::{DescribeOptions, describe_file};
+use spanlog::repair::{FileKind, RepairPlan, Verification};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, check, files, fixed_clock, numbers, open, options,
@@ -59,8 +60,10 @@ fn a_store_that_does_not_deliver_saves_its_parked_messages() {
     store.append(&Message::new(TOPIC, 0, b"later").delay(Duration::from_secs(60))).unwrap();
     append(&store, 0..60);
     store.run(Task::Clean).unwrap();
-    let snapshot = disk.read(Path::new("/store/.spanlog/parked")).unwrap().unwrap();
-    assert_eq!(snapshot[8..16], store.watermarks().unwrap().appended.get().to_be_bytes());
+    let path = Path::new("/store/.spanlog/parked");
+    let elements = describe_file(disk.as_ref(), path, FileKind::Parked, DescribeOptions::default());
+    let snapshot = elements.unwrap().next().unwrap().unwrap();
+    assert_eq!(snapshot.fields[0], ("position", store.watermarks().unwrap().appended.to_string()));
 }
 
 #[test]

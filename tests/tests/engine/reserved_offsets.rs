@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::OnDamage;
+use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::internal::record::checksum;
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
-use spanlog::{Message, Store};
+use spanlog::{Message, QueueOffset, Store};
 use spanlog_tests::fault_disk::Conditions;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
@@ -218,13 +218,10 @@ fn a_message_after_a_million_lost_ones_survives_a_kill() {
     store.close().unwrap();
     // The offset table shows the messages: appending them would take too long.
     let next = 1_050_000_u64;
-    let mut table = disk.read(Path::new(TABLE)).unwrap().unwrap();
-    let max_at = 36 + 2 + TOPIC.len() + 4 + 8;
-    table[max_at..max_at + 8].copy_from_slice(&next.to_be_bytes());
-    let end = table.len() - 4;
-    let checksum = checksum(&table[..end]);
-    table[end..].copy_from_slice(&checksum.to_be_bytes());
-    disk.write(Path::new(TABLE), &table);
+    let bytes = disk.read(Path::new(TABLE)).unwrap().unwrap();
+    let mut table = OffsetTable::decode(&bytes).unwrap();
+    table.queues.get_mut(&(TOPIC.to_owned(), 0)).unwrap().max = QueueOffset::new(next);
+    disk.write(Path::new(TABLE), &table.encode());
     open(&disk).unwrap().close().unwrap();
     let store = open(&disk).unwrap();
     assert_eq!(try_append(&store, 0).unwrap().queue_offset.get(), next);

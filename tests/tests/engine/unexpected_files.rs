@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog::embedding::Task;
+use spanlog::internal::SavedWatermarks;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::internal::slots::Slots;
 use spanlog::{CursorOptions, Error, ErrorKind, Position, QueueOffset, ReadLimits, Store};
@@ -230,7 +231,7 @@ fn corrupt_metadata_files_lose_no_message() {
 #[test]
 fn metadata_of_a_later_version_or_time() {
     let disk = create_store(true);
-    disk.write(&metadata_file("store"), b"spanlog 3\nwhatever\n");
+    disk.write(&metadata_file("store"), b"spanlog 4\nwhatever\n");
     let error = open_error(&disk);
     assert_eq!(
         (error.kind(), error.path()),
@@ -248,9 +249,9 @@ fn metadata_of_a_later_version_or_time() {
     let disk = create_store(false);
     let (mut slots, payload) =
         Slots::open_or_create(disk.as_ref(), &metadata_file("marks")).unwrap();
-    let mut payload = payload.unwrap();
-    payload[1..9].copy_from_slice(&1_000_000_u64.to_be_bytes());
-    slots.write(&payload).unwrap();
+    let mut saved = SavedWatermarks::decode(&payload.unwrap()).unwrap();
+    saved.flushed = Position::new(1_000_000);
+    slots.write(&saved.encode()).unwrap();
     let error = open_error(&disk);
     assert!([ErrorKind::Corrupt, ErrorKind::Offline].contains(&error.kind()), "{error}");
     let end = error.range().expect("the error has the missing range").start;

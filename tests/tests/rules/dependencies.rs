@@ -16,13 +16,13 @@ const REVIEWED: &[(&str, &str)] = &[
     ("lz4_flex", "bodies that RocketMQ compressed with LZ4"),
     ("memmap2", "mappings"),
     ("miniz_oxide", "bodies that RocketMQ compressed with zlib"),
-    ("postcard", "the encoding of calls between processes and nodes"),
+    ("postcard", "the encoding of private files, and of calls between processes and nodes"),
     ("prometheus-client", "OpenMetrics text"),
     ("rustc-hash", "hash tables on the append path"),
     ("rustix", "system calls"),
     ("rustls", "the feature tls"),
     ("ruzstd", "bodies that RocketMQ compressed with Zstandard"),
-    ("serde", "reports and calls"),
+    ("serde", "reports, calls and private files"),
     ("sqlparser", "the feature sql"),
 ];
 

@@ -54,7 +54,8 @@ impl Engine {
         // An offset table without a last record matches no log that has any, so the next open
         // rebuilds the queues. See `Checkpoints::built_with_gaps`.
         let known = last.filter(|_| !checkpoints.built_with_gaps() && !self.queues.has_lost_file());
-        let offset_table = OffsetTable { position, start, last: known, queues, times }.encode();
+        let table = OffsetTable { position, start, last: known, queues, times };
+        let offset_table = table.encode();
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.
         self.log.save_watermarks(clean)?;
@@ -67,7 +68,7 @@ impl Engine {
         // This is only a second copy: the table has the offsets of empty queues, and other
         // reservations were saved when they were made.
         if let Some(file) = floors.as_mut()
-            && let Err(error) = file.keep(disk, position, &reservations, offset_table.len())
+            && let Err(error) = file.keep(disk, position, &reservations, table.max_bounds_len())
         {
             log::debug!("cannot update the offset floors: {error}");
         }

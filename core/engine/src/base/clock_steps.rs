@@ -1,16 +1,18 @@
 //! [`ClockSteps`]: how far the clock was set ahead while a store was open. That time has not
 //! passed, so it does not count as the age of a message (decision 61).
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::Position;
 
 /// Maximum number of steps. Beyond it, the two closest ones are merged.
-const MAX_STEPS: usize = 16;
+pub const MAX_STEPS: usize = 16;
 
 /// A store time that is this much later than the clock was is not from that clock, in milliseconds.
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// A step of the clock into the future.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockStep {
     /// The end of the log when it was noticed.
     pub position: Position,
@@ -23,7 +25,7 @@ pub struct ClockStep {
 }
 
 /// The steps that were not undone, oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockSteps(pub Vec<ClockStep>);
 
 impl ClockSteps {

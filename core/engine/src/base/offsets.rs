@@ -103,7 +103,7 @@ offset_type! {
 pub type NextOffsets = BTreeMap<(String, u32), QueueOffset>;
 
 /// When cleaning first noticed that the clock had jumped ahead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockJump {
     /// The end of the log at that time.
     pub position: Position,

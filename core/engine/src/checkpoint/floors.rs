@@ -3,20 +3,19 @@
 //!
 //! The file also has preallocated space. A full disk is cleaned by deleting segments, and the next
 //! offset of every queue is saved first, in blocks that are already allocated.
+//!
+//! It is not built on `Slots`: a table can have any length, and recovery needs both tables.
 
 use std::path::{Path, PathBuf};
 
-use crate::base::bytes;
 use crate::base::offsets::{NextOffsets, Position};
 use crate::checkpoint::OffsetTable;
 use crate::disk::{Disk, open_or_take_over};
 use crate::error::Result;
+use crate::layout::envelope;
 
 /// The length of each half is a multiple of this.
 const BLOCK_BYTES: usize = 4096;
-
-/// Length of the field before an offset table that contains the table's length.
-const HEAD_BYTES: usize = 4;
 
 /// The preallocated file. It has two halves, each with an offset table or with arbitrary bytes.
 #[derive(Debug)]
@@ -65,11 +64,11 @@ impl Floors {
         len: usize,
     ) -> Result<()> {
         let is_kept = |kept: &OffsetTable| kept.position <= position && kept.covers(ends);
-        if self.kept.as_ref().is_some_and(is_kept) && HEAD_BYTES + 2 * len <= self.half {
+        if self.kept.as_ref().is_some_and(is_kept) && 2 * len <= self.half {
             return Ok(());
         }
         let table = OffsetTable::of_ends(position, ends);
-        self.replace(disk, 4 * len, &encode(&table))?;
+        self.replace(disk, 4 * len, &table.encode())?;
         self.kept = Some(table);
         Ok(())
     }
@@ -80,7 +79,7 @@ impl Floors {
     /// `Full` if the table is longer than the allocated space and the disk is full. The previous
     /// tables remain valid.
     pub(crate) fn write(&mut self, disk: &dyn Disk, offset_table: &OffsetTable) -> Result<()> {
-        let content = encode(offset_table);
+        let content = offset_table.encode();
         self.kept = None;
         if content.len() > self.half {
             // Each table contains all offsets, so the old file can be replaced.
@@ -109,21 +108,13 @@ impl Floors {
     }
 }
 
-fn encode(table: &OffsetTable) -> Vec<u8> {
-    let table = table.encode();
-    let len = u32::try_from(table.len()).expect("an offset table is shorter than 4 GiB");
-    [&len.to_be_bytes(), table.as_slice()].concat()
-}
-
 fn halves(page: &[u8]) -> [Option<OffsetTable>; 2] {
     let (first, second) = page.split_at(page.len() / 2);
     [first, second].map(decode)
 }
 
 fn decode(half: &[u8]) -> Option<OffsetTable> {
-    let len = bytes::array(half, 0).map(u32::from_be_bytes)?;
-    let end = HEAD_BYTES.checked_add(usize::try_from(len).ok()?)?;
-    OffsetTable::decode(half.get(HEAD_BYTES..end)?)
+    OffsetTable::decode(envelope::first(half)?)
 }
 
 #[cfg(test)]
@@ -153,7 +144,7 @@ mod tests {
         let disk = MemDisk::new();
         let mut floors = Floors::open(&disk, "/floors".into()).unwrap();
         let none = NextOffsets::new();
-        floors.keep(&disk, Position::ZERO, &none, offset_table(0, 100).encode().len()).unwrap();
+        floors.keep(&disk, Position::ZERO, &none, offset_table(0, 100).max_bounds_len()).unwrap();
         disk.set_capacity(Path::new("/"), 0);
         for position in 1..6 {
             floors.write(&disk, &offset_table(position, 200)).unwrap();
@@ -177,8 +168,8 @@ mod tests {
         for odds in [0, 128, 255] {
             let disk = MemDisk::new();
             let mut floors = Floors::open(&disk, "/floors".into()).unwrap();
-            floors.write(&disk, &offset_table(1, 300)).unwrap();
-            floors.write(&disk, &offset_table(2, 300)).unwrap();
+            floors.write(&disk, &offset_table(1, 800)).unwrap();
+            floors.write(&disk, &offset_table(2, 800)).unwrap();
             let file = disk.open(Path::new("/floors"), crate::disk::Access::Write).unwrap();
             file.write_at(0, &[0x55; 3000]).unwrap();
             let mut number = 0_u8;

@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::base::bytes;
-use crate::base::crc::checksum;
-use crate::base::offsets::{Position, QueueOffset};
-use crate::checkpoint::offset_table::number;
-use crate::consume_queue::{Bounds, is_valid_queue};
+use serde::{Deserialize, Serialize};
 
-const MAGIC: &[u8] = b"spanlog losses 1\n";
+use crate::base::offsets::{Position, QueueOffset};
+use crate::consume_queue::{Bounds, is_valid_queue};
+use crate::layout::envelope::{self, Kind};
 
 /// The topic and the number of a queue.
 pub type QueueName = Arc<(String, u32)>;
@@ -37,67 +35,66 @@ impl MissingRange {
     }
 }
 
-/// Encodes the ranges. Each queue's name is stored once, because there may be thousands of ranges.
+/// The content of the file. Each name is stored once, because there may be thousands of ranges.
+#[derive(Default, Serialize, Deserialize)]
+struct SavedLosses {
+    names: Vec<QueueName>,
+    ranges: Vec<SavedRange>,
+}
+
+/// A [`MissingRange`] whose runs refer to their names by index.
+#[derive(Serialize, Deserialize)]
+struct SavedRange {
+    positions: Range<Position>,
+    bytes: u64,
+    runs: Vec<(usize, Range<u64>)>,
+}
+
+/// Encodes the ranges.
 #[must_use]
 pub(crate) fn encode_losses(ranges: &[MissingRange]) -> Vec<u8> {
-    let runs = ranges.iter().flat_map(|range| &range.runs);
-    let mut names: BTreeMap<&QueueName, u64> = runs.map(|(name, _)| (name, 0)).collect();
-    let mut out = MAGIC.to_vec();
-    let put = |out: &mut Vec<u8>, numbers: &[u64]| {
-        numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
-    };
-    put(&mut out, &[names.len() as u64]);
-    for (at, (name, index)) in (0..).zip(&mut names) {
-        *index = at;
-        put(&mut out, &[name.1.into(), name.0.len() as u64]);
-        out.extend_from_slice(name.0.as_bytes());
-    }
-    for MissingRange { positions, bytes, runs } in ranges {
-        put(&mut out, &[positions.start.get(), positions.end.get(), *bytes, runs.len() as u64]);
-        for (name, offsets) in runs {
-            put(&mut out, &[names[name], offsets.start, offsets.end]);
+    let mut saved = SavedLosses::default();
+    let mut indexes = BTreeMap::new();
+    for range in ranges {
+        let mut runs = Vec::new();
+        for (name, offsets) in &range.runs {
+            if !indexes.contains_key(name) {
+                indexes.insert(name, saved.names.len());
+                saved.names.push(Arc::clone(name));
+            }
+            runs.push((indexes[name], offsets.clone()));
         }
+        let positions = range.positions.clone();
+        saved.ranges.push(SavedRange { positions, bytes: range.bytes, runs });
     }
-    let checksum = checksum(&out);
-    out.extend_from_slice(&checksum.to_be_bytes());
-    out
+    envelope::encode(Kind::Losses, &saved)
 }
 
 /// Decodes the ranges. Returns `None` if the file is corrupt.
 #[must_use]
 pub fn decode_losses(from: &[u8]) -> Option<Vec<MissingRange>> {
-    let (content, stored) = from.split_at_checked(from.len().checked_sub(4)?)?;
-    if bytes::array(stored, 0).map(u32::from_be_bytes)? != checksum(content) {
-        return None;
-    }
-    let rest = &mut content.strip_prefix(MAGIC)?;
-    let names: Vec<_> = (0..number(rest)?).map(|_| name(rest)).collect::<Option<_>>()?;
+    let saved: SavedLosses = envelope::decode(Kind::Losses, from).ok()?;
     let mut ranges = Vec::new();
-    while !rest.is_empty() {
-        let positions = Position::new(number(rest)?)..Position::new(number(rest)?);
-        let bytes = number(rest)?;
+    for SavedRange { positions, bytes, runs } in saved.ranges {
         let is_valid = !positions.is_empty()
             && positions.end <= Position::MAX_STORED
             && bytes <= positions.end - positions.start;
-        let runs = (0..number(rest)?).map(|_| run(rest, &names)).collect::<Option<_>>()?;
-        ranges.push(is_valid.then_some(MissingRange { positions, bytes, runs })?);
+        if !is_valid {
+            return None;
+        }
+        let mut range = MissingRange { positions, bytes, runs: Vec::new() };
+        for (index, offsets) in runs {
+            let name = saved.names.get(index)?;
+            let min = QueueOffset::new(offsets.start);
+            let max = QueueOffset::new(offsets.end);
+            if offsets.is_empty() || !is_valid_queue(&name.0, name.1, Bounds { min, max }) {
+                return None;
+            }
+            range.runs.push((Arc::clone(name), offsets));
+        }
+        ranges.push(range);
     }
     Some(ranges)
-}
-
-fn name(from: &mut &[u8]) -> Option<QueueName> {
-    let id = u32::try_from(number(from)?).ok()?;
-    let len = usize::try_from(number(from)?).ok()?;
-    Some(Arc::new((str::from_utf8(from.split_off(..len)?).ok()?.to_owned(), id)))
-}
-
-fn run(from: &mut &[u8], names: &[QueueName]) -> Option<(QueueName, Range<u64>)> {
-    let name = names.get(usize::try_from(number(from)?).ok()?)?;
-    let offsets = number(from)?..number(from)?;
-    let bounds =
-        Bounds { min: QueueOffset::new(offsets.start), max: QueueOffset::new(offsets.end) };
-    let is_valid = !offsets.is_empty() && is_valid_queue(&name.0, name.1, bounds);
-    is_valid.then(|| (Arc::clone(name), offsets))
 }
 
 #[cfg(test)]
@@ -116,5 +113,16 @@ mod tests {
         let bytes = encode_losses(&ranges);
         assert_eq!(decode_losses(&bytes).unwrap(), ranges);
         assert!((0..bytes.len()).all(|len| decode_losses(&bytes[..len]).is_none()));
+    }
+
+    #[test]
+    fn bytes_are_stable() {
+        let name = Arc::new(("t".to_owned(), 2));
+        let runs = vec![(Arc::clone(&name), 3..4), (name, 6..7)];
+        let range =
+            MissingRange { positions: Position::new(10)..Position::new(30), bytes: 20, runs };
+        let bytes = encode_losses(&[range]);
+        assert_eq!(bytes[..10], *b"SPAN\x04\x01\0\0\0\x0F");
+        assert_eq!(bytes[10..25], [1, 1, b't', 2, 1, 10, 30, 20, 2, 0, 3, 4, 0, 6, 7]);
     }
 }

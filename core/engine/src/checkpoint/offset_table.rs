@@ -3,24 +3,25 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::bytes;
-use crate::base::clock_steps::ClockStep;
-use crate::base::crc::checksum;
-use crate::base::offsets::{ClockJump, NextOffsets, Position, QueueOffset};
-use crate::consume_queue::{Bounds, TimeRun, Times, is_valid_queue};
+use serde::{Deserialize, Serialize};
 
-/// First bytes of the file; the last one is the version.
-const MAGIC: &[u8; 8] = b"SPANQUE\x01";
+use crate::base::clock_steps::MAX_STEPS;
+use crate::base::offsets::{NextOffsets, Position};
+use crate::consume_queue::{Bounds, Times, is_valid_queue};
+use crate::layout::envelope::{self, Kind};
 
-/// Replaces it in a table that has steps of the clock.
-const MAGIC_WITH_STEPS: &[u8; 8] = b"SPANQUE\x02";
+/// Maximum length of a table that has only bounds, without its queues.
+const MAX_EMPTY_BYTES: usize = 64;
+
+/// Maximum length of a queue without the bytes of its topic: their count, the id and two offsets.
+const MAX_QUEUE_BYTES: usize = 2 + 5 + 2 * 9;
 
 /// The offsets of all queues after the records below `position` were applied. All of these records
 /// are durable.
 ///
 /// The table also contains offsets that the log no longer does: the next offset of a queue whose
 /// messages have all expired.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetTable {
     /// Records below this position are in the queues' files.
     pub position: Position,
@@ -54,136 +55,48 @@ impl OffsetTable {
         ends.iter().all(|(key, end)| self.queues.get(key).is_some_and(|bounds| bounds.max >= *end))
     }
 
+    /// Returns the length that a table with only the bounds of these queues can reach. Numbers take
+    /// more bytes as they grow.
+    #[must_use]
+    pub(crate) fn max_bounds_len(&self) -> usize {
+        let topics: usize = self.queues.keys().map(|(topic, _)| topic.len()).sum();
+        MAX_EMPTY_BYTES + topics + self.queues.len() * MAX_QUEUE_BYTES
+    }
+
     /// Encodes the table (`FORMAT.md`, section 9).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let has_steps = !self.times.clock_steps.0.is_empty();
-        let mut out = if has_steps { MAGIC_WITH_STEPS } else { MAGIC }.to_vec();
-        out.extend_from_slice(&self.position.get().to_be_bytes());
-        let (begin, time) = self.last.map_or((u64::MAX, 0), |(begin, time)| (begin.get(), time));
-        out.extend_from_slice(&begin.to_be_bytes());
-        out.extend_from_slice(&time.to_be_bytes());
-        let count = u32::try_from(self.queues.len()).expect("fewer than 2^32 queues");
-        out.extend_from_slice(&count.to_be_bytes());
-        for ((topic, id), bounds) in &self.queues {
-            let topic_len = u16::try_from(topic.len()).expect("a topic has at most 255 bytes");
-            out.extend_from_slice(&topic_len.to_be_bytes());
-            out.extend_from_slice(topic.as_bytes());
-            out.extend_from_slice(&id.to_be_bytes());
-            out.extend_from_slice(&bounds.min.get().to_be_bytes());
-            out.extend_from_slice(&bounds.max.get().to_be_bytes());
-        }
-        self.encode_times(&mut out);
-        if self.start > Position::ZERO {
-            out.extend_from_slice(&self.start.get().to_be_bytes());
-        }
-        let checksum = checksum(&out);
-        out.extend_from_slice(&checksum.to_be_bytes());
-        out
-    }
-
-    fn encode_times(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.times.high_ms.to_be_bytes());
-        let count = u32::try_from(self.times.runs.len()).expect("a few runs at most");
-        out.extend_from_slice(&count.to_be_bytes());
-        for run in &self.times.runs {
-            out.extend_from_slice(&run.start.get().to_be_bytes());
-            out.extend_from_slice(&run.end.get().to_be_bytes());
-            out.extend_from_slice(&run.low_ms.to_be_bytes());
-            out.extend_from_slice(&run.high_ms.to_be_bytes());
-        }
-        let steps = &self.times.clock_steps.0;
-        if !steps.is_empty() {
-            out.push(u8::try_from(steps.len()).expect("a few steps at most"));
-        }
-        for step in steps {
-            out.extend_from_slice(&step.position.get().to_be_bytes());
-            out.extend_from_slice(&step.before_ms.to_be_bytes());
-            out.extend_from_slice(&step.time_ms.to_be_bytes());
-            out.extend_from_slice(&step.size_ms.to_be_bytes());
-        }
-        if let Some(jump) = self.times.jump {
-            out.extend_from_slice(&jump.position.get().to_be_bytes());
-            out.extend_from_slice(&jump.time_ms.to_be_bytes());
-        }
+        envelope::encode(Kind::OffsetTable, self)
     }
 
     /// Decodes a table. Returns `None` if it is corrupt. The log is then replayed.
     #[must_use]
     pub fn decode(from: &[u8]) -> Option<Self> {
-        let (content, stored) = from.split_at_checked(from.len().checked_sub(4)?)?;
-        if bytes::array(stored, 0).map(u32::from_be_bytes)? != checksum(content) {
+        let mut table: Self = envelope::decode(Kind::OffsetTable, from).ok()?;
+        if table.position > Position::MAX_STORED || table.times.clock_steps.0.len() > MAX_STEPS {
             return None;
         }
-        let rest = &mut content.strip_prefix(MAGIC).or(content.strip_prefix(MAGIC_WITH_STEPS))?;
-        let position = Position::new(number(rest)?);
-        if position > Position::MAX_STORED {
+        if let Some((last, _)) = table.last
+            && last > Position::MAX_STORED
+        {
             return None;
         }
-        let begin = number(rest)?;
-        let time = i64::from_be_bytes(array(rest)?);
-        let last = (begin != u64::MAX).then(|| (Position::new(begin), time));
-        let count = u32::from_be_bytes(array(rest)?);
-        let queues = (0..count).map(|_| queue(rest)).collect::<Option<_>>()?;
-        let high_ms = i64::from_be_bytes(array(rest)?);
-        let count = u32::from_be_bytes(array(rest)?);
-        let runs = (0..count).map(|_| run(rest)).collect::<Option<_>>()?;
-        let mut times = Times::new(position, high_ms, runs);
-        if content.starts_with(MAGIC_WITH_STEPS) {
-            let [count] = array(rest)?;
-            for _ in 0..count {
-                times.clock_steps.add(clock_step(rest)?);
+        for ((topic, id), bounds) in &table.queues {
+            if !is_valid_queue(topic, *id, *bounds) {
+                return None;
             }
         }
-        times.jump = jump(rest);
-        let start = Position::new(number(rest).unwrap_or(0));
-        Some(Self { position, start, last, queues, times })
+        table.times.end = table.position;
+        Some(table)
     }
-}
-
-/// Takes `N` bytes from the start of `from`.
-fn array<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
-    from.split_off(..N)?.try_into().ok()
-}
-
-pub(super) fn number(from: &mut &[u8]) -> Option<u64> {
-    array(from).map(u64::from_be_bytes)
-}
-
-fn run(from: &mut &[u8]) -> Option<TimeRun> {
-    let start = Position::new(number(from)?);
-    let end = Position::new(number(from)?);
-    let low_ms = i64::from_be_bytes(array(from)?);
-    let high_ms = i64::from_be_bytes(array(from)?);
-    Some(TimeRun { start, end, low_ms, high_ms })
-}
-
-fn clock_step(from: &mut &[u8]) -> Option<ClockStep> {
-    let position = Position::new(number(from)?);
-    let before_ms = i64::from_be_bytes(array(from)?);
-    let time_ms = i64::from_be_bytes(array(from)?);
-    Some(ClockStep { position, before_ms, time_ms, size_ms: number(from)? })
-}
-
-fn jump(from: &mut &[u8]) -> Option<ClockJump> {
-    let from = &mut from.split_off(..16)?;
-    let position = Position::new(number(from)?);
-    Some(ClockJump { position, time_ms: i64::from_be_bytes(array(from)?) })
-}
-
-fn queue(from: &mut &[u8]) -> Option<((String, u32), Bounds)> {
-    let topic_len = u16::from_be_bytes(array(from)?);
-    let topic = str::from_utf8(from.split_off(..usize::from(topic_len))?).ok()?.to_owned();
-    let id = u32::from_be_bytes(array(from)?);
-    let min = number(from)?;
-    let max = number(from)?;
-    let bounds = Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) };
-    is_valid_queue(&topic, id, bounds).then_some(((topic, id), bounds))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::clock_steps::ClockStep;
+    use crate::base::offsets::{ClockJump, QueueOffset};
+    use crate::consume_queue::TimeRun;
 
     fn offset_table() -> OffsetTable {
         let bounds = Bounds { min: QueueOffset::new(3), max: QueueOffset::new(9) };
@@ -208,6 +121,47 @@ mod tests {
         assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped));
         let none = OffsetTable::of_bounds(Position::ZERO, BTreeMap::new());
         assert_eq!(OffsetTable::decode(&none.encode()), Some(none));
+    }
+
+    #[test]
+    fn bytes_are_stable() {
+        let mut table = offset_table();
+        table.last = Some((Position::new(6), 2));
+        table.times.jump = Some(ClockJump { position: Position::new(9), time_ms: 5 });
+        let step = ClockStep { position: Position::new(8), before_ms: 1, time_ms: 4, size_ms: 3 };
+        table.times.clock_steps.add(step);
+        let bytes = table.encode();
+        assert_eq!(bytes[..10], *b"SPAN\x02\x01\0\0\0\x2B");
+        assert_eq!(bytes[10..16], [0x80, 0x20, 7, 1, 6, 4]);
+        assert_eq!(bytes[16..39], *b"\x02\x08%RETRY%g\x07\x03\x09\x06orders\x00\x03\x09");
+        assert_eq!(bytes[39..53], [16, 1, 7, 99, 5, 10, 1, 9, 10, 1, 8, 2, 8, 3]);
+    }
+
+    /// The floors are preallocated by this length.
+    #[test]
+    fn grown_offsets_fit_into_the_maximum_length() {
+        let end = QueueOffset::new(Position::MAX_STORED.get() / 20);
+        for count in [0, 200] {
+            let mut ends = NextOffsets::new();
+            for number in 0..count {
+                ends.insert(("t".repeat(255), i32::MAX.unsigned_abs() - number), end);
+            }
+            let table = OffsetTable::of_ends(Position::MAX_STORED, &ends);
+            assert!(table.encode().len() <= table.max_bounds_len());
+        }
+    }
+
+    #[test]
+    fn decode_rejects_impossible_positions_and_too_many_steps() {
+        let position = Position::MAX_STORED + 1;
+        let step = ClockStep { position: Position::ZERO, before_ms: 1, time_ms: 4, size_ms: 3 };
+        let mut tables = [offset_table(), offset_table(), offset_table()];
+        tables[0].position = position;
+        tables[1].last = Some((position, 0));
+        tables[2].times.clock_steps.0 = vec![step; MAX_STEPS + 1];
+        for table in tables {
+            assert_eq!(OffsetTable::decode(&table.encode()), None);
+        }
     }
 
     /// The topic `../../other/consumequeue/bank` once led to the queues of another store, and their

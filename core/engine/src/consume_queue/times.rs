@@ -7,6 +7,8 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::clock_steps::ClockSteps;
 use crate::base::offsets::{ClockJump, Position};
 
@@ -17,7 +19,7 @@ const MAX_RUNS: usize = 64;
 const MAX_STEPS: usize = 4096;
 
 /// A range of the log whose records may be older than a record before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeRun {
     /// Start of the first record.
     pub start: Position,
@@ -29,10 +31,11 @@ pub struct TimeRun {
     pub high_ms: i64,
 }
 
-/// The store times of all records below a position.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The store times of all records below a position. The offset table saves them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
     /// Records below this position are covered.
+    #[serde(skip)]
     pub(crate) end: Position,
     /// The latest store time of these records, in milliseconds.
     pub high_ms: i64,
@@ -47,8 +50,10 @@ pub struct Times {
     ///
     /// There are a few thousand at most, so the steps of a long log are far apart. They are not
     /// saved: after a store is reopened, there are none for its earlier records.
+    #[serde(skip)]
     steps: Vec<(Position, i64)>,
     /// Minimum distance between two steps, in bytes of the log.
+    #[serde(skip)]
     min_distance: u64,
 }
 

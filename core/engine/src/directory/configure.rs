@@ -22,8 +22,8 @@ use crate::options::{
 };
 use crate::retention::Directory;
 
-/// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
-/// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
+/// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, or has
+/// lost the file. The defaults could delete what its owner keeps.
 const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
 
 /// The result of applying the options of a client of a shared store.

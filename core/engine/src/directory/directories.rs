@@ -16,8 +16,7 @@ use crate::directory::root::{default_directory, put_label, refuse_removed, write
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
-    Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
-    select_given,
+    Inventory, NO_QUEUE_FILES, Registry, SavedWatermarks, resolve, select_given,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, Lock, ok_unless_exhausted, random_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -516,9 +515,7 @@ fn queue_file_len(options: &Options) -> u64 {
 
 /// Returns the registry of a new store or record queue.
 fn new_registry(options: &Options) -> Registry {
-    let is_queue = options.queue_file_size == NO_QUEUE_FILES;
     Registry {
-        version: if is_queue { QUEUE_VERSION } else { STORE_VERSION },
         store: random_number(),
         segment_len: options.segment_size,
         queue_file_len: queue_file_len(options),

@@ -37,7 +37,7 @@ pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
 pub use policy::{OptionChange, Policy};
-pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
+pub use registry::{NO_QUEUE_FILES, Registry};
 pub use reserve::with_reserve;
 pub use resolve::{resolve, split_lists};
 pub use root::{
@@ -48,6 +48,6 @@ pub use watermarks::SavedWatermarks;
 
 pub(crate) use aside::files_aside;
 pub(crate) use drive::{CALL_LIMIT, Pending};
-pub(crate) use registry::{Abandoned, STORE_VERSION, is_lost, parse_label, without_segments};
+pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use root::{holds_segments, refuse_dledger_root};
 pub(crate) use space::Meter;

@@ -13,15 +13,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 use crate::retention::Directory;
 
-/// The newest version of the file that this version of spanlog can read.
-const VERSION: u32 = 2;
-
-/// The format version of stores.
-pub(crate) const STORE_VERSION: u32 = 1;
-
-/// The format version of record queues. Records and the meta page contain the identity of the
-/// queue, which they did not in version 1.
-pub const QUEUE_VERSION: u32 = 2;
+/// The format version of stores and record queues. Earlier ones were never released. They are
+/// refused, because their other files would be taken for corrupt and be replaced.
+const VERSION: u32 = 3;
 
 /// The length of consume queue files in the registry of a record queue, which has none. It
 /// distinguishes record queues from stores.
@@ -36,8 +30,6 @@ pub(super) const LENGTHS: RangeInclusive<u64> =
 /// directories.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registry {
-    /// Format version of the store or record queue.
-    pub version: u32,
     /// Random id of the store, chosen when it was created.
     pub store: u64,
     /// Length of every segment file in bytes.
@@ -120,8 +112,8 @@ impl Registry {
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = format!(
-            "spanlog {}\nstore {:016x}\nsegment_len {}\nqueue_file_len {}\n",
-            self.version, self.store, self.segment_len, self.queue_file_len
+            "spanlog {VERSION}\nstore {:016x}\nsegment_len {}\nqueue_file_len {}\n",
+            self.store, self.segment_len, self.queue_file_len
         );
         for directory in &self.directories {
             let path = escape(&directory.path);
@@ -144,13 +136,20 @@ impl Registry {
     /// Parses the contents of the file.
     ///
     /// # Errors
-    /// `Version` if a newer version of spanlog wrote the file, `Corrupt` if it is incomplete or
+    /// `Version` if another version of spanlog wrote the file, `Corrupt` if it is incomplete or
     /// invalid.
     pub(crate) fn decode(text: &str, path: &Path) -> Result<Self> {
         let corrupt = || Error::new(ErrorKind::Corrupt, "the registry is corrupt").at(path);
         let version = text.strip_prefix("spanlog ").and_then(|rest| rest.lines().next());
         match version.and_then(|version| version.parse::<u32>().ok()) {
-            Some(version @ 1..=VERSION) => Self::decode_lines(text, version).ok_or_else(corrupt),
+            Some(VERSION) => Self::decode_lines(text).ok_or_else(corrupt),
+            Some(earlier @ 1..VERSION) if Self::decode_lines(text).is_some() => {
+                let text = format!(
+                    "unsupported format version: {earlier}, expected {VERSION}; an unreleased \
+                     version of spanlog wrote the store"
+                );
+                Err(Error::new(ErrorKind::Version, text).at(path))
+            }
             Some(later) if later > VERSION => {
                 Err(Error::new(ErrorKind::Version, "a newer version of spanlog wrote the store")
                     .at(path)
@@ -161,7 +160,7 @@ impl Registry {
         }
     }
 
-    fn decode_lines(text: &str, version: u32) -> Option<Self> {
+    fn decode_lines(text: &str) -> Option<Self> {
         let (content, sum) = text.trim_end_matches('\n').rsplit_once('\n')?;
         let content = &text[..content.len() + 1];
         let stored = u32::from_str_radix(sum.strip_prefix("checksum ")?, 16).ok()?;
@@ -176,7 +175,6 @@ impl Registry {
             return None;
         }
         let mut registry = Self {
-            version,
             store,
             segment_len,
             queue_file_len,
@@ -316,7 +314,6 @@ mod tests {
         let queue_file_len = 400;
         Registry {
             min_id: 9,
-            version: 1,
             store: 0xAB,
             segment_len,
             queue_file_len,
@@ -359,10 +356,22 @@ mod tests {
     fn corrupt_and_newer_registries_are_distinguished() {
         let text = registry().encode();
         let kind = |text: &str| Registry::decode(text, Path::new("f")).unwrap_err().kind();
-        assert_eq!(kind(&text.replace("spanlog 1", "spanlog 3")), ErrorKind::Version);
+        assert_eq!(kind(&text.replace("spanlog 3", "spanlog 4")), ErrorKind::Version);
         assert_eq!(kind(&text.replace("4096", "4097")), ErrorKind::Corrupt);
         for len in 0..text.len() - 1 {
             assert_eq!(kind(&text[..len]), ErrorKind::Corrupt, "first {len} bytes");
+        }
+    }
+
+    #[test]
+    fn an_earlier_version_is_refused_only_if_its_checksum_matches() {
+        let kind = |text: &str| Registry::decode(text, Path::new("f")).unwrap_err().kind();
+        for first_line in ["spanlog 1", "spanlog 2"] {
+            let text = registry().encode().replace("spanlog 3", first_line);
+            assert_eq!(kind(&text), ErrorKind::Corrupt);
+            let (lines, _) = text.split_once("checksum").unwrap();
+            let intact = format!("{lines}checksum {:08x}\n", checksum(lines.as_bytes()));
+            assert_eq!(kind(&intact), ErrorKind::Version);
         }
     }
 }

@@ -23,7 +23,6 @@ fn registry(paths: &[&str]) -> Registry {
     let registered = |(id, path): (usize, &&str)| Directory::new(id as u64, path, Role::ReadWrite);
     let directories = paths.iter().enumerate().map(registered).collect();
     Registry {
-        version: 1,
         store: 7,
         segment_len: LEN,
         queue_file_len: 400,

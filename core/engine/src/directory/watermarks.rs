@@ -3,14 +3,16 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use crate::base::bytes;
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::Position;
 use crate::disk::Disk;
 use crate::disk::slots::Slots;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::envelope::{self, Kind};
 
 /// The watermarks of a store at the time they were saved.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedWatermarks {
     /// Whether the store was closed cleanly. The log then ends at `flushed`.
     pub clean: bool,
@@ -27,11 +29,11 @@ pub struct SavedWatermarks {
     pub failed_segments: Vec<(u64, RangeInclusive<Position>)>,
 }
 
-/// Length of the fields before `failed_segments`.
-const HEAD_BYTES: usize = 17;
+/// Maximum length without the entries of `failed_segments`: two flags, two positions and a count.
+const HEAD_BYTES: usize = envelope::OVERHEAD_BYTES + 2 + 2 * 9 + 1;
 
-/// Length of an entry of `failed_segments`.
-const ENTRY_BYTES: usize = 24;
+/// Maximum length of an entry of `failed_segments`: an id of 32 bits and two positions.
+const ENTRY_BYTES: usize = 5 + 2 * 9;
 
 impl SavedWatermarks {
     /// Maximum length of `failed_segments`.
@@ -92,40 +94,45 @@ impl SavedWatermarks {
     /// # Errors
     /// `Version` if a later release wrote the file, or any error of the disk.
     pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>> {
-        Ok(Slots::read(disk, path)?.and_then(|payload| Self::decode(&payload)))
+        let Some(payload) = Slots::read(disk, path)? else { return Ok(None) };
+        match Self::decode(&payload) {
+            Ok(saved) => Ok(Some(saved)),
+            Err(error) if error.kind() == ErrorKind::Version => Err(error.at(path)),
+            Err(_) => Ok(None),
+        }
     }
 
     /// Encodes the watermarks for [`Slots::write`].
     #[must_use]
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         debug_assert!(self.failed_segments.len() <= Self::MAX_FAILED, "the list fits into a slot");
-        let mut out = vec![u8::from(self.clean) | u8::from(self.poisoned) << 1];
-        out.extend_from_slice(&self.flushed.get().to_be_bytes());
-        out.extend_from_slice(&self.start.get().to_be_bytes());
-        for (directory, bases) in &self.failed_segments {
-            for number in [*directory, bases.start().get(), bases.end().get()] {
-                out.extend_from_slice(&number.to_be_bytes());
-            }
-        }
-        out
+        envelope::encode(Kind::Watermarks, self)
     }
 
-    /// Decodes the payload of a slot. Returns `None` if it is too short or has an invalid position.
-    #[must_use]
-    pub fn decode(from: &[u8]) -> Option<Self> {
-        let number = |at| bytes::array(from, at).map(u64::from_be_bytes);
-        let is_valid = |position: &Position| *position <= Position::MAX_STORED;
-        let position = |at| number(at).map(Position::new).filter(is_valid);
-        let state = *from.first()?;
-        let entries = (HEAD_BYTES..from.len()).step_by(ENTRY_BYTES);
-        let entry = |at| Some((number(at)?, position(at + 8)?..=position(at + 16)?));
-        Some(Self {
-            clean: state & 1 != 0,
-            poisoned: state & 2 != 0,
-            flushed: position(1)?,
-            start: position(9)?,
-            failed_segments: entries.map(entry).collect::<Option<_>>()?,
-        })
+    /// Decodes the payload of a slot.
+    ///
+    /// # Errors
+    /// `Version` if a later release wrote it, `Corrupt` if it is invalid.
+    pub fn decode(from: &[u8]) -> Result<Self> {
+        let saved: Self = envelope::decode(Kind::Watermarks, from)?;
+        if !saved.is_valid() {
+            return Err(Error::new(ErrorKind::Corrupt, "the saved watermarks are invalid"));
+        }
+        Ok(saved)
+    }
+
+    /// Returns true if the positions are possible, and the watermarks will always fit into a slot.
+    fn is_valid(&self) -> bool {
+        for (directory, bases) in &self.failed_segments {
+            if *directory > u32::MAX.into()
+                || *bases.start().max(bases.end()) > Position::MAX_STORED
+            {
+                return false;
+            }
+        }
+        self.failed_segments.len() <= Self::MAX_FAILED
+            && self.flushed <= Position::MAX_STORED
+            && self.start <= Position::MAX_STORED
     }
 }
 
@@ -141,12 +148,37 @@ mod tests {
         let mut watermarks =
             SavedWatermarks { poisoned: true, flushed, start, ..SavedWatermarks::default() };
         for number in 0..SavedWatermarks::MAX_FAILED as u64 {
-            assert_eq!(SavedWatermarks::decode(&watermarks.encode()), Some(watermarks.clone()));
+            assert_eq!(SavedWatermarks::decode(&watermarks.encode()).unwrap(), watermarks);
             assert!(watermarks.add_failed(number % 3, Position::new(number * 4096), false));
         }
         assert!(watermarks.encode().len() <= Slots::MAX_PAYLOAD);
-        assert_eq!(SavedWatermarks::decode(&watermarks.encode()), Some(watermarks.clone()));
+        assert_eq!(SavedWatermarks::decode(&watermarks.encode()).unwrap(), watermarks);
         assert!(!watermarks.add_failed(77, start, true) && watermarks.add_failed(1, start, false));
+    }
+
+    #[test]
+    fn bytes_are_stable() {
+        let watermarks = SavedWatermarks {
+            clean: true,
+            poisoned: false,
+            flushed: Position::new(9),
+            start: Position::new(2),
+            failed_segments: vec![(3, Position::new(4)..=Position::new(5))],
+        };
+        let bytes = watermarks.encode();
+        assert_eq!(bytes[..10], *b"SPAN\x01\x01\0\0\0\x08");
+        assert_eq!(bytes[10..18], [1, 0, 9, 2, 1, 3, 4, 5]);
+    }
+
+    #[test]
+    fn the_longest_watermarks_fit_into_a_slot() {
+        let last = Position::MAX_STORED;
+        let failed_segments = vec![(u32::MAX.into(), last..=last); SavedWatermarks::MAX_FAILED];
+        let watermarks =
+            SavedWatermarks { flushed: last, start: last, failed_segments, ..Default::default() };
+        assert_eq!(SavedWatermarks::MAX_FAILED, 19);
+        assert!(watermarks.is_valid());
+        assert!(watermarks.encode().len() <= Slots::MAX_PAYLOAD);
     }
 
     /// The log once continued at such a position, which does not fit into a file name.
@@ -154,7 +186,8 @@ mod tests {
     fn decode_rejects_impossible_positions() {
         for flushed in [Position::MAX_STORED + 1, Position::new(u64::MAX)] {
             let watermarks = SavedWatermarks { flushed, ..SavedWatermarks::default() };
-            assert_eq!(SavedWatermarks::decode(&watermarks.encode()), None);
+            let error = SavedWatermarks::decode(&watermarks.encode()).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Corrupt);
         }
     }
 

@@ -5,7 +5,7 @@
 //! | bytes | content |
 //! |---|---|
 //! | 0-3 | magic, `SPLS` |
-//! | 4-7 | version of the layout, 1 |
+//! | 4-7 | version of the layout, 2 |
 //! | 8-15 | sequence number of the write, from 1 |
 //! | 16-19 | length of the payload, 0 to 480 |
 //! | 20-23 | checksum of bytes 0 to 511, computed with zeros in this field |
@@ -25,7 +25,7 @@ use crate::base::crc::checksum;
 use crate::error::{Error, ErrorKind, Result};
 
 const MAGIC: [u8; 4] = *b"SPLS";
-const VERSION: i32 = 1;
+const VERSION: i32 = 2;
 
 /// Size of a slot in bytes: the part of a sector that is read, written and checked.
 const SLOT_BYTES: usize = 512;
@@ -48,7 +48,7 @@ pub type WrittenValue = (i64, Vec<u8>);
 /// as zeros.
 ///
 /// # Errors
-/// `Corrupt` for a corrupt slot, for example after a torn write, or `Version` if a later release
+/// `Corrupt` for a corrupt slot, for example after a torn write, or `Version` if another release
 /// wrote it.
 pub fn decode_slots(page: &[u8]) -> [Result<Option<WrittenValue>>; 2] {
     [0, SECTOR_BYTES as usize].map(|at| {
@@ -102,7 +102,7 @@ impl Slots {
     /// incomplete.
     ///
     /// # Errors
-    /// [`ErrorKind::Version`] if a later release wrote the file, or any error of the disk.
+    /// [`ErrorKind::Version`] if another release wrote the file, or any error of the disk.
     pub fn open_or_create(disk: &dyn Disk, path: &Path) -> Result<(Self, Option<Vec<u8>>)> {
         let dir = path.parent().expect("the file is in a directory");
         let file = match disk.stat(path)? {
@@ -231,8 +231,8 @@ fn decode(mut slot: [u8; SLOT_BYTES]) -> Result<Option<WrittenValue>> {
     }
     match read_i32(&slot, VERSION_AT) {
         Some(VERSION) => decode_value(&slot).map(Some).ok_or_else(corrupt),
-        Some(later) if later > VERSION => {
-            let message = format!("unsupported slot version: {later}, written by a later release");
+        Some(other) if other > 0 => {
+            let message = format!("unsupported slot version: {other}, written by another release");
             Err(Error::new(ErrorKind::Version, message).with_limit(VERSION as u64))
         }
         _ => Err(corrupt()),

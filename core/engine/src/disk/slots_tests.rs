@@ -43,7 +43,7 @@ fn open_returns_the_newest_value_and_writes_continue() {
 fn layout_matches_the_documentation() {
     let (disk, _) = written(1);
     let bytes = disk.read(Path::new(PATH)).unwrap().unwrap();
-    assert_eq!(&bytes[..20], b"SPLS\0\0\0\x01\0\0\0\0\0\0\0\x01\0\0\0\x07");
+    assert_eq!(&bytes[..20], b"SPLS\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x07");
     assert_eq!(&bytes[24..31], b"value 1");
     assert!(bytes[31..].iter().all(|byte| *byte == 0));
     let (disk, _) = written(2);
@@ -92,18 +92,20 @@ fn a_torn_write_leaves_the_previous_value() {
 }
 
 #[test]
-fn a_later_version_is_refused_only_if_its_checksum_matches() {
-    let (disk, file) = written(2);
-    let mut slot = encode(3, b"");
-    put(&mut slot, VERSION_AT, &2_i32.to_be_bytes());
-    file.write_at(0, &slot).unwrap();
-    assert_eq!(read(&disk), Some(value(2)));
-    put(&mut slot, CHECKSUM_AT, &[0; 4]);
-    let sum = checksum(&slot);
-    put(&mut slot, CHECKSUM_AT, &sum.to_be_bytes());
-    file.write_at(0, &slot).unwrap();
-    let error = Slots::read(&disk, Path::new(PATH)).unwrap_err();
-    assert_eq!((error.kind(), error.offset()), (ErrorKind::Version, Some(0)));
+fn another_version_is_refused_only_if_its_checksum_matches() {
+    for version in [VERSION - 1, VERSION + 1] {
+        let (disk, file) = written(2);
+        let mut slot = encode(3, b"");
+        put(&mut slot, VERSION_AT, &version.to_be_bytes());
+        file.write_at(0, &slot).unwrap();
+        assert_eq!(read(&disk), Some(value(2)));
+        put(&mut slot, CHECKSUM_AT, &[0; 4]);
+        let sum = checksum(&slot);
+        put(&mut slot, CHECKSUM_AT, &sum.to_be_bytes());
+        file.write_at(0, &slot).unwrap();
+        let error = Slots::read(&disk, Path::new(PATH)).unwrap_err();
+        assert_eq!((error.kind(), error.offset()), (ErrorKind::Version, Some(0)));
+    }
 }
 
 #[test]

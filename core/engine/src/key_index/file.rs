@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::disk::{Access, Disk, Map};
@@ -32,7 +34,7 @@ const PREVIOUS: u64 = 16;
 
 /// The number of slots and entries in every index file of a store (RocketMQ's `maxHashSlotNum` and
 /// `maxIndexNum`). Entry 0 is never used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
     /// Number of slots, at least 1.
     pub slots: u32,
@@ -147,7 +149,7 @@ impl IndexHeader {
 }
 
 /// Index file metadata that is kept in memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     /// The file's name as a number, by which files are ordered.
     pub number: u64,

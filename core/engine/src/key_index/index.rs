@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
 use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible};
@@ -21,7 +23,7 @@ use crate::key_index::name::parse_index_name;
 const SYNC_BYTES: u64 = 256 << 20;
 
 /// The durable index files, which contain the keys of all records below a position.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalogue {
     /// Records below this position are in the files.
     pub position: Position,

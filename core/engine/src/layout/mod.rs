@@ -3,6 +3,7 @@
 //! [`StoreFile::ALL`] lists them, and `bad_file.rs` decides what happens if one cannot be used.
 
 mod bad_file;
+pub mod envelope;
 mod table;
 
 use std::path::{Path, PathBuf};

@@ -13,14 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use crate::base::bytes::array;
-use crate::base::crc::checksum;
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::{Condvar, Mutex};
 use crate::base::watermark::Watermark;
 use crate::disk::{Disk, File};
 use crate::error::Result;
+use crate::layout::envelope::{self, Kind};
 
 /// The watermark of a log that waits for no other node.
 pub(super) const UNLIMITED: Position = Position::new(u64::MAX);
@@ -66,16 +65,18 @@ pub(super) struct State {
 /// Reads the saved watermark. Returns `None` if the log waits for no other node. A corrupt file
 /// counts as the start of the log.
 pub fn read_acknowledged(disk: &dyn Disk, path: &Path) -> Result<Option<Position>> {
-    let decode = |bytes: Vec<u8>| {
-        let position = Position::new(u64::from_be_bytes(array(&bytes, 0)?));
-        (encode(position) == bytes && position <= Position::MAX_STORED).then_some(position)
-    };
-    Ok(disk.read(path)?.map(|bytes| decode(bytes).unwrap_or_default()))
+    let Some(bytes) = disk.read(path)? else { return Ok(None) };
+    let number = envelope::decode(Kind::Acknowledged, &bytes).unwrap_or([0; 8]);
+    let position = Position::new(u64::from_be_bytes(number));
+    if position > Position::MAX_STORED {
+        return Ok(Some(Position::ZERO));
+    }
+    Ok(Some(position))
 }
 
 pub(super) fn encode(position: Position) -> Vec<u8> {
-    let bytes = position.get().to_be_bytes();
-    [bytes.as_slice(), &checksum(&bytes).to_be_bytes()].concat()
+    // The file is overwritten in place, so its length must not depend on the position.
+    envelope::encode(Kind::Acknowledged, &position.get().to_be_bytes())
 }
 
 impl Default for Acks {
@@ -93,5 +94,17 @@ impl Default for Acks {
 impl State {
     pub fn wake_all(&mut self) {
         self.waiters.drain(..).for_each(|(_, waiter)| waiter.notify_always());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_are_stable_and_of_a_fixed_length() {
+        let bytes = encode(Position::new(258));
+        assert_eq!(bytes[..18], *b"SPAN\x07\x01\0\0\0\x08\0\0\0\0\0\0\x01\x02");
+        assert_eq!(encode(Position::MAX_STORED).len(), bytes.len());
     }
 }

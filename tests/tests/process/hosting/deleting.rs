@@ -141,7 +141,7 @@ fn a_corrupt_list_of_deleted_topics_is_reported() {
     let (disk, store) = filled(6);
     store.delete_topic(TOPIC, false).unwrap();
     drop(store);
-    disk.flip(Path::new(FILE), 40, 1).unwrap();
+    disk.flip(Path::new(FILE), 20, 1).unwrap();
     let error = open(&disk, options()).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(Path::new(FILE))));
     assert!(verified(&disk).findings().iter().any(|found| found.kind == FindingKind::Deletions));

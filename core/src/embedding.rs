@@ -1,7 +1,7 @@
 //! For hosts that run the background tasks themselves, interrupt calls, or assign the roles in a
 //! replication group.
 
-pub use spanlog_engine::background::Next;
+pub use spanlog_engine::engine::background::Next;
 
 pub use crate::replication::{Assignment, NodeRole};
 pub use crate::sharing::interruptible;

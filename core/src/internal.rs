@@ -2,16 +2,17 @@
 //! Any release may change it.
 
 pub use spanlog_engine::base::bytes;
-pub use spanlog_engine::checkpoint::OffsetTable;
-pub use spanlog_engine::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 pub use spanlog_engine::directory::SavedWatermarks;
+pub use spanlog_engine::directory::retention;
 pub use spanlog_engine::disk::{
     Call, Deadline, EventFd, Job, Limits, Pool, TimeUnit, is_out_of_resources, process_number,
     slots, start_thread, unit_of_time, wait_readable, without_signals,
 };
+pub use spanlog_engine::files::segment::name::parse_segment_name;
+pub use spanlog_engine::index::checkpoint::OffsetTable;
+pub use spanlog_engine::index::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 pub use spanlog_engine::options::Options as EngineOptions;
-pub use spanlog_engine::segment::name::parse_segment_name;
-pub use spanlog_engine::{record, retention};
+pub use spanlog_engine::record;
 
 pub use crate::describe::{DescribeOptions, Element, Elements, describe_file};
 pub use crate::handle::{PerProcess, read_next};

@@ -112,12 +112,12 @@ mod store;
 mod timer;
 mod verify;
 
-pub use spanlog_engine::append::Receipt;
 pub use spanlog_engine::base::offsets::{Position, QueueOffset};
+pub use spanlog_engine::engine::append::Receipt;
 pub use spanlog_engine::error::{Error, ErrorKind, Result};
 pub use spanlog_engine::options::Durability;
 #[doc(inline)]
-pub use spanlog_engine::quantity;
+pub use spanlog_engine::options::quantity;
 pub use spanlog_engine::read::{Batch, ReadLimits, Stored};
 pub use spanlog_engine::record::Message;
 

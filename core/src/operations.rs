@@ -13,13 +13,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::cleaner::DeletedSegment;
-use spanlog_engine::consume_queue::Bounds;
-use spanlog_engine::losses::{Loss, Restoration};
-use spanlog_engine::mover::MoveReport;
+use spanlog_engine::directory::retention::{CleanPlan, Move, Usage};
+use spanlog_engine::index::consume_queue::Bounds;
+use spanlog_engine::index::missing::{Loss, Restoration};
+use spanlog_engine::maintenance::cleaner::DeletedSegment;
+use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
-use spanlog_engine::retention::{CleanPlan, Move, Usage};
 
 use crate::cursor::{
     CursorOffsets, CursorOptions, CursorReport, JobCounts, JobReport, JobState, Seek,

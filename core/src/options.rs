@@ -10,7 +10,7 @@ use std::time::Duration;
 use spanlog_engine::directory::Policy;
 use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::with_remedy;
+use spanlog_engine::files::with_remedy;
 use spanlog_engine::options::value::parsed;
 use spanlog_engine::options::{
     DeleteHours, Durability, OnDamage, OptionKind, Options as EngineOptions, Placement, Quantifier,

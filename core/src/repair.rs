@@ -1,6 +1,6 @@
 //! Verifies, repairs and copies stores.
 
-pub use spanlog_engine::layout::{FileKind, IfBad, StoreFile};
+pub use spanlog_engine::files::{FileKind, IfBad, StoreFile};
 
 pub use crate::finding::{Finding, FindingKind, VerificationReport};
 pub use crate::verify::{Progress, RepairAction, RepairPlan, StoreCopy, Verification};

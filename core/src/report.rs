@@ -3,12 +3,14 @@
 //! Reports are plain data that serde can serialize. Their fields are those of the command's JSON,
 //! so a time is a number whose name ends with its unit, such as `age_ms`.
 
-pub use spanlog_engine::cleaner::DeletedSegment;
+pub use spanlog_engine::directory::retention::{
+    CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage,
+};
+pub use spanlog_engine::index::missing::{Loss, LostMessages, Restoration};
 pub use spanlog_engine::log::Damaged;
-pub use spanlog_engine::losses::{Loss, LostMessages, Restoration};
-pub use spanlog_engine::mover::MoveReport;
+pub use spanlog_engine::maintenance::cleaner::DeletedSegment;
+pub use spanlog_engine::maintenance::mover::MoveReport;
 pub use spanlog_engine::recovery::Recovery;
-pub use spanlog_engine::retention::{CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage};
 
 pub use crate::cursor::{CursorQueue, CursorReport, JobCounts, JobReport, Lag};
 pub use crate::delay::ParkedMessage;

@@ -1,7 +1,14 @@
 //! [`Engine`], the parts of an open store.
 
+pub mod append;
+pub mod background;
+pub mod changes;
+mod close;
+mod configure;
+pub mod deletions;
+
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,25 +16,25 @@ use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
-use crate::changes::Unlogged;
-use crate::checkpoint::Checkpoints;
-use crate::condition::WaitCondition;
-use crate::consume_queue::Queues;
 use crate::directory::Directories;
 use crate::disk::{Clock, Disk};
+use crate::engine::changes::Unlogged;
 use crate::error::Result;
-use crate::indexer::Indexer;
-use crate::key_index::KeyIndex;
+use crate::files::segment::Budget;
+use crate::index::checkpoint::Checkpoints;
+use crate::index::condition::WaitCondition;
+use crate::index::consume_queue::Queues;
+use crate::index::indexer::Indexer;
+use crate::index::key_index::KeyIndex;
+use crate::index::missing::Losses;
 use crate::log::{Log, LogState};
-use crate::losses::Losses;
 use crate::options::Options;
 use crate::record::{Encoding, UniqueIds};
-use crate::segment::Budget;
 
 /// The parts of one open store, shared by callers and background steps.
 ///
 /// [`recovery::open`](crate::recovery::open()) creates it. Its methods are grouped by subject, in
-/// `append.rs`, `deletions.rs`, `close.rs` and the files of [`background`](crate::background). The
+/// `append.rs`, `deletions.rs`, `close.rs` and the files of [`background`](crate::engine::background). The
 /// parts themselves do not know the engine.
 ///
 /// # Lock order
@@ -38,8 +45,8 @@ use crate::segment::Budget;
 /// 1. `Engine::configuring`, then `Directories::locks`, which a change of the directories holds
 ///    while it waits for appends and flushes. `Cleaner::deleting`.
 ///    In a read-only store, `ReadOnlyView::scan`.
-/// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
-///    append or a read. The last of them is the one that [`Changes`](crate::changes::Changes)
+/// 2. The caller's locks that a [`Hold`](crate::maintenance::cleaner::Hold) takes, or that are held during an
+///    append or a read. The last of them is the one that [`Changes`](crate::engine::changes::Changes)
 ///    takes.
 /// 3. `Losses::report`, then `Losses::ranges`.
 ///    Checkpoints: `Checkpoints::floors`.
@@ -58,48 +65,48 @@ use crate::segment::Budget;
 #[derive(Debug)]
 pub struct Engine {
     /// The root directory of the store.
-    pub root: PathBuf,
+    pub(crate) root: PathBuf,
     /// The options with which the store was opened, and the lengths of its files. Those that can
     /// change while it is open are read from [`Engine::policy`].
-    pub options: Options,
+    pub(crate) options: Options,
     /// The file system.
-    pub disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<dyn Disk>,
     /// The clock.
-    pub clock: Arc<Clock>,
+    pub(crate) clock: Arc<Clock>,
     /// Limits the number of mappings.
-    pub budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
     /// How appended messages are encoded.
-    pub encoding: Encoding,
+    pub(crate) encoding: Encoding,
     /// The number of appended bytes that start a flush, or 0 with group durability.
     pub(crate) flush_bytes: AtomicU64,
     /// Held while the options are changed.
     pub(crate) configuring: Mutex<()>,
     /// Creates the unique ids of appended messages.
-    pub ids: UniqueIds,
+    pub(crate) ids: UniqueIds,
     /// The commit log.
-    pub log: Log,
+    pub(crate) log: Log,
     /// The consume queues, which are derived from the log.
-    pub queues: Queues,
+    pub(crate) queues: Queues,
     /// The key index, which is derived from the log.
-    pub keys: KeyIndex,
+    pub(crate) keys: KeyIndex,
     /// The directories of the segments.
-    pub directories: Arc<Directories>,
+    pub(crate) directories: Arc<Directories>,
     /// Adds records to the queues and to the key index.
-    pub indexer: Indexer,
+    pub(crate) indexer: Indexer,
     /// The files that save the store's progress.
-    pub checkpoints: Checkpoints,
+    pub(crate) checkpoints: Checkpoints,
     /// Ranges of the log that a device failed to read, as reported to readers.
-    pub unreadable: Mutex<Vec<Range<Position>>>,
+    pub(crate) unreadable: Mutex<Vec<Range<Position>>>,
     /// The messages that were lost with their disks.
-    pub losses: Losses,
+    pub(crate) losses: Losses,
     /// The caller's changes that have to precede the next record.
-    pub unlogged: Unlogged,
+    pub(crate) unlogged: Unlogged,
     /// Callers that wait for new messages or records.
-    pub waiting: Waiters<WaitCondition>,
+    pub(crate) waiting: Waiters<WaitCondition>,
     /// Whether one of them waits for any new record.
     pub(crate) tail_interest: Interest,
     /// Wake the background steps.
-    pub notifiers: Notifiers,
+    pub(crate) notifiers: Notifiers,
 }
 
 /// The notifier that wakes each background step.
@@ -120,6 +127,118 @@ pub struct Notifiers {
 }
 
 impl Engine {
+    /// Returns the root directory of the store.
+    #[inline]
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Returns the options of the opening. See also [`Engine::policy`].
+    #[inline]
+    #[must_use]
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// Returns the file system.
+    #[inline]
+    #[must_use]
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
+    /// Returns the clock.
+    #[inline]
+    #[must_use]
+    pub fn clock(&self) -> &Arc<Clock> {
+        &self.clock
+    }
+
+    /// Returns the limit on mappings.
+    #[inline]
+    #[must_use]
+    pub fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    /// Returns how appended messages are encoded.
+    #[inline]
+    #[must_use]
+    pub fn encoding(&self) -> &Encoding {
+        &self.encoding
+    }
+
+    /// Returns the source of the unique ids of messages.
+    #[inline]
+    #[must_use]
+    pub fn ids(&self) -> &UniqueIds {
+        &self.ids
+    }
+
+    /// Returns the commit log.
+    #[inline]
+    #[must_use]
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// Returns the consume queues.
+    #[inline]
+    #[must_use]
+    pub fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    /// Returns the key index.
+    #[inline]
+    #[must_use]
+    pub fn keys(&self) -> &KeyIndex {
+        &self.keys
+    }
+
+    /// Returns the directories of the segments.
+    #[inline]
+    #[must_use]
+    pub fn directories(&self) -> &Arc<Directories> {
+        &self.directories
+    }
+
+    /// Returns the progress of indexing.
+    #[inline]
+    #[must_use]
+    pub fn indexer(&self) -> &Indexer {
+        &self.indexer
+    }
+
+    /// Returns a number that changes whenever segments are abandoned or restored.
+    #[inline]
+    #[must_use]
+    pub fn losses_version(&self) -> u64 {
+        self.losses.version()
+    }
+
+    /// Returns the caller's changes that have to precede the next record.
+    #[inline]
+    #[must_use]
+    pub fn unlogged(&self) -> &Unlogged {
+        &self.unlogged
+    }
+
+    /// Returns the callers that wait for new messages or records.
+    #[inline]
+    #[must_use]
+    pub fn waiting(&self) -> &Waiters<WaitCondition> {
+        &self.waiting
+    }
+
+    /// Returns what wakes each background step.
+    #[inline]
+    #[must_use]
+    pub fn notifiers(&self) -> &Notifiers {
+        &self.notifiers
+    }
+
     /// Returns the options in force; see [`Directories::policy`]. Too slow for each append.
     #[must_use]
     pub fn policy(&self) -> Arc<Options> {

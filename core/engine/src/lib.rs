@@ -70,68 +70,47 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
-//! | [`base`], [`error`], [`mod@choices`], [`quantity`] | positions, watermarks, locks; values |
-//! | [`disk`], [`record`], [`options`] | the operating system; message encoding; settings |
-//! | [`segment`], [`layout`], [`retention`] | one file of the log; file names; disk policy |
-//! | [`directory`] | which directory has which segment |
-//! | [`log`](mod@crate::log) | the commit log: append, flush, read, scan, failover |
-//! | [`consume_queue`], [`key_index`] | what is derived from the log |
-//! | [`checkpoint`], `indexer`, [`condition`] | saved progress; indexing; what callers wait for |
-//! | [`losses`] | reports on missing messages |
-//! | [`Engine`] | all these parts of one open store, and their lock order |
-//! | [`background`] | flushing, indexing and checkpoints as steps |
-//! | [`append`], [`read`], [`cleaner`], [`mover`], [`deletions`] | operations on an open store |
+//! | [`base`], [`error`], [`options`] | positions, watermarks and locks; errors; settings |
+//! | [`disk`], [`record`] | the operating system; the encoding of a message |
+//! | [`files`] | the files of a store, their envelope, and one segment |
+//! | [`directory`] | which directory has which segment; the disk policy |
+//! | [`log`](mod@crate::log) | the commit log: its state, append, flush, read, scan, failover |
+//! | [`index`] | what is derived from the log: consume queues, keys, checkpoints |
+//! | [`engine`] | [`Engine`], these parts of one open store: appending, and background steps |
+//! | [`read`] | reading queues, lookups, and the view of another process's store |
 //! | [`recovery`] | opening a store |
-//! | [`loss`] | describing, abandoning and restoring the segments of a lost disk |
+//! | [`maintenance`] | deleting and moving segments; lost disks; the work of a replica |
 //!
 //! # Hooks
 //!
-//! The engine implements no feature. It lists their [files](layout) and their
+//! The engine implements no feature. It lists their [files] and their
 //! [kinds of errors](error::ErrorKind), and a few public types carry fields for them, such as the
 //! delay of a message. One feature, the *record queue*, uses segments and directories for a format
 //! of its own. The others need these hooks:
 //!
 //! - **Files.** [`recovery::open()`] calls `load` once the log is recovered, and
 //!   [`Engine::shut_down`] calls `save` once it is durable. They read and write the caller's files.
-//! - **Holds.** A [`Hold`](cleaner::Hold) keeps the segments of needed records from being deleted.
-//! - **The fence.** A [fenced](crate::log::Log::set_fenced) log refuses messages, and only accepts
+//! - **Holds.** A [`Hold`](maintenance::cleaner::Hold) keeps the segments of needed records from being deleted.
+//! - **The fence.** A [fenced](crate::log::RawLog::set_fenced) log refuses messages, and only accepts
 //!   the bytes of another log. The error is `NotLeader`.
 //! - **Acknowledgements.** After [`Engine::require_acks`], readers and appends wait until the
 //!   caller says that other nodes have the records.
-//! - **Steps.** The caller decides where the [steps](background::Step) run: on
-//!   [`Workers`](background::Workers), together with steps of its own, or in its own loop.
+//! - **Steps.** The caller decides where the [steps](engine::background::Step) run: on
+//!   [`Workers`](engine::background::Workers), together with steps of its own, or in its own loop.
 #![deny(unsafe_code)]
 
-pub mod append;
-pub mod background;
 pub mod base;
-pub mod changes;
-pub mod checkpoint;
-pub mod choices;
-pub mod cleaner;
-mod close;
-pub mod condition;
-mod configure;
-pub mod consume_queue;
-mod copying;
-pub mod deletions;
 pub mod directory;
 pub mod disk;
-mod engine;
+pub mod engine;
 pub mod error;
-mod indexer;
-pub mod key_index;
-pub mod layout;
+pub mod files;
+pub mod index;
 pub mod log;
-pub mod loss;
-pub mod losses;
-pub mod mover;
+pub mod maintenance;
 pub mod options;
-pub mod quantity;
 pub mod read;
 pub mod record;
 pub mod recovery;
-pub mod retention;
-pub mod segment;
 
 pub use engine::{Engine, Notifiers};

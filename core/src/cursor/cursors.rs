@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::cleaner::Hold;
+use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::record::Message;
-use spanlog_engine::retention::{Holder, Reason};
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
@@ -60,7 +60,7 @@ impl Cursors {
         count_delayed: CountDelayed,
     ) -> Self {
         for entry in saved.entries.values() {
-            entry.state().time.update(&engine.clock);
+            entry.state().time.update(engine.clock());
         }
         Self {
             engine: Arc::clone(engine),
@@ -95,7 +95,7 @@ impl Cursors {
         *self.failure.lock() = saved.as_ref().err().map(Error::duplicate);
         let mut old = std::mem::take(&mut *entries);
         for ((topic, name), mut state) in saved? {
-            state.time.update(&self.engine.clock);
+            state.time.update(self.engine.clock());
             let entry = old.remove(&(topic.as_str().into(), name.as_str().into()));
             let journal = Arc::clone(&self.journal);
             let new = || Arc::new(Entry::new(journal, &topic, &name, CursorState::default()));
@@ -176,7 +176,7 @@ impl Cursors {
         drop(state);
         entries.insert(entry.key(), Arc::clone(&entry));
         entry.join();
-        self.engine.directories.shortage.reconsider();
+        self.engine.directories().shortage.reconsider();
         let member = self.joined.fetch_add(1, Ordering::Relaxed);
         Ok((entry, member))
     }
@@ -202,7 +202,7 @@ impl Cursors {
         entry.check_unused()?;
         entry.replace(&mut entry.state(), state)?;
         entries.insert(entry.key(), entry);
-        self.engine.directories.shortage.reconsider();
+        self.engine.directories().shortage.reconsider();
         Ok(())
     }
 
@@ -219,20 +219,20 @@ impl Cursors {
     /// abandoned.
     pub fn truncate(&self) -> Result<()> {
         let Ok(journal) = self.journal() else { return Ok(()) };
-        truncate(self.all()?.iter(), journal, &self.engine.queues)
+        truncate(self.all()?.iter(), journal, self.engine.queues())
     }
 
     /// Saves the time of all cursors if the wall clock has made a step. The next opening would
     /// otherwise take the step for time that has passed.
     pub fn save_clock_step(&self) {
-        let (steady_ms, wall_ms) = time::read(&self.engine.clock);
+        let (steady_ms, wall_ms) = time::read(self.engine.clock());
         let skew_ms = wall_ms.saturating_sub(steady_ms);
         if skew_ms.abs_diff(self.skew_ms.load(Ordering::Relaxed)) < MIN_STEP_MS {
             return;
         }
         let save = |entry: &Arc<Entry>| {
             let mut state = entry.state();
-            state.time.update(&self.engine.clock);
+            state.time.update(self.engine.clock());
             if state.time.has_stepped() { entry.save(&mut state) } else { Ok(()) }
         };
         // After an error, the next call tries again.
@@ -293,7 +293,7 @@ impl Cursors {
                 "cursor {name} of topic {topic} changed from {old_options} to {new_options}"
             );
         }
-        self.engine.directories.shortage.reconsider();
+        self.engine.directories().shortage.reconsider();
         // Handles may have room for more messages now.
         self.engine.wake_topic(&entry.queues);
         entry.make_durable()

@@ -44,7 +44,7 @@ impl Member {
             }
             // No poll may deliver it while it is being copied.
             let pending = progress.check(lease)?;
-            let due_ms = time.after(&self.engine.clock, MOVE_MS.unsigned_abs());
+            let due_ms = time.after(self.engine.clock(), MOVE_MS.unsigned_abs());
             progress.extend(lease, pending.stage, pending.due_ms.max(due_ms))?;
             Ok(Some(pending.attempts))
         })?;
@@ -77,14 +77,14 @@ impl Member {
     /// from deleting it. No acknowledgement can free space then.
     fn blocked_segment_end(&self, lease: Lease) -> Option<Position> {
         let engine = &self.engine;
-        let is_forced = engine.directories.shortage.is_short() && engine.policy().may_force();
+        let is_forced = engine.directories().shortage.is_short() && engine.policy().may_force();
         if !is_forced || !self.entry.state().holds() {
             return None;
         }
-        let snapshot = engine.log.snapshot();
+        let snapshot = engine.log().snapshot();
         // The last segment is never deleted.
         let [oldest, _, ..] = snapshot.segments() else { return None };
-        let queue = engine.queues.find(self.topic(), lease.queue)?;
+        let queue = engine.queues().find(self.topic(), lease.queue)?;
         let position = queue.position_from(lease.offset).ok()??;
         (position < oldest.end()).then(|| oldest.end())
     }
@@ -93,7 +93,7 @@ impl Member {
     /// Finding that out again would take a round of cleaning for each job.
     fn is_discarding(&self, lease: Lease) -> bool {
         let end = Position::new(self.entry.discarded_end.load(Ordering::Relaxed));
-        self.engine.directories.is_full() && self.blocked_segment_end(lease) == Some(end)
+        self.engine.directories().is_full() && self.blocked_segment_end(lease) == Some(end)
     }
 
     fn move_exhausted(&self, lease: Lease) -> Result<()> {

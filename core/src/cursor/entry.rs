@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
-use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::read::Watcher;
 
 use crate::cursor::pages::{Part, encode_changes, saved_parts, set_terse, set_unsaved};

@@ -19,7 +19,7 @@ impl Member {
         batch: &mut Batch,
         offsets: &Range<u64>,
     ) -> Vec<(QueueOffset, u32)> {
-        let mut expired = batch.remove_expired(&self.engine.clock);
+        let mut expired = batch.remove_expired(self.engine.clock());
         expired.retain(|offset| offsets.contains(&offset.get()));
         let attempts = |offset| progress.pending().get(&offset).map_or(0, |old| old.attempts);
         expired.into_iter().map(|offset| (offset, attempts(offset.get()))).collect()

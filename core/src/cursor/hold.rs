@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::consume_queue::ConsumeQueue;
-use spanlog_engine::retention::{Holder, Reason};
+use spanlog_engine::directory::retention::{Holder, Reason};
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::CursorState;
@@ -25,7 +25,7 @@ pub fn holder(
     if !state.holds() {
         return None;
     }
-    let start = engine.log.start();
+    let start = engine.log().start();
     let first = |queue: &Arc<ConsumeQueue>| {
         let floor = match state.queues.get(&queue.id()) {
             Some(progress) => progress.floor(),
@@ -39,13 +39,13 @@ pub fn holder(
         }
     };
     // The jobs that are sent back must not displace the letters that are still to be sent.
-    let letters = engine.queues.find(&dead_letter_topic(name), 0).filter(|_| state.is_redriving);
+    let letters = engine.queues().find(&dead_letter_topic(name), 0).filter(|_| state.is_redriving);
     let first_letter = letters.and_then(|queue| {
         queue.position_from(QueueOffset::new(state.dead_from)).unwrap_or(Some(start))
     });
     Some(Holder {
         reason: Reason::KeptForCursor { topic: topic.into(), cursor: name.into() },
-        from: engine.queues.of_topic(topic).iter().filter_map(first).chain(first_letter).min()?,
+        from: engine.queues().of_topic(topic).iter().filter_map(first).chain(first_letter).min()?,
         max_age_ms: state.hold_age_ms,
         max_bytes: state.hold_bytes,
     })
@@ -56,11 +56,11 @@ pub fn holder(
 /// each acknowledgement would flush the journal each time.
 #[inline]
 pub fn note_finished(engine: &Engine, topic: &str, queue: u32, offsets: Range<u64>) {
-    if offsets.is_empty() || !engine.directories.shortage.is_short() {
+    if offsets.is_empty() || !engine.directories().shortage.is_short() {
         return;
     }
-    let Some(queue) = engine.queues.find(topic, queue) else { return };
-    let Some(end) = engine.log.snapshot().segments().first().map(|first| first.end()) else {
+    let Some(queue) = engine.queues().find(topic, queue) else { return };
+    let Some(end) = engine.log().snapshot().segments().first().map(|first| first.end()) else {
         return;
     };
     let is_in_oldest = |offset| {

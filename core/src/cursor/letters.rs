@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use spanlog_engine::Engine;
 use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, ReadLimits, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
@@ -69,7 +69,7 @@ pub fn source_queue(letter: &MessageView<'_>, topic: &str) -> Option<u32> {
 
 /// Returns the end of the dead-letter topic of the cursors with this name.
 pub fn end_of_letters(engine: &Engine, name: &str) -> u64 {
-    let queue = engine.queues.find(&dead_letter_topic(name), 0);
+    let queue = engine.queues().find(&dead_letter_topic(name), 0);
     queue.map_or(0, |queue| queue.bounds().max.get())
 }
 
@@ -156,7 +156,7 @@ pub struct Letters {
 impl Letters {
     /// Removes the letters before `from` and the deleted ones, and adds the new ones.
     pub fn update(&mut self, engine: &Engine, cursor: (&str, &str), from: u64) -> Result<()> {
-        let queue = engine.queues.find(&dead_letter_topic(cursor.1), 0);
+        let queue = engine.queues().find(&dead_letter_topic(cursor.1), 0);
         let first = from.max(queue.map_or(0, |queue| queue.bounds().min.get()));
         self.offsets.drain(..self.offsets.partition_point(|&offset| offset < first));
         self.end = self.end.max(first);

@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::{ReadLimits, ReadStatus, end_of_lost};
 
 use crate::cursor::delivery::Delivery;
@@ -39,7 +39,7 @@ impl Member {
         offsets: Range<u64>,
     ) {
         // In such a topic, a record has several offsets.
-        if !self.engine.queues.is_batch_topic(self.topic()) {
+        if !self.engine.queues().is_batch_topic(self.topic()) {
             progress.remember_lost(offsets.clone());
             delivery.add_missed(queue, offsets.clone());
         }
@@ -48,7 +48,7 @@ impl Member {
 
     /// Returns true if the message is known to be lost.
     pub(super) fn is_lost(&self, queue: &ConsumeQueue, offset: u64) -> bool {
-        let end = end_of_lost(&self.engine.log.reader(), queue, offset..offset + 1);
+        let end = end_of_lost(&self.engine.log().reader(), queue, offset..offset + 1);
         end.is_ok_and(|end| end > offset)
     }
 
@@ -57,7 +57,7 @@ impl Member {
         if !progress.has_lost() || progress.pending().len() >= MAX_REQUEUED {
             return;
         }
-        let version = self.engine.losses.version();
+        let version = self.engine.losses_version();
         if progress.lost.version == version {
             return;
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
@@ -53,7 +53,7 @@ fn warn_if_swapped(cursors: &Cursors, topic: &str, name: &str) {
     if cursors.find(topic, name).is_some() {
         return;
     }
-    let has_messages = |topic: &str| cursors.engine.queues.find(topic, 0).is_some();
+    let has_messages = |topic: &str| cursors.engine.queues().find(topic, 0).is_some();
     if !has_messages(topic) && (has_messages(name) || cursors.find(name, topic).is_some()) {
         log::warn!(
             "creating the cursor {name} of the empty topic {topic}, although {name} is a topic: \
@@ -123,7 +123,7 @@ impl Member {
 
     /// Returns the cursor's queues as of now.
     pub(super) fn queues(&self) -> Vec<Arc<ConsumeQueue>> {
-        let all = &self.engine.queues;
+        let all = self.engine.queues();
         let Some(ids) = &self.options.queues else {
             return self.entry.queues.with(all, <[_]>::to_vec);
         };
@@ -198,7 +198,7 @@ impl Member {
 
     pub(super) fn time_after(&self, time: &CursorTime, delay: Duration) -> i64 {
         let delay_ms = delay.as_nanos().div_ceil(1_000_000);
-        time.after(&self.engine.clock, u64::try_from(delay_ms).unwrap_or(u64::MAX))
+        time.after(self.engine.clock(), u64::try_from(delay_ms).unwrap_or(u64::MAX))
     }
 
     /// Like [`Member::change`], for the queue of a lease.
@@ -226,7 +226,7 @@ impl Member {
         self.engine.check_open()?;
         self.cursors.journal.check_leading()?;
         let mut state = self.entry.state();
-        let now_ms = state.time.update(&self.engine.clock);
+        let now_ms = state.time.update(self.engine.clock());
         let time = state.time;
         let progress = state.queues.get_mut(&queue).ok_or_else(missing)?;
         let due_ms = progress.next_due_ms();
@@ -286,7 +286,7 @@ impl Member {
         self.entry.save(&mut state)?;
         drop(state);
         self.unflushed.add(term);
-        self.engine.directories.shortage.reconsider();
+        self.engine.directories().shortage.reconsider();
         self.engine.wake_topic(&self.entry.queues);
         Ok(())
     }
@@ -311,9 +311,9 @@ impl Member {
 
     pub fn next_due_ms(&self) -> Option<i64> {
         let mut state = self.entry.state();
-        state.time.update(&self.engine.clock);
+        state.time.update(self.engine.clock());
         // The caller's timer follows the system's clock, which skips nothing.
-        let skipped_ms = self.engine.clock.skipped_ms();
+        let skipped_ms = self.engine.clock().skipped_ms();
         self.next_due_in(&state).map(|due_ms| (state.time.to_wall_ms(due_ms) - skipped_ms).max(0))
     }
 
@@ -366,7 +366,7 @@ pub fn clean_reason(reason: &str) -> Option<String> {
 fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> CursorState {
     // The queues that are listed need not exist yet.
     let listed = options.queues.iter().flatten().map(|&queue| (queue, 0));
-    let existing = engine.queues.of_topic(topic);
+    let existing = engine.queues().of_topic(topic);
     let existing = existing.iter().filter(|queue| options.includes(queue.id())).map(|queue| {
         let Bounds { min, max } = queue.bounds();
         (queue.id(), if options.from_end { max } else { min }.get())

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::TagFilter;
 
 use crate::cursor::settings::Settings;
 use crate::filter::PropertyFilter;

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::condition::{WaitCondition, WaitTarget};
-use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 use spanlog_engine::record::MessageView;
 
@@ -68,7 +68,7 @@ impl Member {
     pub(crate) fn time_until_due(&self) -> Duration {
         let mut state = self.entry.state();
         let Some(due_ms) = self.next_due_in(&state) else { return Duration::MAX };
-        let left_ms = due_ms.saturating_sub(state.time.update(&self.engine.clock));
+        let left_ms = due_ms.saturating_sub(state.time.update(self.engine.clock()));
         // At least 1 ms, in case the clock does not advance.
         Duration::from_millis(u64::try_from(left_ms).unwrap_or(0).max(1))
     }
@@ -77,18 +77,18 @@ impl Member {
         let target = WaitTarget::Topic(Arc::clone(&self.entry.queues));
         let waiter = self.engine.register_waiter(WaitCondition::new(target, seen));
         waiter.wait(longest);
-        self.engine.waiting.unregister(&waiter);
+        self.engine.waiting().unregister(&waiter);
     }
 
     /// Returns what can be delivered now, with the messages that were delivered too often.
     pub(crate) fn collect(&self, limits: ReadLimits) -> Delivery {
         let mut state = self.entry.state();
-        let now_ms = state.time.update(&self.engine.clock);
+        let now_ms = state.time.update(self.engine.clock());
         let id = self.cursors.next_delivery.fetch_add(1, Ordering::Relaxed);
         let mut delivery = Delivery::new(limits, self.cursor_id, id);
         let settings = self.settings_in(&state);
         delivery.settings = settings;
-        delivery.due_ms = state.time.after(&self.engine.clock, settings.visibility_ms());
+        delivery.due_ms = state.time.after(self.engine.clock(), settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
         let (queues, has_more) =
             self.ready_queues(&mut state, &mut delivery, limits.max_messages, now_ms);
@@ -158,7 +158,7 @@ impl Member {
                 || self.has_new_messages(queue, progress, settings)
                 || settings.is_due(progress, now_ms)
         };
-        let all = &self.engine.queues;
+        let all = self.engine.queues();
         let are_many = self.options.queues.is_none() && self.entry.queues.are_many(all);
         // Only indexing tells which of many queues have grown.
         if !are_many || self.engine.index_appended().is_err() {
@@ -218,7 +218,7 @@ impl Member {
     /// Fails while reads are refused. A cursor with a hold continues, or the disks would stay full.
     fn check_readable(&self) -> Result<()> {
         self.cursors.journal.check_leading()?;
-        match self.engine.directories.check_readable() {
+        match self.engine.directories().check_readable() {
             Err(_) if self.entry.state().holds() => Ok(()),
             outcome => outcome,
         }

@@ -87,9 +87,9 @@ impl Cursors {
     fn purge_queues(&self, entry: &Entry, purged: JobState) -> Result<u64> {
         let ids = entry.view(&self.engine).queue_ids();
         let mut state = entry.state();
-        let now_ms = state.time.update(&self.engine.clock);
+        let now_ms = state.time.update(self.engine.clock());
         let mut count = 0;
-        for queue in ids.into_iter().filter_map(|id| self.engine.queues.find(&entry.topic, id)) {
+        for queue in ids.into_iter().filter_map(|id| self.engine.queues().find(&entry.topic, id)) {
             let progress = state.queues.entry(queue.id()).or_default();
             let bounds = queue.bounds();
             if purged == JobState::Ready {
@@ -138,7 +138,7 @@ impl Cursors {
     }
 
     fn skip_deleted_topic(&self, entry: &Entry, state: &mut CursorState) -> Result<()> {
-        for queue in self.engine.queues.of_topic(&entry.topic) {
+        for queue in self.engine.queues().of_topic(&entry.topic) {
             if !state.fixed_queues || state.queues.contains_key(&queue.id()) {
                 state.queues.entry(queue.id()).or_default().skip(0..queue.bounds().min.get());
             }
@@ -152,7 +152,12 @@ impl Cursors {
     pub(super) fn remove_if_deleted(&self, entry: &Entry) {
         let is_unused = || {
             self.engine.index_topic(&entry.topic).is_ok()
-                && self.engine.queues.of_topic(&entry.topic).iter().all(|queue| queue.is_deleted())
+                && self
+                    .engine
+                    .queues()
+                    .of_topic(&entry.topic)
+                    .iter()
+                    .all(|queue| queue.is_deleted())
         };
         let is_deleted = entry.state().is_deleted;
         if is_deleted

@@ -21,7 +21,7 @@ const GRACE_MS: i64 = 2000;
 impl Member {
     /// Returns the number of events so far, for [`Member::wait_for_change`].
     pub fn events(&self) -> u64 {
-        self.entry.queues.total(&self.engine.queues)
+        self.entry.queues.total(self.engine.queues())
     }
 
     /// Takes back a delivery that has not reached its consumer.
@@ -57,7 +57,7 @@ impl Member {
 
     fn change_deliveries(&self, change: impl FnOnce(&mut CursorState)) -> Result<()> {
         let mut state = self.entry.state();
-        state.time.update(&self.engine.clock);
+        state.time.update(self.engine.clock());
         change(&mut state);
         let outcome = self.entry.save(&mut state);
         drop(state);
@@ -72,7 +72,7 @@ impl Cursors {
     pub fn start_grace_period(&self) {
         for entry in self.all().unwrap_or_default() {
             let mut state = entry.state();
-            let now_ms = state.time.update(&self.engine.clock);
+            let now_ms = state.time.update(self.engine.clock());
             for progress in state.queues.values_mut() {
                 progress.start_grace_period(now_ms.saturating_add(GRACE_MS));
             }

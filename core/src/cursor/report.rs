@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::index::consume_queue::Bounds;
 
 use crate::cursor::jobs::JobCounts;
 

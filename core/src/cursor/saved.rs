@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::consume_queue::Queues;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::with_remedy;
+use spanlog_engine::files::with_remedy;
+use spanlog_engine::index::consume_queue::Queues;
 use spanlog_engine::log::LogState;
 use spanlog_engine::record::check_topic;
 
@@ -35,9 +35,9 @@ impl SavedCursors {
     /// stored there. If the end of the log may be offline, no messages are stored, and the cursors
     /// are not changed. Neither are those of a node that has yet to learn what is acknowledged.
     pub fn recover(engine: &Engine, journal: &Arc<Journal>) -> Result<Self> {
-        if engine.options.read_only {
+        if engine.options().read_only {
             let error = Error::new(ErrorKind::Invalid, "the store was opened read-only");
-            return Ok(Self::unusable(journal, error.at(&journal_path(&engine.root))));
+            return Ok(Self::unusable(journal, error.at(&journal_path(engine.root()))));
         }
         // Otherwise the store can still be opened, but not its cursors.
         let saved = match load_entries(engine, journal) {
@@ -47,8 +47,8 @@ impl SavedCursors {
                 Self::unusable(journal, error)
             }
         };
-        if !engine.log.status().is(LogState::EndMissing) && !engine.log.acks().are_required() {
-            truncate(saved.entries.values(), journal, &engine.queues)?;
+        if !engine.log().status().is(LogState::EndMissing) && !engine.log().acks().are_required() {
+            truncate(saved.entries.values(), journal, engine.queues())?;
         }
         Ok(saved)
     }
@@ -110,7 +110,7 @@ pub(super) fn read_cursors(
 ) -> Result<BTreeMap<(String, String), CursorState>> {
     journal
         .read(decode_cursors)?
-        .map_err(|error| with_remedy(error.at(&journal_path(&engine.root))))
+        .map_err(|error| with_remedy(error.at(&journal_path(engine.root()))))
 }
 
 /// Decodes the cursors among the values of the journal.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::{Boundary, offset_at};
 
 use crate::cursor::cursors::Cursors;
@@ -37,7 +37,7 @@ impl Cursors {
     /// Moves a cursor that is not open, durably.
     pub fn reset(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
         let mut state = self.get(topic, name)?.state().clone();
-        let mut queues = self.engine.queues.of_topic(topic);
+        let mut queues = self.engine.queues().of_topic(topic);
         queues.retain(|queue| !state.fixed_queues || state.queues.contains_key(&queue.id()));
         for (queue, offset) in targets(&self.engine, topic, &queues, seek)? {
             state.queues.insert(queue, Progress::new(offset));
@@ -65,12 +65,12 @@ pub fn targets(
             Ok(queue.bounds().max)
         }),
         Seek::Time { time_ms } => {
-            engine.clock.check_unit("the time", time_ms)?;
+            engine.clock().check_unit("the time", time_ms)?;
             each(&|queue| offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower))
         }
         Seek::Offset { queue, offset } => {
             let is_listed = queues.iter().any(|listed| listed.id() == queue);
-            let found = engine.queues.find(topic, queue).filter(|_| is_listed);
+            let found = engine.queues().find(topic, queue).filter(|_| is_listed);
             let found = found.ok_or_else(|| {
                 let text = format!("the cursor has no queue {queue} of topic {topic}");
                 Error::new(ErrorKind::Invalid, text)

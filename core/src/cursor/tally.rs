@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 
 use crate::cursor::letters::Letters;
 
@@ -54,7 +54,7 @@ pub struct Tally {
 impl Tally {
     /// Forgets everything if messages were lost or restored since the last call.
     pub fn validate(&mut self, engine: &Engine) {
-        let version = engine.losses.version();
+        let version = engine.losses_version();
         if self.version != version {
             *self = Self { version, ..Self::default() };
         }

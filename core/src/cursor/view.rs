@@ -9,8 +9,8 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
 
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
@@ -101,7 +101,7 @@ impl CursorView<'_> {
 
     pub(super) fn queue_ids(&self) -> Vec<u32> {
         let mut ids: Vec<_> = self.state.lock().queues.keys().copied().collect();
-        let existing = self.engine.queues.of_topic(self.topic);
+        let existing = self.engine.queues().of_topic(self.topic);
         ids.extend(existing.iter().map(|queue| queue.id()).filter(|&id| self.covers(id)));
         ids.sort_unstable();
         ids.dedup();
@@ -117,7 +117,7 @@ impl CursorView<'_> {
     /// Calls `read` with the progress in a queue, and the current time.
     fn with_progress<T>(&self, id: u32, read: impl FnOnce(&mut Progress, i64) -> T) -> T {
         let mut state = self.state.lock();
-        let now_ms = state.time.update(&self.engine.clock);
+        let now_ms = state.time.update(self.engine.clock());
         read(state.queues.get_mut(&id).unwrap_or(&mut Progress::default()), now_ms)
     }
 
@@ -143,7 +143,7 @@ impl CursorView<'_> {
 
     /// Counts messages by their index entries. Only the record of the oldest one is read.
     fn add_queue(&self, report: &mut CursorReport, id: u32, tally: &mut Tally) -> Result<()> {
-        let queue = self.engine.queues.find(self.topic, id);
+        let queue = self.engine.queues().find(self.topic, id);
         let bounds = queue.map_or_else(Bounds::default, |queue| queue.bounds());
         let min = bounds.min.get();
         let excerpt = self.with_progress(id, |progress, now_ms| Excerpt::of(progress, min, now_ms));
@@ -174,7 +174,7 @@ impl CursorView<'_> {
         let one = ReadLimits::new().max_messages(1);
         let found = read_queue(self.engine, (self.topic, queue), QueueOffset::new(offset), one);
         let stored_ms = found.ok()?.get(0)?.decode().ok()?.store_ms();
-        Some(u64::try_from(self.engine.clock.now_ms().saturating_sub(stored_ms)).unwrap_or(0))
+        Some(u64::try_from(self.engine.clock().now_ms().saturating_sub(stored_ms)).unwrap_or(0))
     }
 
     /// Makes sure that the latest jobs in a state are indexed.
@@ -277,13 +277,13 @@ impl CursorView<'_> {
 
 /// Returns the skipped messages that were restored. The next poll makes them pending.
 pub fn sum_of_restored(engine: &Engine, queue: &ConsumeQueue, lost: &[Range<u64>]) -> Result<Sum> {
-    let snapshot = engine.log.snapshot();
+    let snapshot = engine.log().snapshot();
     let bounds = queue.bounds();
     let mut sum = Sum::default();
     for lost in lost {
         let end = lost.end.min(bounds.max.get());
         let start = lost.start.max(bounds.min.get()).min(end);
-        let from = end_of_lost(&engine.log.reader(), queue, start..end)?;
+        let from = end_of_lost(&engine.log().reader(), queue, start..end)?;
         queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
             let entry = entry.filter(|entry| !entry.is_filler());
             if let Some(entry) = entry.filter(|entry| snapshot.find(entry.position).is_some()) {

@@ -1,7 +1,7 @@
 //! Appending delayed and prepared messages to the system topics in which they wait.
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::{Receipt, check_batch};
+use spanlog_engine::engine::append::{Receipt, check_batch};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::Purpose;
 use spanlog_engine::record::{Message, property, record_bytes, sys_flag};
@@ -23,16 +23,16 @@ pub fn write_delayed<T>(
     write: impl FnOnce(&[Message<'_>]) -> Result<T>,
 ) -> Result<T> {
     // First, because a message that is parked claims the spelling of its topic.
-    engine.log.admit(Purpose::Message)?;
+    engine.log().admit(Purpose::Message)?;
     check_batch(messages)?;
-    let now_ms = engine.clock.now_ms_rounded_up();
+    let now_ms = engine.clock().now_ms_rounded_up();
     for message in messages {
-        engine.clock.check_unit("the delivery time", message.deliver_at_ms)?;
+        engine.clock().check_unit("the delivery time", message.deliver_at_ms)?;
     }
     let times = messages.iter().map(|message| due_ms(message, now_ms));
     let times = times.collect::<Result<Vec<_>>>()?;
     // Not `now_ms`, which is still in the future.
-    let past_ms = engine.clock.now_ms();
+    let past_ms = engine.clock().now_ms();
     if messages.iter().all(|message| message.delay_ms == 0 && message.deliver_at_ms <= past_ms) {
         return write(messages);
     }
@@ -86,9 +86,9 @@ fn parked_properties<'a>(
     list.retain(|(name, _)| !is_parking_property(name) && added.iter().all(|new| new.0 != *name));
     list.extend(added);
     list.extend([(REAL_TOPIC, message.topic), (MOVES, RESERVED)]);
-    record_bytes(&message.clone().properties(&list), &engine.encoding)?;
-    record_bytes(&parked(message, topic, &list), &engine.encoding)?;
-    engine.queues.claim(message.topic)?;
+    record_bytes(&message.clone().properties(&list), engine.encoding())?;
+    record_bytes(&parked(message, topic, &list), engine.encoding())?;
+    engine.queues().claim(message.topic)?;
     let reserved = list.pop();
     debug_assert_eq!(reserved, Some((MOVES, RESERVED)), "the placeholder is not stored");
     Ok(list)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::background::{Next, Step};
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::engine::background::{Next, Step};
 use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::delay::record::parked_ms;
@@ -30,7 +30,7 @@ const SAVE_MS: u64 = 10_000;
 
 /// Returns the step that delivers messages and saves the snapshot.
 pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Step {
-    let mut saved_ms = engine.clock.now_ms();
+    let mut saved_ms = engine.clock().now_ms();
     Box::new(move |now_ms| {
         let mut state = state.lock();
         if !state.delivers {
@@ -39,13 +39,13 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
         state.refresh()?;
         state.set.limit_postponed(now_ms, RETRY_MS);
         let is_due = state.next_run(now_ms) == Next::Again;
-        let before = engine.log.appended();
+        let before = engine.log().appended();
         if is_due {
             let outcome = state.deliver_due(now_ms);
             engine.note_released();
             engine.publish_appended().and(outcome)?;
         }
-        let delivered = before..if is_due { engine.log.appended() } else { before };
+        let delivered = before..if is_due { engine.log().appended() } else { before };
         state.mark_ended()?;
         if now_ms.abs_diff(saved_ms) >= SAVE_MS && state.needs_saving() {
             saved_ms = now_ms;
@@ -66,10 +66,10 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
 
 impl ParkingState {
     fn needs_saving(&self) -> bool {
-        let growth = self.engine.log.appended().since(self.set.position);
+        let growth = self.engine.log().appended().since(self.set.position);
         if self.set.is_dirty {
             // Replaying a short log is cheaper than wearing out the disk with snapshots.
-            return growth >= self.engine.options.checkpoint_bytes.max(self.saved_bytes);
+            return growth >= self.engine.options().checkpoint_bytes.max(self.saved_bytes);
         }
         growth >= SAVE_BYTES && self.set.blocks(0..=HALF).next().is_some()
     }

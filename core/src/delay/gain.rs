@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::VacateRequest;
+use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::record::PADDING_BYTES;
 
 /// The parked messages in each segment that has any.

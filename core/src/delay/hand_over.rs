@@ -5,8 +5,8 @@ use std::path::Path;
 
 use spanlog_engine::disk::{Disk, store_dir_exists};
 use spanlog_engine::error::Result;
+use spanlog_engine::files::segment::name::parse_segment_name;
 use spanlog_engine::log::LogState;
-use spanlog_engine::segment::name::parse_segment_name;
 
 use crate::delay::record::{parked_ms, slot_ms};
 use crate::delay::replay::{lanes, read_parked};
@@ -20,9 +20,9 @@ impl ParkingState {
     /// Saves the snapshot. If a broker uses the store too, updates its files first.
     pub fn close(&mut self) -> Result<()> {
         let is_parking = self.delivers && lanes(&self.engine).next().is_some();
-        let is_leading = !self.engine.log.status().is(LogState::Following);
-        let topics = self.engine.root.join("config/topics.json");
-        let has_broker = (is_parking || is_leading) && self.engine.disk.stat(&topics)?.is_some();
+        let is_leading = !self.engine.log().status().is(LogState::Following);
+        let topics = self.engine.root().join("config/topics.json");
+        let has_broker = (is_parking || is_leading) && self.engine.disk().stat(&topics)?.is_some();
         if has_broker && is_leading {
             self.engine.fill_reserved_offsets()?;
         }
@@ -54,9 +54,9 @@ impl ParkingState {
         self.gather_timers()?;
         self.mark_ended()?;
         let engine = &self.engine;
-        let disk = self.engine.disk.as_ref();
-        engine.log.flush_to(engine.log.appended())?;
-        let config = engine.root.join("config");
+        let disk = self.engine.disk().as_ref();
+        engine.log().flush_to(engine.log().appended())?;
+        let config = engine.root().join("config");
         if !store_dir_exists(disk, &config, 1)? {
             disk.make_dir(&config)?;
         }
@@ -66,7 +66,7 @@ impl ParkingState {
         }
         // In this order, a crash can cause repeated deliveries by the broker, but no losses.
         disk.replace(&config.join("timercheck"), &self.timer_checkpoint())?;
-        remove_timer_wheel(disk, &engine.root)
+        remove_timer_wheel(disk, engine.root())
     }
 
     /// Moves parked messages until all others are before them: the broker delivers everything from
@@ -89,7 +89,7 @@ impl ParkingState {
             let offsets: Vec<_> = self.set.offsets(block).collect();
             let mut first_ms = i64::MAX;
             read_parked(&self.engine, block.0, &offsets, |stored| {
-                match parked_ms(&stored.decode_verified()?, &self.engine.options.delay_levels) {
+                match parked_ms(&stored.decode_verified()?, &self.engine.options().delay_levels) {
                     Some(due_ms) => first_ms = first_ms.min(due_ms),
                     None => self.set.remove((block.0, stored.queue_offset().get())),
                 }
@@ -113,7 +113,7 @@ impl ParkingState {
         // The broker never reads the slots of its wheel before this time.
         let first_ms = self.set.by_time().next().map_or(i64::MAX, |(time_ms, _)| time_ms);
         debug_assert!(self.set.next(TIMER) > 0, "a store without timers needs no checkpoint");
-        let fields = [slot_ms(first_ms.min(self.engine.clock.now_ms())), 0, offset, offset];
+        let fields = [slot_ms(first_ms.min(self.engine.clock().now_ms())), 0, offset, offset];
         let mut bytes: Vec<_> = fields.into_iter().flat_map(i64::to_be_bytes).collect();
         bytes.resize(TIMER_CHECKPOINT_BYTES, 0);
         bytes

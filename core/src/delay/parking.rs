@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::background::Step;
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
-use spanlog_engine::cleaner::{Hold, VacateRequest};
-use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::directory::retention::Holder;
+use spanlog_engine::engine::background::Step;
 use spanlog_engine::error::Result;
-use spanlog_engine::losses::Loss;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::index::missing::Loss;
+use spanlog_engine::maintenance::cleaner::{Hold, VacateRequest};
 use spanlog_engine::record::Message;
-use spanlog_engine::retention::Holder;
 
 use crate::delay::append::write_delayed;
 use crate::delay::deliver::deliver_step;
@@ -66,7 +66,7 @@ impl Parking {
     /// read again, because another log may have ended some.
     pub fn set_fenced(&self, is_fenced: bool) {
         let mut state = self.lock();
-        self.engine.log.raw().set_fenced(is_fenced);
+        self.engine.log().raw().set_fenced(is_fenced);
         *state = ParkingState::new(&self.engine, self.may_deliver);
         self.notifier.notify_always();
     }
@@ -113,7 +113,7 @@ impl Parking {
         }
         remove_snapshot(&self.engine)?;
         state.stop_delivering();
-        let mut ends = self.engine.queues.deletions();
+        let mut ends = self.engine.queues().deletions();
         ends.extend(later.into_iter().map(|(queue, start)| (queue.clone(), start.get())));
         self.engine.set_deletions(ends)
     }

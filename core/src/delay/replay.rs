@@ -8,9 +8,9 @@ use std::sync::Arc;
 use rustc_hash::FxBuildHasher;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{PARKED, discard, is_unreadable, private_dir};
+use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -22,7 +22,7 @@ use crate::delay::set::{HALF, ParkedSet, lane_of, queue_of};
 pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, &Arc<ConsumeQueue>)> {
     (0..=HALF).filter_map(|lane| {
         let (topic, id) = queue_of(lane);
-        Some((lane, engine.queues.find(topic, id)?))
+        Some((lane, engine.queues().find(topic, id)?))
     })
 }
 
@@ -39,7 +39,7 @@ pub fn read_parked(
         let max_messages = offsets.iter().zip(first..).take_while(|(a, b)| *a == b).count();
         let limits = ReadLimits::new().max_messages(max_messages);
         let batch = read_queue(engine, queue_of(lane), QueueOffset::new(first), limits)?;
-        let skips = engine.options.on_damage == OnDamage::Skip;
+        let skips = engine.options().on_damage == OnDamage::Skip;
         batch.iter().filter(|stored| !skips || stored.decode().is_ok()).try_for_each(&mut visit)?;
         let next = batch.next().get().max(first + 1);
         offsets = &offsets[offsets.partition_point(|&offset| offset < next)..];
@@ -48,17 +48,17 @@ pub fn read_parked(
 }
 
 pub fn snapshot_path(engine: &Engine) -> PathBuf {
-    private_dir(&engine.root).join(PARKED)
+    private_dir(engine.root()).join(PARKED)
 }
 
 /// Returns the snapshot, unless it is missing, bad or ahead of the log.
 pub fn read_snapshot(engine: &Engine) -> Result<Option<ParkedSet>> {
     let path = snapshot_path(engine);
-    let bytes = match engine.disk.read(&path) {
-        Err(_) if is_unreadable(engine.disk.as_ref(), &path) => None,
+    let bytes = match engine.disk().read(&path) {
+        Err(_) if is_unreadable(engine.disk().as_ref(), &path) => None,
         other => other?,
     };
-    let end = |(topic, id)| engine.queues.find(topic, id).map_or(0, |queue| queue.next());
+    let end = |(topic, id)| engine.queues().find(topic, id).map_or(0, |queue| queue.next());
     Ok(bytes.and_then(|bytes| ParkedSet::decode(&bytes)).filter(|set| {
         set.position <= engine.indexed()
             && (0..=HALF).all(|lane| set.next(lane) <= end(queue_of(lane)))
@@ -73,8 +73,8 @@ pub fn remove_stale_snapshot(engine: &Engine) -> Result<()> {
 /// Removes the snapshot, if there is one.
 pub fn remove_snapshot(engine: &Engine) -> Result<()> {
     let path = snapshot_path(engine);
-    if engine.disk.stat(&path)?.is_some() {
-        discard(engine.disk.as_ref(), &path)?;
+    if engine.disk().stat(&path)?.is_some() {
+        discard(engine.disk().as_ref(), &path)?;
     }
     Ok(())
 }
@@ -102,13 +102,13 @@ impl ParkedSet {
             if !is_closing {
                 engine.check_open()?;
             }
-            let len = engine.options.segment_size;
+            let len = engine.options().segment_size;
             let to = end.min(from + (len - from.get() % len));
             let mut outcome = Ok(());
-            let skipped = engine.log.walk(from..to, &mut |view| {
+            let skipped = engine.log().walk(from..to, &mut |view| {
                 if outcome.is_ok() {
                     outcome = engine
-                        .log
+                        .log()
                         .raw()
                         .check_repaired(view)
                         .and_then(|()| self.apply(engine, view, &mut by_id));
@@ -116,7 +116,7 @@ impl ParkedSet {
             })?;
             // A range that will come back may contain deliveries and cancellations.
             let is_temporary = |error: &Error| match error.kind() {
-                ErrorKind::Corrupt => engine.log.raw().expects_repair(),
+                ErrorKind::Corrupt => engine.log().raw().expects_repair(),
                 kind => kind == ErrorKind::Offline,
             };
             skipped.into_iter().find(is_temporary).map_or(outcome, Err)?;
@@ -160,7 +160,7 @@ impl ParkedSet {
     }
 
     fn apply_parked(&mut self, engine: &Engine, lane: u64, view: &MessageView<'_>) {
-        let Some(queue) = engine.queues.find(view.topic(), view.queue()) else { return };
+        let Some(queue) = engine.queues().find(view.topic(), view.queue()) else { return };
         let bounds = queue.bounds();
         let offset = view.queue_offset().get();
         // This also adds corrupt records that the walk has skipped.
@@ -211,7 +211,9 @@ fn visit_intact(
     mut visit: impl FnMut(&MessageView<'_>),
 ) -> Result<()> {
     match read_parked(engine, lane, &[offset], |stored| stored.decode().map(|view| visit(&view))) {
-        Err(error) if error.kind() == ErrorKind::Corrupt && !engine.log.raw().expects_repair() => {
+        Err(error)
+            if error.kind() == ErrorKind::Corrupt && !engine.log().raw().expects_repair() =>
+        {
             Ok(())
         }
         other => other,

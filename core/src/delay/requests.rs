@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::Engine;
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::key_index::KeyKind;
+use spanlog_engine::index::key_index::KeyKind;
 use spanlog_engine::read::{KeyQuery, query_in};
 use spanlog_engine::record::{Message, MessageView, sys_flag};
 
@@ -166,7 +166,7 @@ impl ParkingState {
         let by_index = || scan(&self.look_up(lane, key)?);
         let by_scan = || scan(&all().collect::<Vec<_>>());
         // Each way can fail because of an unreadable record that the other one does not need.
-        let has_many = self.engine.options.key_index && all().nth(SCANNED_MESSAGES).is_some();
+        let has_many = self.engine.options().key_index && all().nth(SCANNED_MESSAGES).is_some();
         let found = if has_many {
             by_index().or_else(|_| by_scan())?
         } else {
@@ -174,7 +174,7 @@ impl ParkingState {
         };
         // The key index omits offline records, whose messages are still parked.
         let is_offline =
-            || self.engine.directories.all().iter().any(|directory| !directory.is_online());
+            || self.engine.directories().all().iter().any(|directory| !directory.is_online());
         if found.is_empty() && is_offline() { by_scan() } else { Ok(found) }
     }
 
@@ -198,7 +198,7 @@ impl ParkingState {
     fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
         let (topic, id) = queue_of(lane);
         let first = QueueOffset::new(self.set.first(lane));
-        let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
+        let Some(queue) = self.engine.queues().find(topic, id) else { return Ok(None) };
         self.engine.index_queue(queue, u64::MAX)?;
         let from = queue.position_from(first)?.unwrap_or_default();
         let mut newest = KeyQuery::new().kind(kind);

@@ -6,7 +6,7 @@ use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::layout::envelope::{self, Kind};
+use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::record::DELAY_TOPIC;
 
 use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC};

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::VacateRequest;
-use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
-use spanlog_engine::layout::rebuilding_bad_files;
+use spanlog_engine::files::rebuilding_bad_files;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Message, MessageView, property};
-use spanlog_engine::retention::{Holder, Reason};
 
 use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
 use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
@@ -72,8 +72,8 @@ pub struct ParkingState {
 impl ParkingState {
     /// Creates the state without reading anything.
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
-        let options = &engine.options;
-        let log = &engine.log;
+        let options = engine.options();
+        let log = engine.log();
         let may_append =
             !log.status().is(LogState::EndMissing) && !log.status().is(LogState::Following);
         Self {
@@ -95,7 +95,7 @@ impl ParkingState {
 
     /// Returns the delay levels.
     pub(super) fn levels(&self) -> &[Duration] {
-        &self.engine.options.delay_levels
+        &self.engine.options().delay_levels
     }
 
     /// Has the effect of `deliver=false` until the store is closed.
@@ -110,7 +110,7 @@ impl ParkingState {
         }
         for (lane, queue) in lanes(&self.engine) {
             if self.set.next(lane) < queue.next() {
-                let log = &self.engine.log;
+                let log = self.engine.log();
                 // Reports must not wait for followers. The step that delivers looks again.
                 self.engine.flush_and_index_to(log.acknowledged_end())?;
                 let bounds = queue.bounds();
@@ -124,7 +124,7 @@ impl ParkingState {
     pub(super) fn awaits_acks(&self) -> bool {
         let is_behind =
             |(lane, queue): (u64, &Arc<ConsumeQueue>)| self.set.next(lane) < queue.next();
-        self.engine.log.acks().are_required() && lanes(&self.engine).any(is_behind)
+        self.engine.log().acks().are_required() && lanes(&self.engine).any(is_behind)
     }
 
     fn replay(&mut self) -> Result<()> {
@@ -132,10 +132,10 @@ impl ParkingState {
         if lanes(engine).next().is_none() {
             return Ok(());
         }
-        if !engine.options.read_only {
+        if !engine.options().read_only {
             // Before the first replay, a store that delivers has ended no message itself, so it
             // need not wait for followers.
-            let log = &engine.log;
+            let log = engine.log();
             let end = if self.delivers { log.acknowledged_end() } else { log.appended() };
             engine.flush_and_index_to(end)?;
         }
@@ -157,12 +157,13 @@ impl ParkingState {
         let engine = &self.engine;
         let position = self.set.position;
         let is_long =
-            position.since(self.replayed_from) >= SAVE_BYTES.min(engine.options.segment_size);
-        if !is_long || engine.options.read_only || engine.log.status().is(LogState::EndMissing) {
+            position.since(self.replayed_from) >= SAVE_BYTES.min(engine.options().segment_size);
+        if !is_long || engine.options().read_only || engine.log().status().is(LogState::EndMissing)
+        {
             return;
         }
-        let write = |()| engine.disk.replace(&snapshot_path(engine), &self.set.encode());
-        match engine.log.flush_to(position).and_then(write) {
+        let write = |()| engine.disk().replace(&snapshot_path(engine), &self.set.encode());
+        match engine.log().flush_to(position).and_then(write) {
             Ok(()) => self.replayed_from = position,
             Err(error) => log::debug!("cannot save the parked messages: {error}"),
         }
@@ -171,15 +172,15 @@ impl ParkingState {
     /// Writes the snapshot. Requires: the store delivers messages.
     pub(super) fn save(&mut self) -> Result<()> {
         assert!(self.delivers, "only a store that delivers knows its set without a replay");
-        let position = self.engine.log.appended();
+        let position = self.engine.log().appended();
         self.wait_acknowledged(position)?;
         self.refresh()?;
-        self.engine.log.flush_to(self.engine.log.appended())?;
+        self.engine.log().flush_to(self.engine.log().appended())?;
         self.set.position = position;
         let snapshot = self.set.encode();
-        let disk = self.engine.disk.as_ref();
+        let disk = self.engine.disk().as_ref();
         let write = || disk.replace(&snapshot_path(&self.engine), &snapshot);
-        rebuilding_bad_files(disk, &self.engine.root, write)?;
+        rebuilding_bad_files(disk, self.engine.root(), write)?;
         self.saved_bytes = snapshot.len() as u64;
         self.set.is_dirty = false;
         Ok(())
@@ -197,7 +198,7 @@ impl ParkingState {
 
     /// Fails unless the records below `end` can no longer be truncated.
     pub(super) fn wait_acknowledged(&self, end: Position) -> Result<()> {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         if log.acks().acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
             return Ok(());
         }
@@ -208,13 +209,13 @@ impl ParkingState {
     fn first_needed(&mut self) -> Result<Option<Position>> {
         self.refresh()?;
         // A record that parked a message is needed until the one that ended it is durable.
-        if !self.engine.options.read_only && self.engine.log.flushed() < self.changed_to {
-            self.engine.log.flush_to(self.changed_to)?;
+        if !self.engine.options().read_only && self.engine.log().flushed() < self.changed_to {
+            self.engine.log().flush_to(self.changed_to)?;
         }
         if let Err(error) = self.wait_acknowledged(self.changed_to) {
             log::debug!("keeping parked messages that have ended: {error}");
         }
-        let acknowledged = self.engine.log.acks().acknowledged();
+        let acknowledged = self.engine.log().acks().acknowledged();
         self.ended.retain(|_, end| acknowledged.is_some_and(|acknowledged| *end > acknowledged));
         let oldest = self.set.oldest(&self.engine)?.map(|(position, _)| position);
         Ok(oldest.into_iter().chain(self.ended.keys().next().copied()).min())
@@ -231,7 +232,7 @@ impl ParkingState {
         let mut len = 0;
         read_parked(&self.engine, id.0, &[id.1], |stored| {
             let view = match stored.decode_verified() {
-                Err(error) if self.engine.options.on_damage == OnDamage::Skip => {
+                Err(error) if self.engine.options().on_damage == OnDamage::Skip => {
                     log::warn!("skipping a delayed or prepared message: {error}");
                     return Ok(());
                 }
@@ -241,12 +242,12 @@ impl ParkingState {
             if is_parked(&view) {
                 append(&self.engine, &view)?;
                 let base = view.position().get()
-                    - view.position().get() % self.engine.options.segment_size;
-                self.ended.insert(Position::new(base), self.engine.log.appended());
+                    - view.position().get() % self.engine.options().segment_size;
+                self.ended.insert(Position::new(base), self.engine.log().appended());
             }
             Ok(())
         })?;
-        self.changed_to = self.engine.log.appended();
+        self.changed_to = self.engine.log().appended();
         if self.delivers || len == 0 {
             self.set.end(id);
         }
@@ -259,7 +260,7 @@ impl ParkingState {
         let marker = Message::new(END_TOPIC, 0, body.as_bytes()).tags("d").properties(properties);
         // Markers are short, and moving the oldest messages needs them too.
         self.engine.write_ending(&marker, Position::ZERO)?;
-        self.changed_to = self.engine.log.appended();
+        self.changed_to = self.engine.log().appended();
         self.set.mark(offset);
         Ok(())
     }

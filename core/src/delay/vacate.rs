@@ -3,9 +3,9 @@
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::cleaner::VacateRequest;
-use spanlog_engine::consume_queue::IndexEntry;
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::index::consume_queue::IndexEntry;
+use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::record::MessageView;
 
 use crate::delay::gain::Occupancy;
@@ -21,7 +21,7 @@ const MARKER_BYTES: u64 = 256;
 /// segment, because the copies need space before any is freed. Returns true if any was moved.
 pub fn vacate(state: &Mutex<ParkingState>, request: VacateRequest) -> Result<bool> {
     let Some(end) = state.lock().start_moving(request)? else { return Ok(false) };
-    let most = state.lock().engine.options.segment_size / 2;
+    let most = state.lock().engine.options().segment_size / 2;
     let mut moved = 0;
     while moved < most {
         // Deliveries continue between two messages.
@@ -44,9 +44,9 @@ impl ParkingState {
             return Ok(None);
         }
         self.refresh()?;
-        let start = self.engine.log.start();
-        let appended = self.engine.log.appended();
-        let now_ms = self.engine.clock.now_ms();
+        let start = self.engine.log().start();
+        let appended = self.engine.log().appended();
+        let now_ms = self.engine.clock().now_ms();
         let is_due = self.set.by_time().next().is_some_and(|(due_ms, _)| due_ms <= now_ms);
         if self.moved.end != appended || is_due {
             self.moved = appended..appended;
@@ -63,7 +63,7 @@ impl ParkingState {
 
     /// Returns where the parked messages are, up to the record at `limit`.
     fn occupancy(&self, limit: Position) -> Result<Occupancy> {
-        let mut occupancy = Occupancy::new(self.engine.options.segment_size);
+        let mut occupancy = Occupancy::new(self.engine.options().segment_size);
         for (lane, queue) in lanes(&self.engine) {
             let cost = |entry: IndexEntry| match lane {
                 // Messages with a delay level are never moved, only delivered.
@@ -86,7 +86,7 @@ impl ParkingState {
 
     fn finish_moving(&mut self) -> Result<()> {
         let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
-        self.moved.end = self.engine.log.appended();
+        self.moved.end = self.engine.log().appended();
         outcome.and(self.engine.publish_appended())
     }
 
@@ -108,7 +108,7 @@ impl ParkingState {
         let mut is_due = true;
         read_parked(&self.engine, lane, &[offset], |stored| {
             is_due =
-                parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock.now_ms());
+                parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock().now_ms());
             Ok(())
         })?;
         if !is_due {
@@ -120,8 +120,8 @@ impl ParkingState {
 
 /// A full store may have no other room for the delivery.
 fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
-    let is_due = parked_ms(parked, &[]) <= Some(engine.clock.now_ms());
-    if parked.topic() == TIMER_TOPIC && is_due && engine.directories.is_full() {
+    let is_due = parked_ms(parked, &[]) <= Some(engine.clock().now_ms());
+    if parked.topic() == TIMER_TOPIC && is_due && engine.directories().is_full() {
         append_delivered(engine, parked)
     } else {
         append_moved(engine, parked)

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::base::bytes::read_i32;
-use spanlog_engine::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 use spanlog_engine::disk::{Access, File, PinnedMap};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::key_index::{IndexHeader, Shape};
+use spanlog_engine::files::segment::name::parse_segment_name;
+use spanlog_engine::index::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
+use spanlog_engine::index::key_index::{IndexHeader, Shape};
 use spanlog_engine::record::{
     Content, MIN_RECORD_BYTES, MessageView, classify, is_padding, resync_within,
 };
-use spanlog_engine::segment::name::parse_segment_name;
 
 use crate::describe::element::{Element, Elements};
 use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES, FrameHead};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use spanlog_engine::base::waiting::Waiters;
-use spanlog_engine::checkpoint::{
-    Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
-};
 use spanlog_engine::directory::{Policy, SavedWatermarks};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::FileKind;
+use spanlog_engine::files::FileKind;
+use spanlog_engine::index::checkpoint::{
+    Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
+};
 use spanlog_engine::log::read_acknowledged;
 
 use crate::cursor::{CursorState, decode_value};

@@ -3,8 +3,8 @@
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
 
@@ -133,7 +133,7 @@ impl Store {
     /// If the handle cannot be used in this process, after a fork.
     pub fn is_throttled(&self) -> Result<bool> {
         match self.backend()? {
-            Local(store) => Ok(store.engine.log.is_throttled()),
+            Local(store) => Ok(store.engine.log().is_throttled()),
             Remote(_) => Ok(true),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spanlog_engine::append::Receipt;
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;

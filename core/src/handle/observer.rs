@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use spanlog_engine::cleaner::DeletedSegment;
+use spanlog_engine::directory::retention::CleanPlan;
 use spanlog_engine::error::Result;
-use spanlog_engine::retention::CleanPlan;
+use spanlog_engine::maintenance::cleaner::DeletedSegment;
 
 use crate::encoding::{Bytes, encode};
 use crate::handle::store::Store;

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
+use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::Result;
-use spanlog_engine::layout::with_remedy;
+use spanlog_engine::files::with_remedy;
 use spanlog_engine::options::{Origin, Table};
 
 use crate::finding::VerificationReport;

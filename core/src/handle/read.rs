@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::disk::Slice;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, KeyQuery, ReadLimits, ReadStatus};
 
 use crate::cursor::CursorOptions;

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
+use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{Origin, Table};
 use spanlog_engine::recovery::{Recovery, Rewind};
@@ -78,7 +78,7 @@ impl StoreBackend {
 
     fn root(&self) -> &Path {
         match self {
-            Local(store) => &store.engine.root,
+            Local(store) => store.engine.root(),
             Remote(remote) => &remote.client.root,
         }
     }
@@ -210,7 +210,9 @@ impl Store {
             Some(Remote(remote)) => remote.options_in_force(),
             // A forked child must not take the locks of its parent.
             None => match self.0.first() {
-                Local(store) => with_saved(store.engine.disk.as_ref(), self.root(), &store.options),
+                Local(store) => {
+                    with_saved(store.engine.disk().as_ref(), self.root(), &store.options)
+                }
                 Remote(remote) => remote.options_in_force(),
             },
         };
@@ -262,7 +264,7 @@ impl Store {
     /// Returns the directories that a RocketMQ broker loads as consume queues.
     #[doc(hidden)]
     pub fn queue_directories(&self) -> Result<Vec<PathBuf>> {
-        self.local()?.engine.queues.broker_directories()
+        self.local()?.engine.queues().broker_directories()
     }
 
     /// Returns true if an append may wait for its flush, or for the owner of a shared store. Unlike

@@ -7,7 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSe
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
-use spanlog_engine::mover::MoveReport;
+use spanlog_engine::maintenance::mover::MoveReport;
 
 use crate::cursor::{JobState, Lag};
 use crate::host::report::{DirectoryReport, Metrics, Watermarks};

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_text;
-use spanlog_engine::consume_queue::Bounds;
-use spanlog_engine::losses::Loss;
-use spanlog_engine::mover::MoveReport;
+use spanlog_engine::directory::retention::Pressure;
+use spanlog_engine::index::consume_queue::Bounds;
+use spanlog_engine::index::missing::Loss;
+use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::{Role, Thresholds};
-use spanlog_engine::retention::Pressure;
 
 use crate::cursor::CursorReport;
 use crate::replication::Replication;

@@ -40,12 +40,12 @@ pub(super) fn changes_between(old: &Deletions, new: &Deletions) -> Vec<Change> {
 
 /// Makes the engine hide exactly these messages, durably, as far as their queues reach.
 pub(super) fn save_deletions(engine: &Engine, ends: Deletions) -> Result<()> {
-    if ends == engine.queues.deletions() {
+    if ends == engine.queues().deletions() {
         return Ok(());
     }
     // Otherwise a power failure could assign the deleted offsets again.
-    let log = &engine.log;
+    let log = engine.log();
     engine.flush_and_index_to(log.acknowledged_end())?;
     log.flush_to(log.appended())?;
-    engine.directories.write_with_reserve(|| engine.set_deletions(ends.clone()))
+    engine.directories().write_with_reserve(|| engine.set_deletions(ends.clone()))
 }

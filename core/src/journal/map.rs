@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::log_changes;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::changes::{Changes, JOURNAL_TOPIC};
-use spanlog_engine::cleaner::Hold;
 use spanlog_engine::directory::OptionChange;
+use spanlog_engine::directory::retention::{Holder, Reason};
 #[cfg(feature = "replication")]
 use spanlog_engine::disk::random_number;
+use spanlog_engine::engine::append::log_changes;
+use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{discard, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
 use spanlog_engine::log::{LogState, Purpose};
+use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
-use spanlog_engine::retention::{Holder, Reason};
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::Deletions;
@@ -86,16 +86,17 @@ impl Journal {
     /// be opened. The calls of the journal then fail, unless the store `is_member` of a group or
     /// follows a leader. Requires: nothing was appended yet.
     pub fn open(engine: &Arc<Engine>, options: &Options, is_member: bool) -> Result<Arc<Self>> {
-        let path = journal_path(&engine.root);
+        let path = journal_path(engine.root());
         let state = match State::open(engine) {
             Err(error)
-                if error.kind() == ErrorKind::Corrupt || is_unreadable(&*engine.disk, &path) =>
+                if error.kind() == ErrorKind::Corrupt
+                    || is_unreadable(engine.disk().as_ref(), &path) =>
             {
                 let error = with_remedy(error);
                 log::warn!("cannot load the cursors and the state: {error}");
                 if is_member || options.replicates() && options.on_damage == OnDamage::Truncate {
                     // The log or the leader has them.
-                    discard(engine.disk.as_ref(), &path)?;
+                    discard(engine.disk().as_ref(), &path)?;
                     Ok(State::open(engine)?)
                 } else {
                     Err(error)
@@ -103,7 +104,7 @@ impl Journal {
             }
             other => Ok(other?),
         };
-        let is_usable = state.is_ok() && !engine.options.read_only;
+        let is_usable = state.is_ok() && !engine.options().read_only;
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
             adopts_policy: AtomicBool::new(false),
@@ -115,7 +116,7 @@ impl Journal {
             policy: Mutex::default(),
             first_term: AtomicU64::new(0),
         });
-        engine.unlogged.connect(Arc::<Self>::downgrade(&journal));
+        engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
         if is_usable {
             journal.recover()?;
         }
@@ -125,7 +126,7 @@ impl Journal {
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
         self.with(|state| state.catch_up(&self.engine))?;
-        if self.engine.log.status().is(LogState::EndMissing) {
+        if self.engine.log().status().is(LogState::EndMissing) {
             return Ok(());
         }
         self.hide_deleted()?;
@@ -138,8 +139,8 @@ impl Journal {
         let mut guard = self.state.lock();
         let state = guard.as_mut().map_err(|error| error.duplicate())?;
         let outcome = change(state);
-        self.engine.unlogged.set(state.content.has_unlogged());
-        if self.engine.log.acks().are_required() {
+        self.engine.unlogged().set(state.content.has_unlogged());
+        if self.engine.log().acks().are_required() {
             if state.is_incomplete() {
                 self.is_incomplete.store(true, Ordering::Relaxed);
             } else if self.is_incomplete() {
@@ -170,10 +171,10 @@ impl Journal {
     /// Learns the changes of the writing process, or of the leader.
     fn refresh(&self, state: &mut State) -> Result<()> {
         let engine = &self.engine;
-        if engine.options.read_only {
+        if engine.options().read_only {
             engine.check_open()?;
             state.read_again(engine).map_err(with_remedy)
-        } else if engine.log.status().is(LogState::Following) {
+        } else if engine.log().status().is(LogState::Following) {
             state.catch_up(engine)?;
             // Reading works on a failed disk too. The next step tries again, and reports it.
             drop(state.apply_deletions(engine));
@@ -195,7 +196,7 @@ impl Journal {
 
     /// Returns true if another process or node makes the changes.
     pub fn is_followed(&self) -> bool {
-        self.engine.options.read_only || self.check_leading().is_err()
+        self.engine.options().read_only || self.check_leading().is_err()
     }
 
     /// Fails with `NotLeader` in a follower, whose map is that of its leader.
@@ -203,7 +204,7 @@ impl Journal {
         if self.has_master {
             Ok(())
         } else {
-            self.engine.log.status().check_not(LogState::Following)
+            self.engine.log().status().check_not(LogState::Following)
         }
     }
 
@@ -212,7 +213,7 @@ impl Journal {
     #[inline]
     pub fn term(&self) -> u64 {
         let first = self.first_term.load(Ordering::Relaxed);
-        if first != 0 { first + self.engine.log.acks().term().0 } else { 0 }
+        if first != 0 { first + self.engine.log().acks().term().0 } else { 0 }
     }
 
     /// Returns `outcome`, unless a failover since `term` may have undone the changes.
@@ -226,7 +227,7 @@ impl Journal {
     /// Returns the id of the store, or in a group the one that all its nodes share.
     pub fn origin(&self) -> u64 {
         let origin = self.read(|values| store_id(values, ORIGIN)).unwrap_or_default();
-        origin.unwrap_or_else(|| self.engine.directories.registry().store)
+        origin.unwrap_or_else(|| self.engine.directories().registry().store)
     }
 
     /// Like [`Engine::configure`]. Only a leader changes the options of its group, and it waits
@@ -244,7 +245,8 @@ impl Journal {
         }
         // First, because a shorter retention may be what makes room for the change.
         let made = engine.configure(changes, origin)?;
-        if term == 0 || engine.log.status().is(LogState::Following) || !has_group_options(changes) {
+        if term == 0 || engine.log().status().is(LogState::Following) || !has_group_options(changes)
+        {
             return Ok(made);
         }
         let policy = encode_policy(engine)?;
@@ -294,7 +296,7 @@ impl Journal {
     /// Also `TooLarge` if the map would grow beyond its limit, and the errors of `change`.
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
-        self.engine.log.acks().wait_for_followers()?;
+        self.engine.log().acks().wait_for_followers()?;
         self.update_now(change)
     }
 
@@ -307,7 +309,7 @@ impl Journal {
             let after = bytes_after(&state.content, &changes);
             if after > MAX_BYTES.max(before) {
                 let error = Error::new(ErrorKind::TooLarge, "the state would be too large");
-                let error = error.at(&journal_path(&self.engine.root)).with_offset(after as u64);
+                let error = error.at(&journal_path(self.engine.root())).with_offset(after as u64);
                 return Err(error.with_limit(MAX_BYTES as u64));
             }
             let has_room = after <= before || state.file().has_room_for(after);
@@ -327,7 +329,7 @@ impl Journal {
     }
 
     fn flush_later(&self) -> Result<()> {
-        self.engine.notifiers.flush.keep_active();
+        self.engine.notifiers().flush.keep_active();
         self.with(|state| {
             state.needs_flush = true;
             Ok(())
@@ -340,9 +342,9 @@ impl Journal {
     /// As [`Journal::flush`] and [`Store::append`](crate::Store::append).
     pub fn make_durable(&self) -> Result<()> {
         let engine = &self.engine;
-        let term = engine.log.acks().term();
+        let term = engine.log().acks().term();
         self.flush()?;
-        if !engine.log.acks().are_required() {
+        if !engine.log().acks().are_required() {
             return Ok(());
         }
         self.check_leading()?;
@@ -364,7 +366,7 @@ impl Journal {
     /// Copies the changes to the log for followers, and returns its end.
     fn publish(&self) -> Result<Position> {
         log_changes(&self.engine)?;
-        let end = self.engine.log.appended();
+        let end = self.engine.log().appended();
         self.engine.publish_appended()?;
         Ok(end)
     }
@@ -376,14 +378,14 @@ impl Journal {
     pub fn flush(&self) -> Result<()> {
         let engine = &self.engine;
         let position = self.flush_file()?;
-        if engine.options.read_only { Ok(()) } else { flush_log(engine, position) }
+        if engine.options().read_only { Ok(()) } else { flush_log(engine, position) }
     }
 
     /// Like [`Journal::flush`], but does not make a fast appender write its page twice.
     fn flush_in_background(&self) -> Result<()> {
         let engine = &self.engine;
-        let position = self.flush_file()?.min(engine.log.appended());
-        if engine.log.flushed() < position { engine.flush_behind_appender() } else { Ok(()) }
+        let position = self.flush_file()?.min(engine.log().appended());
+        if engine.log().flushed() < position { engine.flush_behind_appender() } else { Ok(()) }
     }
 
     /// Makes the file durable, and returns the position up to which it needs the log.
@@ -425,9 +427,9 @@ impl Journal {
         });
         let Ok(needs_flush) = needs_flush else { return };
         let mut outcome = Ok(());
-        if self.engine.log.status().is(LogState::Following) {
+        if self.engine.log().status().is(LogState::Following) {
             outcome = self.follow().map(drop);
-        } else if self.term() != 0 && self.engine.unlogged.is_set() {
+        } else if self.term() != 0 && self.engine.unlogged().is_set() {
             outcome = self.publish().map(drop);
         }
         if needs_flush {
@@ -446,13 +448,13 @@ impl Journal {
             Ok(file.as_mut().and_then(|file| file.plan_successor(content)))
         })?;
         let Some(successor) = planned else { return Ok(()) };
-        let created = successor.create(engine.disk.as_ref(), &engine.root)?;
+        let created = successor.create(engine.disk().as_ref(), engine.root())?;
         // There will be no older half to which recovery could return.
         flush_log(engine, successor.position)?;
         let has_switched = self.with(|State { content, file, .. }| {
             file.as_mut().map_or(Ok(false), |file| file.switch_to(&successor, created, content))
         })?;
-        if has_switched && let Err(error) = engine.disk.sync_dir(&private_dir(&engine.root)) {
+        if has_switched && let Err(error) = engine.disk().sync_dir(&private_dir(engine.root())) {
             return self.with(|state| {
                 state.file().abandon();
                 Err(error)
@@ -578,7 +580,7 @@ impl Journal {
         }
         self.with(|state| {
             let end =
-                Moment { position: self.engine.log.appended(), next: next_offset(&self.engine) };
+                Moment { position: self.engine.log().appended(), next: next_offset(&self.engine) };
             if end.next > 0 || !state.content.values().is_empty() {
                 state.restart(end);
             }
@@ -592,14 +594,14 @@ impl Journal {
     /// store that was opened read-only.
     pub fn export(&self, refresh: impl FnOnce() -> Result<bool>) -> Result<Content> {
         let engine = &self.engine;
-        if engine.options.read_only {
+        if engine.options().read_only {
             // First, because a busy writer soon overwrites the frames that belong to an older log.
-            let loaded = load_file(engine.disk.as_ref(), &journal_path(&engine.root), ENDLESS);
+            let loaded = load_file(engine.disk().as_ref(), &journal_path(engine.root()), ENDLESS);
             refresh()?;
             let latest =
                 loaded.map_err(with_remedy)?.map(|loaded| loaded.content).unwrap_or_default();
             // Otherwise the power has failed, and the store was not opened for writing since.
-            if latest.moment.position <= engine.log.appended() {
+            if latest.moment.position <= engine.log().appended() {
                 return Ok(latest);
             }
         }
@@ -616,7 +618,7 @@ impl Journal {
         self.with(|state| {
             let next = exported.moment.next.min(next_offset(engine));
             state.content = exported;
-            state.restart(Moment { position: engine.log.visible().end(), next });
+            state.restart(Moment { position: engine.log().visible().end(), next });
             state.catch_up(engine)?;
             state.content.apply(&mut (SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
             // The other store may have deleted records that no copy has got.
@@ -636,7 +638,7 @@ impl Journal {
         let mut guard = self.state.lock();
         let closed = Error::new(ErrorKind::Closed, "the store was closed");
         let state = std::mem::replace(&mut *guard, Err(closed));
-        self.engine.unlogged.set(false);
+        self.engine.unlogged().set(false);
         let Ok(State { content, file: Some(mut file), .. }) = state else { return Ok(()) };
         let flush_log = |position| try_flush_log(&self.engine, position);
         let compacted = file.compact(&content, &flush_log);
@@ -667,7 +669,7 @@ impl Changes for Journal {
             state.incoming = Incoming::at(next);
             state.file().set_changed();
         }
-        self.engine.unlogged.set(false);
+        self.engine.unlogged().set(false);
         Ok(())
     }
 }
@@ -680,18 +682,18 @@ impl Hold for Journal {
     /// Keeps the records of changes unless the file has them durably.
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
-        let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Vec::new() };
+        let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Vec::new() };
         let save = || {
             self.with(|state| {
                 self.refresh(state)?;
-                if engine.log.acks().are_required() {
+                if engine.log().acks().are_required() {
                     state.save_next();
                 }
                 Ok(())
             })?;
             self.flush()
         };
-        if engine.options.read_only || save().is_ok() {
+        if engine.options().read_only || save().is_ok() {
             return Vec::new();
         }
         let first = queue.position_from(QueueOffset::ZERO).unwrap_or(Some(Position::ZERO));

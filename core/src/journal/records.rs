@@ -4,9 +4,9 @@
 //! is cut into parts that fit into a record. The body of each is a byte with flags and the part.
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::write_changes;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::append::write_changes;
+use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
@@ -26,7 +26,7 @@ const MAX_PART_BYTES: u64 = 256 << 10;
 
 /// Returns the offset of the next record of changes.
 pub(super) fn next_offset(engine: &Engine) -> u64 {
-    let queue = engine.queues.find(JOURNAL_TOPIC, 0);
+    let queue = engine.queues().find(JOURNAL_TOPIC, 0);
     queue.map_or(0, |queue| queue.next().max(queue.bounds().max.get()))
 }
 
@@ -47,7 +47,7 @@ impl Outgoing {
             self.bytes.push(0);
             content.put_unlogged(&mut self.bytes);
         }
-        let part_bytes = MAX_PART_BYTES.min(engine.options.segment_size / 4) as usize;
+        let part_bytes = MAX_PART_BYTES.min(engine.options().segment_size / 4) as usize;
         let len = self.bytes.len() - 1;
         loop {
             let end = len.min(self.written + part_bytes);
@@ -96,14 +96,14 @@ impl Incoming {
     /// were deleted or lost are skipped: the file has them, unless the power failed as well. In a
     /// node that can get them from another one, [`INCOMPLETE`] takes their place.
     pub fn read(&mut self, engine: &Engine, mut apply: impl FnMut(Vec<Change>, u64)) -> Result<()> {
-        let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Ok(()) };
+        let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(()) };
         if let Err(error) = engine.index_queue(queue, u64::MAX) {
             log::debug!("the latest changes of cursors and state are not readable yet: {error}");
         }
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::new();
         let gap = || {
-            let is_node = engine.log.acks().are_required();
+            let is_node = engine.log().acks().are_required();
             Vec::from_iter(is_node.then(|| (INCOMPLETE.to_owned(), Some(Vec::new()))))
         };
         while self.next < end {

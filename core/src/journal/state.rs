@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::layout::{JOURNAL, private_dir};
+use spanlog_engine::files::{JOURNAL, private_dir};
 use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
@@ -41,11 +41,11 @@ pub(super) struct State {
 
 impl State {
     pub fn open(engine: &Engine) -> Result<Self> {
-        if engine.options.read_only {
+        if engine.options().read_only {
             return Ok(Self::default());
         }
         let (file, content) =
-            JournalFile::open(&engine.disk, &journal_path(&engine.root), end_of_log(engine))?;
+            JournalFile::open(engine.disk(), &journal_path(engine.root()), end_of_log(engine))?;
         let incoming = Incoming::at(content.moment.next);
         Ok(Self { content, file: Some(file), incoming, ..Self::default() })
     }
@@ -72,7 +72,7 @@ impl State {
     /// concurrent with it, and do not survive a crash of the process.
     fn now(&self, engine: &Engine) -> Moment {
         let Moment { position, next } = self.content.moment;
-        Moment { position: position.max(engine.log.visible().end()), next }
+        Moment { position: position.max(engine.log().visible().end()), next }
     }
 
     /// Saves and applies changes, which get the old values. Unless `has_room`, they need a longer
@@ -81,11 +81,12 @@ impl State {
         if changes.is_empty() {
             return Ok(());
         }
-        engine.notifiers.flush.keep_active();
-        if engine.log.status().is(LogState::EndMissing) && self.content.moment.next != ENDLESS.next
+        engine.notifiers().flush.keep_active();
+        if engine.log().status().is(LogState::EndMissing)
+            && self.content.moment.next != ENDLESS.next
         {
             // The records that are offline must not undo these changes when they are back.
-            self.restart(Moment { position: engine.log.appended(), next: ENDLESS.next });
+            self.restart(Moment { position: engine.log().appended(), next: ENDLESS.next });
         }
         let moment = self.now(engine);
         let is_saved = has_room && self.file().append(moment, changes, 0)?;
@@ -105,7 +106,7 @@ impl State {
         }
         if !is_saved || file.wants_successor(content.bytes()) {
             // The step does what a later change would otherwise have to wait for.
-            engine.notifiers.flush.notify_always();
+            engine.notifiers().flush.notify_always();
         }
         Ok(())
     }
@@ -125,13 +126,13 @@ impl State {
     pub fn merge_deletions(&mut self, engine: &Engine, ends: Deletions) -> Result<()> {
         let saved = decode_deletions(self.content.values());
         let mut merged = saved.clone();
-        for (queue, end) in engine.queues.deletions().into_iter().chain(ends) {
+        for (queue, end) in engine.queues().deletions().into_iter().chain(ends) {
             let known = merged.entry(queue).or_default();
             *known = end.max(*known);
         }
         save_deletions(engine, merged)?;
         self.has_new_deletions = false;
-        let mut changes = changes_between(&saved, &engine.queues.deletions());
+        let mut changes = changes_between(&saved, &engine.queues().deletions());
         self.needs_flush |= !changes.is_empty();
         match self.write(engine, &mut changes, true) {
             // There is no room for a new file. The next open adds what the engine has saved.
@@ -157,7 +158,7 @@ impl State {
             if changes.is_empty() {
                 return;
             }
-            let position = content.moment.position.max(engine.log.visible().end());
+            let position = content.moment.position.max(engine.log().visible().end());
             let moment = Moment { position, next };
             *has_new_deletions |=
                 changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
@@ -175,9 +176,9 @@ impl State {
 
     /// Reads the file of another process, unless neither it nor the log has changed.
     pub fn read_again(&mut self, engine: &Engine) -> Result<()> {
-        let path = journal_path(&engine.root);
+        let path = journal_path(engine.root());
         let end = end_of_log(engine);
-        let disk = engine.disk.as_ref();
+        let disk = engine.disk().as_ref();
         if self.seen.as_ref().is_some_and(|seen| seen.is_current(disk, &path, end)) {
             return Ok(());
         }
@@ -193,20 +194,20 @@ impl State {
 
 /// Returns the end of the log, or no end if it may be offline.
 fn end_of_log(engine: &Engine) -> Moment {
-    if engine.log.status().is(LogState::EndMissing) {
+    if engine.log().status().is(LogState::EndMissing) {
         return ENDLESS;
     }
     let mut next = next_offset(engine);
-    if engine.log.acks().are_required() {
+    if engine.log().acks().are_required() {
         // Offsets may be reserved for records that will be acknowledged, or arrive, again.
-        next = engine.queues.find(JOURNAL_TOPIC, 0).map_or(0, |queue| queue.bounds().max.get());
+        next = engine.queues().find(JOURNAL_TOPIC, 0).map_or(0, |queue| queue.bounds().max.get());
     }
-    Moment { position: engine.log.appended(), next }
+    Moment { position: engine.log().appended(), next }
 }
 
 /// Makes the log durable up to `position`, as far as it is online.
 pub(super) fn flush_log(engine: &Engine, position: Position) -> Result<()> {
-    engine.log.flush_to(position.min(engine.log.appended()))
+    engine.log().flush_to(position.min(engine.log().appended()))
 }
 
 /// Acknowledgements continue if the log cannot be flushed. Recovery then limits the cursors to

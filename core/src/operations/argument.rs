@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
-use spanlog_engine::retention::Usage;
 
 use crate::cursor::{CursorOffsets, CursorOptions, JobState, Seek};
 use crate::encoding::Bytes;

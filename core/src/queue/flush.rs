@@ -8,9 +8,9 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use spanlog_engine::background::{Next, keep_pace};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{GAUGE_PERIOD_MS, is_out_of_resources};
+use spanlog_engine::engine::background::{Next, keep_pace};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use spanlog_engine::background::{Next, Workers};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::disk::{Clock, Disk, Lock};
+use spanlog_engine::engine::background::{Next, Workers};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::finding::{Finding, FindingKind, VerificationReport};

@@ -18,12 +18,12 @@ use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
+use spanlog_engine::files::segment::Budget;
+use spanlog_engine::files::{LOCK, QUEUE_META, discard};
 use spanlog_engine::log::{as_precaution, rewrite};
 use spanlog_engine::options::millis;
 use spanlog_engine::options::{OptionScope, Setting, Table};
 use spanlog_engine::read::retry_reading;
-use spanlog_engine::segment::Budget;
 
 use crate::queue::frame::{RecordBoundary, frame_seed};
 use crate::queue::live::LiveOptions;

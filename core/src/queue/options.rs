@@ -6,7 +6,7 @@ use std::time::Duration;
 use spanlog_engine::directory::NO_QUEUE_FILES;
 use spanlog_engine::disk::OsDisk;
 use spanlog_engine::error::Result;
-use spanlog_engine::layout::with_remedy;
+use spanlog_engine::files::with_remedy;
 use spanlog_engine::options::value::{duration, duration_text};
 use spanlog_engine::options::{
     DirectoryOptions, OptionKind, Options as EngineOptions, Placement, Thresholds, check_range,

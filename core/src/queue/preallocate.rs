@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spanlog_engine::background::Next;
 use spanlog_engine::disk::Access;
+use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::segment::Segment;
+use spanlog_engine::files::segment::Segment;
 
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::tail::OpenSegment;

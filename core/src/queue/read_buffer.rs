@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Map;
-use spanlog_engine::segment::Segment;
+use spanlog_engine::files::segment::Segment;
 
 /// The segment that is being read, and the body of the last record.
 #[derive(Debug, Default)]

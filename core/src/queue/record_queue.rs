@@ -12,9 +12,9 @@ use spanlog_engine::base::watermark::Watermark;
 use spanlog_engine::directory::Directories;
 use spanlog_engine::disk::{Clock, Disk, Throttle, WriteGauge};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{QUEUE_META, private_dir};
+use spanlog_engine::files::segment::{Budget, Segment};
+use spanlog_engine::files::{QUEUE_META, private_dir};
 use spanlog_engine::log::Status;
-use spanlog_engine::segment::{Budget, Segment};
 
 use crate::queue::eviction::{EvictionContext, Rank};
 use crate::queue::frame::RecordBoundary;

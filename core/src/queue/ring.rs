@@ -14,8 +14,8 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::Directories;
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::Result;
-use spanlog_engine::segment::name::segment_name;
-use spanlog_engine::segment::{Budget, Segment, SegmentLocation};
+use spanlog_engine::files::segment::name::segment_name;
+use spanlog_engine::files::segment::{Budget, Segment, SegmentLocation};
 
 /// The segments of a record queue. Thread-safe.
 #[derive(Debug)]

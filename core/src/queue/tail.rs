@@ -6,8 +6,8 @@ use std::sync::Arc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::MapWriter;
 use spanlog_engine::error::Result;
+use spanlog_engine::files::segment::Segment;
 use spanlog_engine::log::erase;
-use spanlog_engine::segment::Segment;
 
 use crate::queue::frame::RecordBoundary;
 

@@ -15,10 +15,10 @@ pub type Source<'a> = dyn FnMut(Position) -> Result<Vec<u8>> + 'a;
 
 /// Returns the position of the last visible record, or the end of a log without records.
 pub fn last_record(engine: &Engine) -> Result<Position> {
-    let end = engine.log.appended();
+    let end = engine.log().appended();
     engine.flush_and_index_to(end)?;
-    let last = engine.indexer.progress().1.map(|(position, _)| position);
-    Ok(last.filter(|&last| last >= engine.log.start()).unwrap_or(engine.indexed()))
+    let last = engine.indexer().progress().1.map(|(position, _)| position);
+    Ok(last.filter(|&last| last >= engine.log().start()).unwrap_or(engine.indexed()))
 }
 
 /// Returns the position of the first visible record that the other log lacks, which begins at
@@ -31,7 +31,7 @@ pub fn find_difference(
 ) -> Result<Option<Position>> {
     let last = last_record(engine)?;
     let Some(mut at) = first_difference(engine, last.max(start), source)? else { return Ok(None) };
-    let snapshot = engine.log.snapshot();
+    let snapshot = engine.log().snapshot();
     let bases = snapshot.segments().iter().rev().map(|segment| segment.base());
     for base in bases.filter(|base| known.is_none() && (start..=last).contains(base)) {
         at = first_difference(engine, base, source)?.unwrap_or(at);
@@ -48,7 +48,7 @@ fn first_difference(
     mut from: Position,
     source: &mut Source<'_>,
 ) -> Result<Option<Position>> {
-    let log = &engine.log;
+    let log = engine.log();
     let mut position = from;
     while position < log.visible().end() {
         let other = source(position)?;

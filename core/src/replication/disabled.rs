@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::Cleaner;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::files::{REPLICATION, private_dir};
+use spanlog_engine::maintenance::cleaner::Cleaner;
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
@@ -41,7 +41,7 @@ impl Replica {
 
     /// Refuses to write to a member of a group, whose log would diverge from the others.
     pub fn load(&self) -> Result<()> {
-        if self.engine.options.read_only {
+        if self.engine.options().read_only {
             return Ok(());
         }
         // Otherwise closing the store could append, or write the files of parked messages.
@@ -74,7 +74,7 @@ impl Replica {
 
     pub fn report(&self) -> Result<Replication> {
         self.check_alone()?;
-        Ok(Replication { flushed: self.engine.log.flushed(), ..Replication::default() })
+        Ok(Replication { flushed: self.engine.log().flushed(), ..Replication::default() })
     }
 
     pub fn append_log(&self, _: Position, _: &[u8]) -> Result<Position> {
@@ -84,8 +84,8 @@ impl Replica {
     pub fn stop(&self) {}
 
     fn check_alone(&self) -> Result<()> {
-        let path = private_dir(&self.engine.root).join(REPLICATION);
-        if self.engine.disk.stat(&path)?.is_some() {
+        let path = private_dir(self.engine.root()).join(REPLICATION);
+        if self.engine.disk().stat(&path)?.is_some() {
             return Err(unsupported("use a node of a replication group").at(&path));
         }
         Ok(())

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, Position};
-use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::log::Purpose;
 use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
@@ -82,7 +82,7 @@ fn follow(
         node.set_report(turn, diverged(at, &text));
         return upstream.peer.call(Request::Diverged(at));
     }
-    if node.engine.log.appended() < upstream.status.start {
+    if node.engine.log().appended() < upstream.status.start {
         upstream.restart()?;
     }
     upstream.copy(network.local_address().map(|address| address.port()))
@@ -98,7 +98,7 @@ impl Upstream<'_> {
             let text = format!("the node leads another epoch or group: epoch {number}");
             return Err(Error::new(ErrorKind::NotLeader, text));
         }
-        let len = self.node.engine.options.segment_size;
+        let len = self.node.engine.options().segment_size;
         if len != *segment_len {
             let text = format!(
                 "the store has segments of {len} bytes: replace it with a new one that has the \
@@ -114,7 +114,7 @@ impl Upstream<'_> {
     fn adopt_epochs(&mut self) -> Result<Option<Position>> {
         let node = self.node;
         let engine = &node.engine;
-        let log = &engine.log;
+        let log = engine.log();
         let acknowledged = log.visible().end();
         let member = node.member();
         let is_member = member.group_id != 0 && member.group_id == self.status.group_id;
@@ -167,7 +167,7 @@ impl Upstream<'_> {
         let engine = &self.node.engine;
         let last = last_record(engine)?;
         // A corrupt record on either side is repaired, and shows nothing.
-        let record = read_records(engine, last, engine.log.visible().end()).unwrap_or_default();
+        let record = read_records(engine, last, engine.log().visible().end()).unwrap_or_default();
         if record.is_empty() {
             return Ok(None);
         }
@@ -186,10 +186,10 @@ impl Upstream<'_> {
         let engine = &self.node.engine;
         let _changing = self.node.lock_in(self.turn)?;
         engine.check_writable()?;
-        condemn_log(engine.disk.as_ref(), &engine.root)?;
+        condemn_log(engine.disk().as_ref(), engine.root())?;
         let text = "the segments are older than the other files of the store";
-        engine.log.status().poison(text);
-        Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(position.get()))
+        engine.log().status().poison(text);
+        Err(Error::new(ErrorKind::Corrupt, text).at(engine.root()).with_offset(position.get()))
     }
 
     /// Continues at the start of the leader's log, which is past the end of this one.
@@ -230,12 +230,12 @@ impl Upstream<'_> {
     fn copy(&mut self, port: Option<u16>) -> Result<()> {
         let node = self.node;
         let engine = &node.engine;
-        let log = &engine.log;
+        let log = engine.log();
         let timeout = node.options().peer_timeout;
         let mut fetch = Fetch {
             epoch_id: self.status.epochs.last().expect("the status was checked").id,
             incarnation: node.incarnation,
-            store_id: engine.directories.registry().store,
+            store_id: engine.directories().registry().store,
             port,
             position: log.flushed(),
             acknowledged: log.visible().end(),
@@ -265,7 +265,7 @@ impl Upstream<'_> {
             }
             fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
             fetch.wanted = node.cleaner.grants().wanted();
-            fetch.is_short = engine.directories.shortage.is_short();
+            fetch.is_short = engine.directories().shortage.is_short();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
             if engine.is_full() {
@@ -289,7 +289,7 @@ fn store(engine: &Engine, position: Position, records: &Records<'_>) -> Result<b
     let Records { bytes: Bytes(bytes), is_draining, .. } = *records;
     let purpose = if is_draining { Purpose::DrainingCopy } else { Purpose::Copy };
     let appended = append_whole(engine, position, bytes, purpose);
-    engine.log.flush_to(engine.log.appended())?;
+    engine.log().flush_to(engine.log().appended())?;
     match appended {
         Err(error) if error.kind() == ErrorKind::Full => Ok(false),
         Err(error) => Err(error),
@@ -300,6 +300,6 @@ fn store(engine: &Engine, position: Position, records: &Records<'_>) -> Result<b
 
 /// Returns the report of a follower that has stopped copying for lack of space.
 fn lacking_room(node: &Node) -> Replication {
-    let refusal = node.engine.directories.full_error();
+    let refusal = node.engine.directories().full_error();
     waiting(&format!("no room for the leader's records: {}", node.cleaner.explain(refusal)))
 }

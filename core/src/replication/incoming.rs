@@ -1,10 +1,10 @@
 //! Appending the bytes of another log, which may be cut anywhere.
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::append_at;
-use spanlog_engine::background::PREPARE_STEP_BYTES;
 use spanlog_engine::base::bytes::read_i32;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::append::append_at;
+use spanlog_engine::engine::background::PREPARE_STEP_BYTES;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::{Purpose, not_the_end};
 use spanlog_engine::record::{
@@ -33,10 +33,10 @@ impl Incoming {
         bytes: &[u8],
         purpose: Purpose,
     ) -> Result<()> {
-        let before = engine.log.appended();
+        let before = engine.log().appended();
         let outcome = self.try_append(engine, position, bytes, purpose);
-        if engine.log.appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
-            engine.notifiers.prepare.notify_always();
+        if engine.log().appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
+            engine.notifiers().prepare.notify_always();
         }
         if let Err(error) = &outcome {
             engine.count_refusal(error);
@@ -52,7 +52,7 @@ impl Incoming {
         bytes: &[u8],
         purpose: Purpose,
     ) -> Result<()> {
-        engine.log.admit(purpose)?;
+        engine.log().admit(purpose)?;
         self.seek(engine, position, purpose)?;
         self.next += bytes.len() as u64;
         self.bytes.extend_from_slice(bytes);
@@ -64,7 +64,7 @@ impl Incoming {
                     self.bytes.truncate(PADDING_BYTES as usize);
                     return Ok(());
                 }
-                self.advance(engine.log.end_segment(purpose)?);
+                self.advance(engine.log().end_segment(purpose)?);
                 continue;
             }
             let len = whole_records(&self.bytes, self.start, left)?;
@@ -80,16 +80,16 @@ impl Incoming {
 
     /// Checks that `position` continues the log. An empty log may begin at any segment.
     fn seek(&mut self, engine: &Engine, position: Position, purpose: Purpose) -> Result<()> {
-        let end = engine.log.appended();
+        let end = engine.log().appended();
         if self.start == end && self.next == position && position != end {
             return Ok(());
         }
         if position != end {
-            let is_base = position.get().is_multiple_of(engine.options.segment_size);
+            let is_base = position.get().is_multiple_of(engine.options().segment_size);
             if !is_base || position > Position::MAX_STORED {
                 return Err(not_the_end(position, end));
             }
-            engine.log.raw().start_at(position, purpose)?;
+            engine.log().raw().start_at(position, purpose)?;
         }
         self.bytes.clear();
         self.start = position;
@@ -116,9 +116,9 @@ pub fn append_whole(
         return Ok(());
     }
     if is_padding(bytes, left_in_segment(engine, position)) {
-        engine.log.admit(purpose)?;
+        engine.log().admit(purpose)?;
         return engine
-            .log
+            .log()
             .end_segment(purpose)
             .map(drop)
             .inspect_err(|error| engine.count_refusal(error));
@@ -138,7 +138,7 @@ pub fn valid_len(engine: &Engine, position: Position, bytes: &[u8]) -> Result<us
     }
     whole_records(bytes, position, left).map_err(|error| {
         let text = format!("corrupt log: {}", error.message());
-        Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(position.get())
+        Error::new(ErrorKind::Corrupt, text).at(engine.root()).with_offset(position.get())
     })
 }
 
@@ -150,7 +150,7 @@ pub fn end_after(engine: &Engine, position: Position, bytes: &[u8]) -> Position 
 
 /// Returns the number of bytes from `position` to the end of its segment.
 pub fn left_in_segment(engine: &Engine, position: Position) -> u64 {
-    engine.options.segment_size - position.get() % engine.options.segment_size
+    engine.options().segment_size - position.get() % engine.options().segment_size
 }
 
 /// Returns the length of the whole, valid records at the start of `bytes`, which begin at

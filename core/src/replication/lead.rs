@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::checkpoint::OffsetTable;
-use spanlog_engine::condition::{WaitCondition, WaitTarget};
-use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::checkpoint::OffsetTable;
+use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
+use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::log::LogState;
 use spanlog_engine::read::Watcher;
 
@@ -79,7 +79,7 @@ impl<'a> Session<'a> {
         bytes: &'b mut Vec<u8>,
     ) -> Result<Records<'b>> {
         let node = self.node;
-        let log = &node.engine.log;
+        let log = node.engine.log();
         let state = node.state.lock();
         let epoch = state.member.as_ref().and_then(|member| member.epochs.last());
         let turn = check_leads(&state)?;
@@ -137,14 +137,14 @@ impl<'a> Session<'a> {
             follower.is_full = fetch.is_full;
             node.count_acks(state);
         }
-        is_needed && (node.engine.is_full() || node.engine.log.acks().has_full_followers())
+        is_needed && (node.engine.is_full() || node.engine.log().acks().has_full_followers())
     }
 
     /// Returns `position`, or the last position before it at which the log may be acknowledged:
     /// the end of a record.
     pub fn last_boundary(&self, network: &Network, position: Position) -> Result<Position> {
         let engine = &self.node.engine;
-        let mut boundary = engine.log.acks().acknowledged().unwrap_or(position);
+        let mut boundary = engine.log().acks().acknowledged().unwrap_or(position);
         if position == self.sent_end || position <= boundary {
             return Ok(position);
         }
@@ -169,8 +169,8 @@ impl<'a> Session<'a> {
         port: Option<u16>,
     ) -> Result<()> {
         let node = self.node;
-        let end = node.engine.log.acks().copyable();
-        let now_ms = node.engine.clock.steady_ms();
+        let end = node.engine.log().acks().copyable();
+        let now_ms = node.engine.clock().steady_ms();
         let mut state = node.state.lock();
         check_turn(state.turn == turn)?;
         let CurrentRole::Leader { followers, .. } = &mut state.role else {
@@ -217,7 +217,7 @@ fn check_turn(is_current: bool) -> Result<()> {
 }
 
 fn status(node: &Node) -> Result<Status> {
-    let log = &node.engine.log;
+    let log = node.engine.log();
     node.check_log()?;
     // The end is read first: an older list would lack a segment that was added since.
     let appended = log.appended();
@@ -226,7 +226,7 @@ fn status(node: &Node) -> Result<Status> {
     let state = node.state.lock();
     check_leads(&state)?;
     let member = state.member();
-    let segment_len = node.engine.options.segment_size;
+    let segment_len = node.engine.options().segment_size;
     let has_followers = state.options.min_followers > 0 && !log.acks().lacks_followers();
     let Membership { group_id, epochs, .. } = member;
     Ok(Status { group_id, epochs, segment_len, start, has_followers })
@@ -234,14 +234,14 @@ fn status(node: &Node) -> Result<Status> {
 
 /// See [`Request::Read`].
 fn read_unverified(node: &Node, position: Position) -> Result<Vec<u8>> {
-    let log = &node.engine.log;
+    let log = node.engine.log();
     let is_in_log = (log.start()..log.flushed()).contains(&position);
     if is_in_log { log.raw().read_copyable(position, FETCH_BYTES) } else { Ok(Vec::new()) }
 }
 
 /// See [`Request::Offsets`]. Queues that begin at 0 are omitted.
 fn first_offsets(node: &Node, position: Position, known: usize) -> Result<Vec<u8>> {
-    let all = &node.engine.queues;
+    let all = node.engine.queues();
     node.engine.index_to(position)?;
     let mut queues = Vec::new();
     for queue in all.all() {
@@ -255,7 +255,7 @@ fn first_offsets(node: &Node, position: Position, known: usize) -> Result<Vec<u8
         }
     }
     // Otherwise retention has raised some of the offsets in the meantime.
-    if node.engine.log.start() > position {
+    if node.engine.log().start() > position {
         return Err(Error::new(ErrorKind::Gone, "the leader has deleted more of its log"));
     }
     let queues = queues.into_iter().skip(known).collect();
@@ -285,7 +285,7 @@ pub(super) fn wait_for_records(
     known: Position,
     timeout: Duration,
 ) -> Result<()> {
-    let log = &node.engine.log;
+    let log = node.engine.log();
     if log.acks().are_required() {
         log.acks().wait_for_copy(position, known, timeout);
         return node.engine.check_open();

@@ -115,9 +115,9 @@ impl<'a> MasterLog<'a> {
     fn compare(&mut self, node: &Node) -> Result<Result<Position, Replication>> {
         let engine = &node.engine;
         let last = last_record(engine)?;
-        let len = engine.options.segment_size;
+        let len = engine.options().segment_size;
         let start = if self.read(last)?.is_empty() {
-            self.start(engine.log.start(), len)?
+            self.start(engine.log().start(), len)?
         } else {
             Position::ZERO
         };
@@ -127,8 +127,8 @@ impl<'a> MasterLog<'a> {
             self.acknowledge(position.min(last))?;
             Ok(bytes)
         };
-        let end = engine.log.appended();
-        if end < start && engine.log.snapshot().last().is_some() {
+        let end = engine.log().appended();
+        if end < start && engine.log().snapshot().last().is_some() {
             // The master does not tell at which offsets its queues continue.
             let text = format!("the log ends at {end}, the master's begins at {start}: replace it");
             return Ok(Err(waiting(&text)));
@@ -144,7 +144,7 @@ impl<'a> MasterLog<'a> {
 /// Copies the master's log until an error or an obstacle occurs, or the node is promoted.
 pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -> Result<()> {
     let engine = &node.engine;
-    let log = &engine.log;
+    let log = engine.log();
     let mut master = MasterLog::new(network, address);
     let report = |report| node.set_report(turn, report);
     let mut next = match master.compare(node)? {

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::envelope::{self, Kind};
-use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::files::envelope::{self, Kind};
+use spanlog_engine::files::{REPLICATION, private_dir};
 
 use crate::options::Options;
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::log_changes;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
-use spanlog_engine::cleaner::Cleaner;
 use spanlog_engine::disk::{Deadline, is_out_of_resources};
+use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::Log;
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::cleaner::Cleaner;
 use spanlog_engine::options::millis;
 
 use crate::journal::Journal;
@@ -183,8 +183,8 @@ impl Node {
         if saved.as_ref() != Some(&member) {
             engine.check_writable()?;
             let bytes = member.encode();
-            let path = private_dir(&engine.root).join(REPLICATION);
-            engine.directories.write_with_reserve(|| engine.disk.replace(&path, &bytes))?;
+            let path = private_dir(engine.root()).join(REPLICATION);
+            engine.directories().write_with_reserve(|| engine.disk().replace(&path, &bytes))?;
             self.state.lock().member = Some(member);
         }
         Ok(())
@@ -208,7 +208,7 @@ impl Node {
 
     /// Stops leading or following. The node acknowledges nothing for its old leader afterwards.
     pub(super) fn step_down(&self, _: &Changing<'_>, reason: &str) {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         log.status().set_leader(None);
         log.raw().set_fenced(true);
         let mut state = self.state.lock();
@@ -229,7 +229,7 @@ impl Node {
 
     /// Refuses further appends, and gives the followers a moment to get all that the leader has.
     pub(super) fn drain(&self, _: &Changing<'_>) {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         if log.status().is(LogState::Following) || log.acks().lacks_followers() {
             return;
         }
@@ -248,7 +248,7 @@ impl Node {
         number: u64,
         change: impl FnOnce(&mut Membership),
     ) -> Result<()> {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         log.flush_to(log.appended())?;
         self.save(changing, |member| {
             begin(&mut member.epochs, number, log.appended());
@@ -259,10 +259,10 @@ impl Node {
     /// Serves followers, and accepts appends once they have the whole log. `in_sync` is `None`
     /// outside a group. Requires: the node neither leads nor follows.
     pub(super) fn lead(&self, changing: &Changing<'_>, in_sync: Option<Vec<u64>>) -> Result<()> {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         let mut state = self.state.lock();
         let min_followers = state.options.min_followers as usize;
-        let began_ms = self.engine.clock.steady_ms();
+        let began_ms = self.engine.clock().steady_ms();
         let followers = Followers { in_sync, min_followers, began_ms, ..Followers::default() };
         log.acks().begin_term(state.options.replication_timeout);
         state.role = CurrentRole::Leader { followers, takeover: Some(log.appended()) };
@@ -279,16 +279,16 @@ impl Node {
         let is_short = followers.count(|_| true) < followers.min_followers;
         let lacks_room = followers.count(|one| !one.is_full) < followers.min_followers;
         self.engine.set_full_followers(lacks_room && !is_short);
-        let led_ms = self.engine.clock.steady_ms().abs_diff(followers.began_ms);
+        let led_ms = self.engine.clock().steady_ms().abs_diff(followers.began_ms);
         let is_new_leader = led_ms < millis(state.options.peer_timeout);
         self.cleaner.grants().set_spare_followers(followers.spare(is_new_leader));
-        self.engine.log.acks().set_lacks_followers(is_short || takeover.is_some());
+        self.engine.log().acks().set_lacks_followers(is_short || takeover.is_some());
         self.engine.set_replicated(followers.replicated());
     }
 
     /// Returns true if [`Node::take_over`] has something to do.
     pub(super) fn can_take_over(&self, state: &NodeState) -> bool {
-        let visible = self.engine.log.visible().end();
+        let visible = self.engine.log().visible().end();
         matches!(state.role, CurrentRole::Leader { takeover: Some(end), .. } if end <= visible)
     }
 
@@ -301,19 +301,19 @@ impl Node {
         let engine = &self.engine;
         let epochs = self.member().epochs;
         let is_restart = epochs.last_chunk().is_some_and(|[old, new]| old.number == new.number);
-        engine.index_to(engine.log.appended())?;
+        engine.index_to(engine.log().appended())?;
         if self.journal.is_usable() {
             self.journal.follow()?;
         }
         let is_forced = self.state.lock().promotion == Promotion::Forced;
         if self.journal.is_incomplete() && self.options().group.is_some() && !is_forced {
             let text = "cannot lead: the store lacks changes of the cursors or of the state";
-            return Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root));
+            return Err(Error::new(ErrorKind::Corrupt, text).at(engine.root()));
         }
         self.journal.take_over(!is_restart)?;
         (self.set_fenced)(false);
         // A follower must not become the leader with changes that this node never got.
-        self.journal.step(engine.clock.now_ms());
+        self.journal.step(engine.clock().now_ms());
         let mut state = self.state.lock();
         if let CurrentRole::Leader { takeover, .. } = &mut state.role {
             *takeover = None;
@@ -323,7 +323,7 @@ impl Node {
         self.changed.notify_all();
         log::info!("leading epoch {} from position {}", last_number(&epochs), engine.indexed());
         // Readers come here now, so the log is checked for corrupt records.
-        if let Some(suspects) = engine.log.raw().suspects() {
+        if let Some(suspects) = engine.log().raw().suspects() {
             suspects.notifier.notify_always();
         }
         Ok(())
@@ -351,7 +351,7 @@ impl Node {
     pub(super) fn can_give_up(&self) -> bool {
         self.options().group.is_some()
             && self.check_log().is_ok()
-            && self.engine.directories.all().iter().all(|directory| directory.is_online())
+            && self.engine.directories().all().iter().all(|directory| directory.is_online())
     }
 
     /// Poisons a member of a group if `error` shows damage that an open store cannot repair.
@@ -360,13 +360,13 @@ impl Node {
         let is_damage =
             matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::Io);
         if is_damage && !is_out_of_resources(error) && self.can_give_up() {
-            self.engine.log.status().poison(&format!("its files are damaged: {error}"));
+            self.engine.log().status().poison(&format!("its files are damaged: {error}"));
         }
     }
 
     /// Fails if the log may lack records that the node has acknowledged, or cannot take more.
     pub(super) fn check_log(&self) -> Result<()> {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         self.engine.check_open()?;
         log.status().check_not(LogState::Poisoned)?;
         log.status().check_not(LogState::EndMissing)
@@ -376,8 +376,8 @@ impl Node {
     /// what the node has acknowledged. A writer corrects that with its first flush, but a read-only
     /// store never flushes.
     fn flushed(&self) -> Position {
-        let log = &self.engine.log;
-        if self.engine.options.read_only {
+        let log = self.engine.log();
+        if self.engine.options().read_only {
             log.raw().found_end().max(log.flushed())
         } else {
             log.flushed()
@@ -387,14 +387,14 @@ impl Node {
     /// See [`Store::replication`](crate::Store::replication).
     pub fn report(&self) -> Replication {
         let engine = &self.engine;
-        let log = &engine.log;
+        let log = engine.log();
         let is_full = engine.is_full();
         // The end is read first: an older list would lack a segment that was added since.
         let flushed = log.flushed();
         let has_gaps = !log.snapshot().gaps_in(log.start()..flushed).is_empty();
         let has_disk = !log.has_offline_segment();
         // Recovery refuses such a log, but does not look at what a read-only store hides.
-        let is_short = engine.options.read_only && log.raw().found_end() < log.saved().flushed();
+        let is_short = engine.options().read_only && log.raw().found_end() < log.saved().flushed();
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
         match &mut state.role {
@@ -404,7 +404,7 @@ impl Node {
                     let problem = is_stalled.then(|| "too few followers are in sync".into());
                     report = Replication { problem, ..Replication::default() };
                 }
-                let now_ms = engine.clock.steady_ms();
+                let now_ms = engine.clock().steady_ms();
                 report.followers =
                     followers.report(log.visible().end(), log.acks().copyable(), now_ms);
             }

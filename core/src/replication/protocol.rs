@@ -74,7 +74,7 @@ pub struct Fetch {
     pub acknowledged: Position,
     /// It needs a copy of the whole journal, although it has applied all that is acknowledged.
     pub lacks_journal: bool,
-    /// See [`Cleaner::wanted`](spanlog_engine::cleaner::Cleaner::wanted).
+    /// See [`Cleaner::wanted`](spanlog_engine::maintenance::cleaner::Cleaner::wanted).
     pub wanted: Position,
     /// The sender's disks are above the threshold `clean`.
     pub is_short: bool,

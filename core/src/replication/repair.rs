@@ -24,7 +24,8 @@ pub fn read_records(engine: &Engine, position: Position, end: Position) -> Resul
     }
     let mut max_bytes = FETCH_BYTES;
     loop {
-        let mut bytes = engine.log.raw().read_copyable(position, max_bytes.min(end - position))?;
+        let mut bytes =
+            engine.log().raw().read_copyable(position, max_bytes.min(end - position))?;
         let len = valid_len(engine, position, &bytes)?;
         if len > 0 {
             bytes.truncate(len);
@@ -45,12 +46,12 @@ pub fn read_records(engine: &Engine, position: Position, end: Position) -> Resul
 pub fn read_repaired(node: &Node, network: &Network, position: Position) -> Result<Vec<u8>> {
     let engine = &node.engine;
     let turn = node.state.lock().turn;
-    let read = || read_records(engine, position, engine.log.acks().copyable());
+    let read = || read_records(engine, position, engine.log().acks().copyable());
     match read() {
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => {
             let repaired = repair(node, network, position);
             let mut state = node.state.lock();
-            let is_tail = state.turn == turn && position >= engine.log.visible().end();
+            let is_tail = state.turn == turn && position >= engine.log().visible().end();
             state.has_corrupt_tail |= repaired.is_err() && is_tail;
             drop(state);
             let advice = |failure| error.with_advice(&format!("it cannot be repaired: {failure}"));
@@ -67,7 +68,7 @@ pub fn read_repaired(node: &Node, network: &Network, position: Position) -> Resu
 
 /// See [`Request::Copy`].
 pub fn read_copy(node: &Node, position: Position, epoch: Option<Epoch>) -> Result<Vec<u8>> {
-    let log = &node.engine.log;
+    let log = node.engine.log();
     // Otherwise the log could be truncated and continued in another epoch.
     let _changing = node.changing.lock();
     let (own_epoch, epoch_end) = epoch_at(&node.member().epochs, position);
@@ -102,13 +103,17 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
     check_boundary(engine, position)?;
     let _changing = node.changing.lock();
     let (epoch_now, epoch_end) = epoch_at(&node.member().epochs, position);
-    let limit = epoch_end.min(engine.log.flushed()).since(position);
+    let limit = epoch_end.min(engine.log().flushed()).since(position);
     let len = valid_len(engine, position, &bytes[..bytes.len().min(limit as usize)])?;
     if len == 0 || epoch_now != epoch {
         return Err(Error::new(ErrorKind::Gone, "the log has changed"));
     }
     engine.check_writable()?;
-    engine.log.raw().overwrite(position, &bytes[..len]).inspect_err(|error| node.give_up(error))?;
+    engine
+        .log()
+        .raw()
+        .overwrite(position, &bytes[..len])
+        .inspect_err(|error| node.give_up(error))?;
     // The index step may have stopped there.
     engine.notify_appended();
     Ok(())
@@ -118,8 +123,9 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
 /// index entry can name such a position, and then nothing there is corrupt.
 pub fn check_boundary(engine: &Engine, position: Position) -> Result<()> {
     let base = position + left_in_segment(engine, position);
-    let base = Position::new(base.get() - engine.options.segment_size);
-    if engine.log.raw().record_around(base, position).is_ok_and(|record| record.start < position) {
+    let base = Position::new(base.get() - engine.options().segment_size);
+    if engine.log().raw().record_around(base, position).is_ok_and(|record| record.start < position)
+    {
         let error = Error::new(ErrorKind::Invalid, "no record begins at the position");
         return Err(error.with_offset(position.get()));
     }

@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::Cleaner;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::{LogState, Purpose};
+use spanlog_engine::maintenance::cleaner::Cleaner;
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
@@ -56,8 +56,8 @@ impl Replica {
         let node = &self.node;
         let engine = &node.engine;
         let options = node.options();
-        let path = private_dir(&engine.root).join(REPLICATION);
-        let member = match read_membership(engine.disk.as_ref(), &path) {
+        let path = private_dir(engine.root()).join(REPLICATION);
+        let member = match read_membership(engine.disk().as_ref(), &path) {
             // Reading messages does not need the file, and the group can replace it.
             Err(error) if options.read_only || options.group.is_some() => {
                 log::warn!("ignoring the replication state: {error}");
@@ -66,7 +66,7 @@ impl Replica {
             member => member,
         };
         let is_leader = matches!(&member, Ok(Some(member)) if member.is_leader);
-        let is_alone = matches!(member, Ok(None)) && !engine.log.acks().are_required();
+        let is_alone = matches!(member, Ok(None)) && !engine.log().acks().are_required();
         let stays_unfenced = is_alone || options.read_only && is_leader;
         if !stays_unfenced || options.replicates() {
             let reason = "no process runs this node: start `spanlog serve` with its options";
@@ -93,8 +93,8 @@ impl Replica {
             _ => None,
         };
         if let Some(status) = &status
-            && status.segment_len != node.engine.options.segment_size
-            && node.engine.log.snapshot().last().is_none()
+            && status.segment_len != node.engine.options().segment_size
+            && node.engine.log().snapshot().last().is_none()
         {
             return Ok(Some(Rewind::SegmentLen(status.segment_len)));
         }
@@ -140,7 +140,7 @@ impl Replica {
     ) -> Result<()> {
         let node = &self.node;
         let min_followers = node.options().min_followers;
-        if node.engine.log.status().is(LogState::EndMissing) {
+        if node.engine.log().status().is(LogState::EndMissing) {
             // It is not known where the epoch would begin. Appends and followers are refused.
             return node.lead(changing, None);
         }
@@ -164,7 +164,7 @@ impl Replica {
             group.filter(|name| group_id != 0 && Some(name) != options.group.as_ref())
         {
             let text = format!("the option group is wrong: the store belongs to the group {name}");
-            return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
+            return Err(Error::new(ErrorKind::Invalid, text).at(node.engine.root()));
         }
         node.step_down(changing, "the group has not assigned a role yet");
         node.save(changing, |member| {
@@ -184,7 +184,7 @@ impl Replica {
     ) -> Result<()> {
         let node = &self.node;
         node.step_down(changing, "connecting to the leader");
-        node.engine.log.status().set_leader(Some(name));
+        node.engine.log().status().set_leader(Some(name));
         let mut state = node.state.lock();
         state.role = CurrentRole::Follower { address: address.to_owned(), stream: None };
         state.led = None;
@@ -208,7 +208,7 @@ impl Replica {
         if options.group.is_none() || self.replicator.get().is_some() {
             let text =
                 "cannot join: the option group is missing, or the store is replicated already";
-            return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
+            return Err(Error::new(ErrorKind::Invalid, text).at(node.engine.root()));
         }
         let network = Network::new(&options)?;
         self.become_member(&changing, &options)?;
@@ -275,7 +275,7 @@ impl Replica {
         let Assignment { incarnation, group_id, epoch, .. } = *assignment;
         let state = node.state.lock();
         let member = state.member();
-        let refuse = |kind, text: &str| Err(Error::new(kind, text).at(&node.engine.root));
+        let refuse = |kind, text: &str| Err(Error::new(kind, text).at(node.engine.root()));
         if state.options.group.is_none() || incarnation != node.incarnation {
             return refuse(ErrorKind::Invalid, "the store was opened again, or is in no group");
         }
@@ -285,7 +285,7 @@ impl Replica {
         if !(1..=MAX_NUMBER).contains(&group_id) || epoch > MAX_NUMBER {
             return refuse(ErrorKind::Invalid, "the id of the group or the epoch is out of range");
         }
-        let is_empty = node.engine.log.appended() == Position::ZERO;
+        let is_empty = node.engine.log().appended() == Position::ZERO;
         if member.group_id != 0 && member.group_id != group_id && !is_empty {
             return refuse(ErrorKind::Foreign, "the store has the log of another group");
         }
@@ -313,11 +313,11 @@ impl Replica {
         }
         if !force {
             let text = "outside a group, a promotion needs force: stop the old leader first";
-            return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
+            return Err(Error::new(ErrorKind::Invalid, text).at(node.engine.root()));
         }
         node.check_log()?;
         node.step_down(&changing, "a promotion has failed");
-        let log = &node.engine.log;
+        let log = node.engine.log();
         log.flush_to(log.appended())?;
         // The old leader may have acknowledged all of it.
         node.engine.set_replicated(log.appended());
@@ -346,11 +346,11 @@ impl Replica {
         };
         drop(state);
         // After a switchover, the followers connect within moments.
-        if has_taken_over && (force || node.engine.log.acks().wait_for_followers().is_ok()) {
+        if has_taken_over && (force || node.engine.log().acks().wait_for_followers().is_ok()) {
             return Ok(());
         }
         let text = format!("the store does not accept appends after {timeout:?}: {reason}");
-        Err(Error::new(ErrorKind::Offline, text).at(&node.engine.root))
+        Err(Error::new(ErrorKind::Offline, text).at(node.engine.root()))
     }
 
     /// See [`Store::replication`](crate::Store::replication).
@@ -375,10 +375,10 @@ impl Replica {
         let mut incoming = self.node.changing.lock();
         if self.is_replicated() {
             let text = "cannot append raw bytes to a replicated store";
-            return Err(Error::new(ErrorKind::Invalid, text).at(&engine.root));
+            return Err(Error::new(ErrorKind::Invalid, text).at(engine.root()));
         }
         let outcome = incoming.append(engine, position, bytes, Purpose::Copy);
-        let end = engine.log.appended();
+        let end = engine.log().appended();
         // Later appends take their offsets from the queues.
         let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));
         engine.notify_appended();
@@ -394,7 +394,8 @@ impl Replica {
         assert!(node.engine.is_closed(), "the threads end only if the store is closed");
         let changing = node.changing.lock();
         // No follower would get the records that closing the store appends.
-        if node.engine.log.acks().are_required() || node.engine.log.status().is(LogState::Following)
+        if node.engine.log().acks().are_required()
+            || node.engine.log().status().is(LogState::Following)
         {
             node.step_down(&changing, "the store is closed");
         }

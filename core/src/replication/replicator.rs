@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use spanlog_engine::background::spawn;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::engine::background::spawn;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::Suspects;
 
@@ -37,7 +37,7 @@ pub struct Replicator {
 impl Replicator {
     /// Starts to answer other nodes, if the store listens, and to repair records.
     pub fn start(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let suspects = node.engine.log.raw().collect_suspects();
+        let suspects = node.engine.log().raw().collect_suspects();
         let replicator = Self {
             node: Arc::clone(node),
             network: Arc::new(network),
@@ -61,7 +61,7 @@ impl Replicator {
     ) -> Result<()> {
         let node = Arc::clone(&self.node);
         let network = Arc::clone(&self.network);
-        let thread = spawn(name, &self.node.engine.root, move || run(&node, &network))?;
+        let thread = spawn(name, self.node.engine.root(), move || run(&node, &network))?;
         let mut threads = self.threads.lock();
         threads.retain(|thread| !thread.is_finished());
         threads.push(thread);
@@ -113,7 +113,7 @@ fn accept_all(node: &Arc<Node>, network: &Arc<Network>) {
         threads.retain(|thread| !thread.is_finished());
         let server = Arc::clone(node);
         let network = Arc::clone(network);
-        let thread = spawn("serve", &node.engine.root, move || {
+        let thread = spawn("serve", node.engine.root(), move || {
             let address = stream.address();
             let Err(error) = serve(&server, &network, stream) else { return };
             if matches!(error.kind(), ErrorKind::Io | ErrorKind::Closed | ErrorKind::NotLeader) {

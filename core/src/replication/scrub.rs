@@ -95,14 +95,14 @@ impl Scrubber<'_> {
         }
         self.led_turn = turn;
         if self.remaining.is_empty() && self.next_scrub.remaining().is_zero() {
-            self.remaining = Position::ZERO..self.node.engine.log.visible().end();
+            self.remaining = Position::ZERO..self.node.engine.log().visible().end();
             self.next_scrub = Deadline::after(SCRUB_INTERVAL);
         }
     }
 
     /// Continues the running scrub, and returns the positions of corrupt records.
     fn scan(&mut self) -> Vec<Position> {
-        let mut position = self.remaining.start.max(self.node.engine.log.start());
+        let mut position = self.remaining.start.max(self.node.engine.log().start());
         let end = self.remaining.end.min(position + FETCH_BYTES);
         let mut corrupt = Vec::new();
         while position < end {
@@ -120,11 +120,11 @@ impl Scrubber<'_> {
     fn check_records(&self, position: Position) -> Result<Position, Position> {
         let engine = &self.node.engine;
         let segment_end = position + left_in_segment(engine, position);
-        match read_records(engine, position, engine.log.visible().end()) {
+        match read_records(engine, position, engine.log().visible().end()) {
             Ok(bytes) if bytes.is_empty() => Ok(segment_end),
             Ok(bytes) => Ok(end_after(engine, position, &bytes)),
             Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => {
-                Err(engine.log.resume_after_damage(position).unwrap_or(segment_end))
+                Err(engine.log().resume_after_damage(position).unwrap_or(segment_end))
             }
             // The segment is offline or missing, or was deleted.
             Err(error) => {

@@ -8,10 +8,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog_engine::background::spawn;
 use spanlog_engine::base::bytes::read_i32;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
+use spanlog_engine::engine::background::spawn;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::replication::lead::{Session, check_leads, wait_for_records};
@@ -31,7 +31,7 @@ pub fn serve_slave(
     mut stream: Stream,
     end: Position,
 ) -> Result<()> {
-    let log = &node.engine.log;
+    let log = node.engine.log();
     let turn = check_leads(&node.state.lock())?;
     // An empty slave accepts the start of any segment.
     let first = log.snapshot().segments().first().map_or(log.start(), |first| first.base());
@@ -40,7 +40,7 @@ pub fn serve_slave(
     let boundary = find_boundary(node, &session, network, next)?;
     let leader = Arc::clone(node);
     let mut writer = stream.try_clone()?;
-    let sender = spawn("slave", &node.engine.root, move || {
+    let sender = spawn("slave", node.engine.root(), move || {
         let outcome = send_log(&leader, &mut writer, turn, next, boundary);
         outcome.unwrap_or_else(|error| log::info!("stopped sending to a slave: {error}"));
         writer.shutdown();
@@ -59,8 +59,8 @@ fn find_boundary(
     network: &Network,
     end: Position,
 ) -> Result<Position> {
-    let log = &node.engine.log;
-    let len = node.engine.options.segment_size;
+    let log = node.engine.log();
+    let len = node.engine.options().segment_size;
     let refuse = |kind, text: &str, limit: Position| {
         let text = format!("the log of the RocketMQ slave {text}");
         Err(Error::new(kind, text).with_offset(end.get()).with_limit(limit.get()))
@@ -102,7 +102,7 @@ fn read_acknowledgements(
     let mut bytes = end.get().to_be_bytes();
     loop {
         let position = Position::new(u64::from_be_bytes(bytes));
-        if position <= node.engine.log.flushed() {
+        if position <= node.engine.log().flushed() {
             // Slaves have no id, so those of one host count once.
             let name = stream.address().ip().to_string();
             session.acknowledge(
@@ -141,7 +141,7 @@ fn send_log(
 
 /// Waits for bytes at `position` that a slave may have, and returns them.
 fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<u8>> {
-    let log = &node.engine.log;
+    let log = node.engine.log();
     if node.options().group.is_some() {
         wait_for_records(node, Position::MAX_STORED, position, timeout)?;
         return log.raw().read(position..position + FRAME_BYTES);

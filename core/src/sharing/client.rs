@@ -15,12 +15,12 @@ use std::{fmt, io};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use spanlog_engine::background::{sleep, spawn};
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::disk::{Deadline, Disk, EventFd, Lock, OsDisk, is_denied, random_number};
+use spanlog_engine::engine::background::{sleep, spawn};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{private_dir, socket_path};
+use spanlog_engine::files::{private_dir, socket_path};
 
 use crate::encoding::{decode, encode};
 use crate::sharing::connections::Connections;

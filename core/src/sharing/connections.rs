@@ -12,11 +12,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{io, mem};
 
-use spanlog_engine::background::{sleep, spawn};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::disk::{Deadline, Disk, EventFd, OsDisk, descriptor_limit};
+use spanlog_engine::engine::background::{sleep, spawn};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{private_dir, socket_path};
+use spanlog_engine::files::{private_dir, socket_path};
 
 use crate::sharing::server::{Server, Session};
 use crate::sharing::socket::{KeepWaiting, Listener, Socket};

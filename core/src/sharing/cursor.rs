@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::ReadLimits;
 
 use crate::cursor::{CursorOptions, Delivery, Lease, Member, Seek, Unflushed};

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::directory::Joined;
 use spanlog_engine::disk::{Clock, Deadline, Disk, random_number};
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::socket_path;
+use spanlog_engine::files::socket_path;
+use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::options::OptionScope;
 use spanlog_engine::read::{KeyQuery, ReadLimits};
 use spanlog_engine::record::{Message, MessageView, UniqueId, UniqueIds, property};

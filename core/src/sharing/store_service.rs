@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::Origin;
@@ -31,7 +31,7 @@ impl Service for LocalStore {
         match decode(request)? {
             Request::Describe => {
                 // An append may wait for followers both before and after it writes.
-                let waits = self.engine.log.acks().are_required();
+                let waits = self.engine.log().acks().are_required();
                 let time = if waits { 2 * options.replication_timeout } else { Duration::ZERO };
                 encode(&Description {
                     recovery: self.recovery.clone(),
@@ -40,7 +40,7 @@ impl Service for LocalStore {
                     replication_time: time,
                 })
             }
-            Request::End => encode(&self.engine.log.visible().end()),
+            Request::End => encode(&self.engine.log().visible().end()),
             Request::Append { messages, durable, repeated } => {
                 encode(&self.append_once(&messages, durable, repeated)?)
             }
@@ -79,12 +79,12 @@ impl Service for LocalStore {
             }
             Request::Join(given) => {
                 let configure = |new: &_, origin| self.configure(new, origin);
-                encode(&self.engine.directories.join(&given.0, configure)?)
+                encode(&self.engine.directories().join(&given.0, configure)?)
             }
             Request::Configure(changes) => {
                 encode(&self.configure(&changes.0, Origin::Configuration)?)
             }
-            Request::ThresholdWarning => encode(&self.engine.directories.threshold_warning()),
+            Request::ThresholdWarning => encode(&self.engine.directories().threshold_warning()),
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }
@@ -117,13 +117,13 @@ impl Service for LocalStore {
                 Arc::new(cursors.get(topic, name)?.watch(engine)?)
             }
             OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
-            OpenRequest::Space => serve_space(&engine.directories.space),
+            OpenRequest::Space => serve_space(&engine.directories().space),
             OpenRequest::WatchAppended => Arc::new(self.watch_appended()?),
         })
     }
 
     fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {
-        self.engine.directories.write_with_reserve(create)
+        self.engine.directories().write_with_reserve(create)
     }
 
     fn shut_down(&self) -> Result<()> {
@@ -135,14 +135,14 @@ impl LocalStore {
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
     fn secure_earlier_records(&self) -> Result<()> {
         let engine = &self.engine;
-        let term = engine.log.acks().term();
+        let term = engine.log().acks().term();
         self.flush()?;
         let text = "the owner of the store has changed, and the new one does not lead";
         let leads = engine
-            .log
+            .log()
             .acks()
             .wait_for_followers()
-            .and_then(|()| engine.log.status().check_not(LogState::Following));
+            .and_then(|()| engine.log().status().check_not(LogState::Following));
         leads.map_err(|_| Error::new(ErrorKind::Unreplicated, text))?;
         engine.confirm_appended(term)
     }
@@ -155,7 +155,7 @@ impl LocalStore {
         repeated: Option<Position>,
     ) -> Result<Receipt> {
         // Records that are not acknowledged cannot be searched.
-        if repeated.is_some() && self.engine.log.acks().are_required() {
+        if repeated.is_some() && self.engine.log().acks().are_required() {
             self.secure_earlier_records()?;
         }
         if let Some(from) = repeated
@@ -173,7 +173,7 @@ impl LocalStore {
     fn secured<T>(&self, outcome: Result<T>, is_repeated: bool) -> Result<T> {
         // These errors would promise that nothing was stored.
         let is_fenced = |error: &Error| {
-            error.kind() == ErrorKind::NotLeader || self.engine.log.acks().lacks_followers()
+            error.kind() == ErrorKind::NotLeader || self.engine.log().acks().lacks_followers()
         };
         if is_repeated && outcome.as_ref().map_or_else(is_fenced, |_| true) {
             self.secure_earlier_records()?;
@@ -191,7 +191,7 @@ impl LocalStore {
                 view.topic() == END_TOPIC && view.property(ROLLS_BACK) == Some(id)
             }
         };
-        let log = &self.engine.log;
+        let log = self.engine.log();
         let mut is_certain = true;
         if let Some(from) = repeated {
             // Records that are not acknowledged cannot be searched.
@@ -225,7 +225,7 @@ fn find_appended(
 ) -> Result<Option<Receipt>> {
     let mut found = None;
     let mut count = 0;
-    engine.log.walk(from..engine.log.visible().end(), &mut |view| {
+    engine.log().walk(from..engine.log().visible().end(), &mut |view| {
         if sent.get(count).is_some_and(|next| !next.is_stored_as(view)) {
             found = None;
             count = 0;

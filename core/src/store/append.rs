@@ -4,12 +4,12 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::{Receipt, append_record};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::cleaner::{Cleaner, skip_first_segment};
 use spanlog_engine::disk::Clock;
+use spanlog_engine::engine::append::{Receipt, append_record};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
+use spanlog_engine::maintenance::cleaner::{Cleaner, skip_first_segment};
 use spanlog_engine::record::{Message, MessageView, property, record_bytes};
 
 use crate::delay::prepare;
@@ -21,7 +21,7 @@ impl LocalStore {
     /// Appends a batch.
     #[inline]
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let term = self.engine.log.acks().term();
+        let term = self.engine.log().acks().term();
         let receipt = self.write(messages, durable)?;
         self.engine.complete(term, receipt.position..receipt.end, durable)?;
         Ok(receipt)
@@ -32,8 +32,8 @@ impl LocalStore {
         messages: &[Message<'_>],
     ) -> Result<Vec<Result<Receipt>>> {
         self.engine.check_open()?;
-        let term = self.engine.log.acks().term();
-        self.engine.log.acks().wait_for_followers()?;
+        let term = self.engine.log().acks().term();
+        self.engine.log().acks().wait_for_followers()?;
         let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();
         // A duplicate has the receipt of an earlier record.
         let start = results.iter().flatten().map(|receipt| receipt.position).min();
@@ -45,7 +45,7 @@ impl LocalStore {
         }
         for result in &mut results {
             if let Ok(Receipt { position, end, .. }) = *result
-                && self.engine.log.sleep_until_acknowledged(term, end, Duration::ZERO).is_err()
+                && self.engine.log().sleep_until_acknowledged(term, end, Duration::ZERO).is_err()
             {
                 *result = Err(error.duplicate().with_range(position.get()..end.get()));
             }
@@ -58,9 +58,9 @@ impl LocalStore {
         let mut message = message.clone();
         message.id = message.unique_id();
         let messages = [message];
-        let new_id = self.engine.ids.next(self.engine.clock.now_ms());
+        let new_id = self.engine.ids().next(self.engine.clock().now_ms());
         let id = messages[0].id.unwrap_or(new_id.as_str());
-        let term = self.engine.log.acks().term();
+        let term = self.engine.log().acks().term();
         let receipt = self.write_new(&messages, |messages| {
             let receipt = match self.find_prepared(&messages[0]) {
                 Some(receipt) => receipt,
@@ -83,14 +83,14 @@ impl LocalStore {
     }
 
     pub(crate) fn wait_space(&self, timeout: Duration) -> Result<bool> {
-        let has_space = self.engine.directories.space.wait(timeout);
+        let has_space = self.engine.directories().space.wait(timeout);
         self.engine.check_writable()?;
         Ok(has_space)
     }
 
     pub(crate) fn space_fd(&self) -> Result<BorrowedFd<'_>> {
         self.engine.check_writable()?;
-        self.engine.directories.space.descriptor()
+        self.engine.directories().space.descriptor()
     }
 
     #[inline]
@@ -121,7 +121,7 @@ impl LocalStore {
         messages: &[Message<'_>],
         write: impl Fn(&[Message<'_>]) -> Result<Vec<Written>>,
     ) -> Result<Receipt> {
-        let write = |new: &[Message<'_>]| with_properties(&self.engine.clock, new, &write);
+        let write = |new: &[Message<'_>]| with_properties(self.engine.clock(), new, &write);
         when_writable(&self.engine, &self.cleaner, || self.ids.write_new(messages, write))
     }
 
@@ -129,7 +129,7 @@ impl LocalStore {
     /// it. Requires: no other thread appends.
     pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {
         let engine = &self.engine;
-        when_writable(engine, &self.cleaner, || engine.log.admit(Purpose::Message))?;
+        when_writable(engine, &self.cleaner, || engine.log().admit(Purpose::Message))?;
         append_record(engine, view)?;
         self.ids.reset();
         engine.notify_appended();
@@ -139,7 +139,7 @@ impl LocalStore {
     /// Prepares an empty store for queues that start above offset 0. RocketMQ treats the entries
     /// before a queue's first message as expired only if the log starts above position 0.
     pub(crate) fn prepare_for_later_offsets(&self) -> Result<()> {
-        let is_new = self.engine.log.appended() == Position::ZERO;
+        let is_new = self.engine.log().appended() == Position::ZERO;
         if is_new { skip_first_segment(&self.engine) } else { Ok(()) }
     }
 }
@@ -151,7 +151,7 @@ pub(super) fn when_writable<T>(
     cleaner: &Cleaner,
     write: impl FnMut() -> Result<T>,
 ) -> Result<T> {
-    engine.log.acks().wait_for_followers()?;
+    engine.log().acks().wait_for_followers()?;
     cleaner.with_room(write)
 }
 
@@ -203,7 +203,7 @@ fn write_each(
     let mut receipt = batch;
     let mut written = Vec::with_capacity(records.len());
     for record in records {
-        let len = record_bytes(record, &engine.encoding).expect("the record was appended");
+        let len = record_bytes(record, engine.encoding()).expect("the record was appended");
         receipt.end = receipt.position + len as u64;
         written.push(Written { receipt, queue: (record.topic == topic).then_some(record.queue) });
         receipt.position = receipt.end;

@@ -27,7 +27,7 @@ impl LocalStore {
             }
         }
         let mut made = self.journal.configure(&of_engine, origin)?;
-        made.extend(self.engine.directories.configure(
+        made.extend(self.engine.directories().configure(
             &changes.directories,
             |directory| self.add_directory(directory),
             |path, role| self.set_role(path, role),
@@ -46,14 +46,14 @@ impl LocalStore {
         let given = changes.given_settings(OptionScope::is_saved);
         given.iter().any(|(name, _)| name == "durability")
             && changes.durability != Durability::Group
-            && self.engine.log.acks().are_required()
+            && self.engine.log().acks().are_required()
     }
 
     /// Returns the options in force.
     pub(crate) fn options_in_force(&self) -> Options {
-        self.engine.directories.reload_policy();
+        self.engine.directories().reload_policy();
         let saved = self.engine.policy().settings(OptionScope::is_saved);
         let options = self.options.with_settings(&saved).expect("the engine has valid options");
-        Options { shared: self.options.shared, ..options }.in_effect(&self.engine.options)
+        Options { shared: self.options.shared, ..options }.in_effect(self.engine.options())
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of ordered cursors, kept leases and explicit dead letters.
 
-use spanlog_engine::consume_queue::TagFilter;
+use spanlog_engine::index::consume_queue::TagFilter;
 
 use super::*;
 

@@ -250,7 +250,7 @@ fn poll_waits_for_any_queue_until_timeout() {
         assert_eq!(summary(&poll(600_000)), [(5, 0, 2)]);
         ack(&cursor, 5, 0).unwrap();
         let waits = scope.spawn(|| cursor.poll(ReadLimits::new(), Duration::MAX));
-        while !store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
+        while !store.local().unwrap().engine.waiting().has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
         store.close().unwrap();
@@ -410,7 +410,7 @@ fn returned_message_wakes_the_other_handles() {
     let wait = || summary(&two.poll(ReadLimits::new(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
-        while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
+        while !world.store.local().unwrap().engine.waiting().has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
         one.nack(lease(&one, 0, 0), Duration::ZERO, None).unwrap();
@@ -968,7 +968,7 @@ fn poll_during(world: &World, waiting: &Cursor, change: impl FnOnce()) -> Vec<(u
     let wait = || summary(&waiting.poll(ReadLimits::new(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
-        while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
+        while !world.store.local().unwrap().engine.waiting().has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
         change();
@@ -1024,7 +1024,7 @@ fn missed_range_is_reported_during_cleaning() {
     world.append(0, 100);
     let cursor = world.cursor(quick());
     // What cleaning does before it removes the index entries.
-    world.store.local().unwrap().engine.log.remove_before(crate::Position::new(2 * 4096));
+    world.store.local().unwrap().engine.log().remove_before(crate::Position::new(2 * 4096));
     let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let [MissedRange { queue: 0, offsets }] = delivery.missed() else { panic!("{delivery:?}") };
     assert_eq!(offsets.start, QueueOffset::ZERO);

@@ -62,7 +62,7 @@ impl LocalStore {
         }
         for CursorOffsets { topic, name, offsets } in all {
             let progress = |(&queue, &offset): (&u32, &QueueOffset)| {
-                let end = self.engine.queues.find(topic, queue).map(|queue| queue.bounds().max);
+                let end = self.engine.queues().find(topic, queue).map(|queue| queue.bounds().max);
                 (queue, Progress::new(offset.min(end.unwrap_or(QueueOffset::ZERO)).get()))
             };
             let known = self.cursors.find(topic, name).map(|entry| entry.state().clone());

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::record::{check_topic, is_system_topic};
 
@@ -13,13 +13,13 @@ use crate::store::LocalStore;
 impl LocalStore {
     pub(crate) fn trim(&self, before: Position) -> Result<Position> {
         self.engine.check_writable()?;
-        let end = self.engine.log.appended();
+        let end = self.engine.log().appended();
         if before > end {
             let error = Error::new(ErrorKind::Invalid, "the position is past the end of the log");
             return Err(error.with_offset(before.get()).with_limit(end.get()));
         }
         self.cleaner.trim(before)?;
-        Ok(self.engine.log.start())
+        Ok(self.engine.log().start())
     }
 
     pub(crate) fn delete_topic(&self, topic: &str, force: bool) -> Result<()> {
@@ -50,8 +50,8 @@ impl LocalStore {
 
     /// Deletes the messages of a topic that were appended before the call, durably.
     fn delete_messages(&self, topic: &str) -> Result<()> {
-        self.engine.flush_and_index_to(self.engine.log.appended())?;
-        let queues = self.engine.queues.of_topic(topic);
+        self.engine.flush_and_index_to(self.engine.log().appended())?;
+        let queues = self.engine.queues().of_topic(topic);
         let end =
             |queue: &Arc<ConsumeQueue>| ((topic.to_owned(), queue.id()), queue.bounds().max.get());
         self.journal.delete_messages(queues.iter().map(end).collect())
@@ -64,7 +64,7 @@ impl LocalStore {
             let text = format!("cannot delete the system topic {topic}");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        self.engine.log.status().check_not(LogState::EndMissing)?;
+        self.engine.log().status().check_not(LogState::EndMissing)?;
         Ok(())
     }
 }

@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::Engine;
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::cleaner::Hold;
+use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::disk::{Clock, is_out_of_resources};
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
-use spanlog_engine::retention::Holder;
 
 use crate::encoding::{decode, encode};
 use crate::journal::{IDS, Journal, Values};
@@ -75,27 +75,27 @@ impl DeletedIds {
         Self {
             engine: Arc::clone(engine),
             journal: Arc::clone(journal),
-            ids_end: AtomicU64::new(engine.log.appended().get()),
+            ids_end: AtomicU64::new(engine.log().appended().get()),
             blocks: Mutex::default(),
             collecting: Mutex::default(),
-            setting: Mutex::new(ClockSetting::of(&engine.clock)),
-            opened_ms: AtomicI64::new(engine.clock.steady_ms()),
+            setting: Mutex::new(ClockSetting::of(engine.clock())),
+            opened_ms: AtomicI64::new(engine.clock().steady_ms()),
         }
     }
 
     /// Discards the state in memory, after the log or the journal got the data of another store.
     pub fn reset(&self) {
         let _collecting = self.collecting.lock();
-        self.opened_ms.store(self.engine.clock.steady_ms(), Ordering::SeqCst);
+        self.opened_ms.store(self.engine.clock().steady_ms(), Ordering::SeqCst);
         *self.blocks.lock() = None;
-        self.ids_end.fetch_max(self.engine.log.appended().get(), Ordering::SeqCst);
+        self.ids_end.fetch_max(self.engine.log().appended().get(), Ordering::SeqCst);
     }
 
     /// Calls `write`, which appends messages with ids. Requires: no other thread does so.
     pub fn appending<T>(&self, write: impl FnOnce() -> T) -> T {
         self.ids_end.store(u64::MAX, Ordering::SeqCst);
         let outcome = write();
-        self.ids_end.store(self.engine.log.appended().get(), Ordering::SeqCst);
+        self.ids_end.store(self.engine.log().appended().get(), Ordering::SeqCst);
         outcome
     }
 
@@ -106,7 +106,7 @@ impl DeletedIds {
             return None;
         }
         let mut receipt = entry.record.receipt;
-        if receipt.end > self.engine.log.start() {
+        if receipt.end > self.engine.log().start() {
             // This store is a backup, in which these positions belong to other records.
             receipt.position = Position::ZERO;
             receipt.end = Position::ZERO;
@@ -127,7 +127,7 @@ impl DeletedIds {
     fn start_ms(&self) -> i64 {
         let window_ms = millis(self.engine.policy().id_window);
         let mut setting = self.setting.lock();
-        let now = ClockSetting::of(&self.engine.clock);
+        let now = ClockSetting::of(self.engine.clock());
         let steady_ms = now.seen_ms;
         let is_ahead = now.epoch_ms.saturating_sub(setting.epoch_ms) >= MIN_STEP_MS;
         if !is_ahead || steady_ms.abs_diff(setting.seen_ms) > window_ms {
@@ -139,30 +139,30 @@ impl DeletedIds {
     /// Returns true if this store changes its journal. A follower gets the ids from its leader.
     fn is_writer(&self) -> bool {
         self.journal.is_usable()
-            && !self.engine.options.read_only
-            && !self.engine.log.status().is(LogState::Following)
+            && !self.engine.options().read_only
+            && !self.engine.log().status().is(LogState::Following)
     }
 
     /// Adds the ids of the records before `end`.
     fn collect(&self, end: Position) -> Result<()> {
         let engine = &*self.engine;
         let end = end.min(Position::new(self.ids_end.load(Ordering::SeqCst)));
-        let end = end.min(engine.log.visible().end());
-        let from = self.with(|blocks| blocks.collected).max(engine.log.start());
+        let end = end.min(engine.log().visible().end());
+        let from = self.with(|blocks| blocks.collected).max(engine.log().start());
         if end <= from {
             return Ok(());
         }
         let start_ms = self.start_ms();
         let from = from.max(position_before(engine, start_ms));
-        let now_ms = engine.clock.now_ms();
+        let now_ms = engine.clock().now_ms();
         let capacity = engine.policy().capacity;
         let most = if capacity == 0 { MAX_IDS } else { MAX_IDS.min(capacity / CAPACITY_PER_ID) };
-        let steady_ms = engine.clock.steady_ms();
+        let steady_ms = engine.clock().steady_ms();
         let mut add = |key, entry: Entry| {
             let entry = Entry { time_ms: entry.time_ms.min(now_ms), ..entry };
             self.with(|blocks| blocks.add(key, entry, steady_ms, most as usize));
         };
-        for segment in engine.log.snapshot().segments() {
+        for segment in engine.log().snapshot().segments() {
             let part = from.max(segment.base())..end.min(segment.end());
             if part.is_empty() {
                 continue;
@@ -189,7 +189,7 @@ impl DeletedIds {
         self.collect(end)?;
         let start_ms = self.start_ms();
         let window_ms = millis(self.engine.policy().id_window);
-        let steady_start_ms = self.engine.clock.steady_ms().saturating_sub_unsigned(window_ms);
+        let steady_start_ms = self.engine.clock().steady_ms().saturating_sub_unsigned(window_ms);
         let needs_flush = self.with(|blocks| {
             blocks.expire(start_ms, steady_start_ms);
             blocks.write(&self.journal)?;
@@ -224,7 +224,7 @@ impl Hold for DeletedIds {
         }
         let Err(error) = self.save(end) else { return Ok(()) };
         let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
-        if !lacks_room && !self.engine.directories.shortage.is_short() {
+        if !lacks_room && !self.engine.directories().shortage.is_short() {
             return Err(error);
         }
         // What frees space never waits for space. The next deletion or round tries again.

@@ -9,7 +9,7 @@ use spanlog_engine::directory::{
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{DESTROYING, FileKind, LOCK, StoreFile, private_dir, with_remedy};
+use spanlog_engine::files::{DESTROYING, FileKind, LOCK, StoreFile, private_dir, with_remedy};
 use spanlog_engine::options::Role;
 use spanlog_engine::recovery::condemn_log;
 

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use spanlog_engine::directory::Directories;
+use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
-use spanlog_engine::losses::Restoration;
 use spanlog_engine::options::{DirectoryOptions, Role};
-use spanlog_engine::retention::Usage;
 
 use crate::store::LocalStore;
 
@@ -20,7 +20,7 @@ impl LocalStore {
 
     pub(crate) fn set_role(&self, path: &Path, role: Role) -> Result<()> {
         self.writable_directories()?.set_role(path, role, |directory| {
-            self.engine.log.snapshot().last().is_some_and(|last| last.directory() == directory.id)
+            self.engine.log().snapshot().last().is_some_and(|last| last.directory() == directory.id)
         })?;
         self.mover.replan();
         Ok(())
@@ -32,15 +32,15 @@ impl LocalStore {
 
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
-        if self.engine.directories.was_removed(path) {
+        if self.engine.directories().was_removed(path) {
             return Ok(());
         }
-        let was_waiting = self.engine.log.status().is(LogState::EndMissing);
+        let was_waiting = self.engine.log().status().is(LogState::EndMissing);
         let resume = || self.journal.abandon_end().and_then(|()| self.cursors.truncate());
         // A follower with a gap would acknowledge records that it lacks.
         let may_lose = !self.replica.forbids_gaps();
         let outcome = self.engine.remove_directory(path, self.recovery.was_clean, may_lose, resume);
-        if was_waiting && !self.engine.log.status().is(LogState::EndMissing) {
+        if was_waiting && !self.engine.log().status().is(LogState::EndMissing) {
             self.parking.restart();
         }
         // Segments may have waited for their old files in this directory to be deleted.
@@ -71,7 +71,7 @@ impl LocalStore {
 
     fn writable_directories(&self) -> Result<&Directories> {
         self.engine.check_writable()?;
-        Ok(&self.engine.directories)
+        Ok(self.engine.directories())
     }
 }
 

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use spanlog_engine::directory::retention::{Pressure, Usage};
 use spanlog_engine::disk::{Clock, Disk, MemDisk, OsDisk};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::record::Message;
-use spanlog_engine::retention::{Pressure, Usage};
 
 use crate::handle::Store;
 use crate::options::Options;

@@ -4,8 +4,8 @@ use std::hash::Hasher;
 use std::ops::Range;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::{MessageView, property};
 
@@ -65,9 +65,9 @@ pub fn read_ids(
             visit(key(topic, id), Entry { record, time_ms });
         }
     };
-    let directories = &engine.directories;
+    let directories = engine.directories();
     let mut offline = Vec::new();
-    let snapshot = engine.log.snapshot();
+    let snapshot = engine.log().snapshot();
     let first = snapshot.segments().partition_point(|segment| segment.end() <= range.start);
     for segment in snapshot.segments()[first..].iter().take_while(|next| next.base() < range.end) {
         let part = range.start.max(segment.base())..range.end.min(segment.end());
@@ -75,7 +75,7 @@ pub fn read_ids(
             offline.push(part);
             continue;
         }
-        let Err(error) = engine.log.walk(part.clone(), &mut visit_record) else { continue };
+        let Err(error) = engine.log().walk(part.clone(), &mut visit_record) else { continue };
         if directories.is_ready(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
@@ -100,11 +100,11 @@ pub fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
 pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     let Written { receipt, queue } = record;
     if let Some(queue) = queue {
-        let queue = engine.queues.find(topic, queue);
+        let queue = engine.queues().find(topic, queue);
         return queue.is_some_and(|queue| receipt.queue_offset.get() < queue.deleted_below());
     }
     // A parked message has no offset in the topic. It may be any deleted one that is later.
-    engine.queues.of_topic(topic).iter().any(|queue| {
+    engine.queues().of_topic(topic).iter().any(|queue| {
         let end = queue.deleted_below();
         let last = queue.next_entry(end.saturating_sub(1), end).ok().flatten();
         last.is_some_and(|(_, last)| receipt.position < last.position)

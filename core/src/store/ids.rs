@@ -10,11 +10,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::{Receipt, check_batch};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::engine::append::{Receipt, check_batch};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::key_index::KeyKind;
+use spanlog_engine::index::key_index::KeyKind;
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::{KeyQuery, position_before, query_in};
@@ -102,8 +102,8 @@ impl Ids {
 /// Checks what applies to duplicates too. They need no space, so a full store accepts them.
 fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
     engine.check_writable()?;
-    engine.log.status().check_not(LogState::Poisoned)?;
-    engine.log.status().check_not(LogState::Following)?;
+    engine.log().status().check_not(LogState::Poisoned)?;
+    engine.log().status().check_not(LogState::Following)?;
     if messages.iter().any(|message| message.id == Some("")) {
         return Err(Error::new(ErrorKind::Invalid, "the id is empty"));
     }
@@ -143,15 +143,15 @@ struct Window {
 
 impl Window {
     fn load(engine: &Engine) -> Result<Self> {
-        let end = engine.log.appended();
+        let end = engine.log().appended();
         engine.make_visible(end)?;
         engine.index_if_possible();
-        let now_ms = engine.clock.now_ms();
+        let now_ms = engine.clock().now_ms();
         let mut window = Self {
-            epoch_ms: now_ms.saturating_sub(engine.clock.steady_ms()),
+            epoch_ms: now_ms.saturating_sub(engine.clock().steady_ms()),
             len_ms: millis(engine.policy().id_window),
-            max_recent: engine.disk.limits().recent_ids,
-            losses: engine.losses.version(),
+            max_recent: engine.disk().limits().recent_ids,
+            losses: engine.losses_version(),
             recent: BTreeMap::new(),
             order: VecDeque::new(),
             earlier: end..end,
@@ -159,7 +159,7 @@ impl Window {
             offline: Vec::new(),
         };
         let start = position_before(engine, window.start_ms(engine)).min(end);
-        if engine.options.key_index {
+        if engine.options().key_index {
             window.earlier.start = start;
         } else {
             window.read(engine, start..end)?;
@@ -183,9 +183,9 @@ impl Window {
     fn read_returned(&mut self, engine: &Engine) -> Result<()> {
         for at in (0..self.offline.len()).rev() {
             let range = self.offline[at].clone();
-            let snapshot = engine.log.snapshot();
+            let snapshot = engine.log().snapshot();
             let segment = snapshot.find(range.start);
-            if segment.is_none_or(|segment| engine.directories.is_ready(segment.directory())) {
+            if segment.is_none_or(|segment| engine.directories().is_ready(segment.directory())) {
                 self.read(engine, range)?;
                 self.offline.swap_remove(at);
             }
@@ -194,13 +194,13 @@ impl Window {
     }
 
     fn is_current(&self, engine: &Engine) -> bool {
-        self.len_ms == millis(engine.policy().id_window) && self.losses == engine.losses.version()
+        self.len_ms == millis(engine.policy().id_window) && self.losses == engine.losses_version()
     }
 
     /// Returns the time of day as it would be if the clock had not been set since the window was
     /// loaded. So a step of the clock does not end the window of any id.
     fn now_ms(&self, engine: &Engine) -> i64 {
-        self.epoch_ms.saturating_add(engine.clock.steady_ms())
+        self.epoch_ms.saturating_add(engine.clock().steady_ms())
     }
 
     /// Returns the latest time that is not in the window.
@@ -227,7 +227,7 @@ impl Window {
                     if entry.record.receipt.store_ms <= start_ms {
                         self.earlier.start = self.earlier.start.max(position);
                     }
-                } else if engine.options.key_index && self.order.len() > self.max_recent {
+                } else if engine.options().key_index && self.order.len() > self.max_recent {
                     self.earlier.end = self.earlier.end.max(entry.record.receipt.end);
                     self.earlier_ms = self.earlier_ms.max(entry.time_ms);
                 } else {
@@ -256,7 +256,7 @@ impl Window {
         }
         // A lookup reads all records that the key index lacks, whatever the id. If their directory
         // is offline, it would fail for new ids too.
-        let indexed = engine.keys.indexed().max(self.earlier.start);
+        let indexed = engine.keys().indexed().max(self.earlier.start);
         if indexed >= self.earlier.end {
             return outcome;
         }
@@ -270,10 +270,10 @@ impl Window {
         engine.flush_and_index_to(self.earlier.end)?;
         let start_ms = self.start_ms(engine);
         // Records that were appended after the clock was set back have earlier times.
-        let start_ms = start_ms.min(engine.clock.now_ms().saturating_sub_unsigned(self.len_ms));
+        let start_ms = start_ms.min(engine.clock().now_ms().saturating_sub_unsigned(self.len_ms));
         let query =
             KeyQuery::new().from_ms(start_ms).max_messages(usize::MAX).kind(KeyKind::UniqueId);
-        let is_used = |parking: &&str| engine.queues.find(parking, 0).is_some();
+        let is_used = |parking: &&str| engine.queues().find(parking, 0).is_some();
         let parking = [TIMER_TOPIC, HALF_TOPIC].into_iter().filter(is_used);
         let mut found = Vec::new();
         for stored_in in parking.chain([topic]) {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use spanlog_engine::append::Receipt;
-use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
+use spanlog_engine::engine::append::Receipt;
+use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::ErrorKind;
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;

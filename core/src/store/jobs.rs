@@ -102,14 +102,14 @@ impl LocalStore {
     ) -> Result<u64> {
         let mut count = 0;
         self.end_parked(|parking| parking.cancel_all(topic, &is_selected, &mut count))?;
-        self.engine.log.flush_to(self.engine.log.appended())?;
+        self.engine.log().flush_to(self.engine.log().appended())?;
         Ok(count)
     }
 
     pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
         self.engine.check_writable()?;
-        self.engine.log.status().check_not(LogState::Following)?;
-        let appender = TermAppender { store: self, term: self.engine.log.acks().term() };
+        self.engine.log().status().check_not(LogState::Following)?;
+        let appender = TermAppender { store: self, term: self.engine.log().acks().term() };
         let entry = self.settled_cursor(topic, name)?;
         self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), &appender)
     }
@@ -130,7 +130,7 @@ impl Appender for TermAppender<'_> {
 
     fn secure(&self) -> Result<()> {
         let engine = &self.store.engine;
-        engine.log.flush_to(engine.log.appended())?;
+        engine.log().flush_to(engine.log().appended())?;
         engine.confirm_appended(self.term)
     }
 }

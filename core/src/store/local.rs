@@ -4,17 +4,17 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use spanlog_engine::background::{
-    Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
-};
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::cleaner::{Cleaner, Hold, clean_step};
 use spanlog_engine::directory::{ROCKETMQ_SEGMENT_BYTES, with_reserve};
 use spanlog_engine::disk::{Clock, Disk, Lock};
+use spanlog_engine::engine::background::{
+    Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
+};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
-use spanlog_engine::mover::{Mover, move_step};
+use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
+use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
+use spanlog_engine::maintenance::mover::{Mover, move_step};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
 use spanlog_engine::recovery::{Opened, Recovery, Rewind};
@@ -111,8 +111,8 @@ impl LocalStore {
         store.replica.load()?;
         if !options.read_only {
             remove_stale_snapshot(&store.engine)?;
-            store.engine.log.save_watermarks(false)?;
-            store.engine.directories.refill_reserve();
+            store.engine.log().save_watermarks(false)?;
+            store.engine.directories().refill_reserve();
         }
         store.engine.announce_losses();
         Ok(store)
@@ -142,11 +142,11 @@ impl LocalStore {
             replica: Replica::new(&cleaner, &engine, &journal, options, set_fenced),
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
-            workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.status())),
+            workers: Mutex::new(Workers::new(engine.root(), engine.clock(), engine.log().status())),
             steps: Mutex::default(),
-            view: engine.options.read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
+            view: engine.options().read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
             lock: Mutex::new(lock),
-            options: options.in_effect(&engine.options),
+            options: options.in_effect(engine.options()),
             recovery,
             parking,
             ids,
@@ -164,7 +164,7 @@ impl LocalStore {
             let engine = Arc::clone(&self.engine);
             let mover = Arc::clone(&self.mover);
             let only_polls = move || match task {
-                Task::Flush => engine.log.flushed() == engine.log.appended(),
+                Task::Flush => engine.log().flushed() == engine.log().appended(),
                 Task::Checkpoint => true,
                 Task::Probe => engine.has_calm_disks(),
                 Task::Move => mover.report().remaining_segments == 0,
@@ -180,12 +180,12 @@ impl LocalStore {
         let mut steps = self.steps.lock();
         // Checked under the lock: the store may have been closed while this thread waited for it.
         self.engine.check_writable()?;
-        if self.engine.options.background {
+        if self.engine.options().background {
             let text = "cannot run a background task: the store was opened with background threads";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
         assert_eq!(steps.len(), Task::ALL.len(), "without threads, each task has a step");
-        steps[task as usize](self.engine.clock.now_ms())
+        steps[task as usize](self.engine.clock().now_ms())
     }
 
     /// Creates the step that does the work of `task`.
@@ -218,7 +218,7 @@ impl LocalStore {
                 let cleaner = Arc::clone(&self.cleaner);
                 let mut deliver = self.parking.step();
                 Box::new(move |now_ms| {
-                    if engine.log.acks().lacks_followers() {
+                    if engine.log().acks().lacks_followers() {
                         return Ok(Next::At(now_ms + FOLLOWER_POLL_MS));
                     }
                     cleaner.with_room(|| deliver(now_ms))
@@ -230,7 +230,7 @@ impl LocalStore {
 
     /// Returns the notifier that wakes the step of `task`.
     pub(super) fn notifier(&self, task: Task) -> &Arc<Notifier> {
-        let notifiers = &self.engine.notifiers;
+        let notifiers = self.engine.notifiers();
         match task {
             Task::Flush => &notifiers.flush,
             Task::Index => &notifiers.index,
@@ -262,7 +262,7 @@ impl LocalStore {
         self.cursors.save_clock_step();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
-        let locks = self.engine.directories.close();
+        let locks = self.engine.directories().close();
         let save = || self.journal.close();
         let outcome = self.engine.shut_down(self.recovery.was_clean, save);
         drop(locks);
@@ -274,8 +274,8 @@ impl LocalStore {
 impl fmt::Debug for LocalStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Store")
-            .field("root", &self.engine.root)
-            .field("appended", &self.engine.log.appended())
+            .field("root", &self.engine.root())
+            .field("appended", &self.engine.log().appended())
             .field("closed", &self.engine.is_closed())
             .finish_non_exhaustive()
     }
@@ -351,7 +351,7 @@ fn append_dead_letter(engine: &Arc<Engine>, cleaner: &Weak<Cleaner>) -> AppendDe
         let cleaner = cleaner.upgrade();
         engine.check_open()?;
         let cleaner = cleaner.expect("a store is closed before it is dropped");
-        let term = engine.log.acks().term();
+        let term = engine.log().acks().term();
         let receipt = when_writable(&engine, &cleaner, || engine.write_ending(message, original))?;
         engine.complete(term, receipt.position..receipt.end, false)
     })

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use spanlog_engine::cleaner::DeletedSegment;
+use spanlog_engine::directory::retention::CleanPlan;
 use spanlog_engine::error::Result;
-use spanlog_engine::retention::CleanPlan;
+use spanlog_engine::maintenance::cleaner::DeletedSegment;
 
 use crate::store::LocalStore;
 
 impl LocalStore {
     pub(crate) fn flush(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.engine.log.flush_to(self.engine.log.appended())?;
+        self.engine.log().flush_to(self.engine.log().appended())?;
         if self.journal.is_usable() { self.journal.flush() } else { self.engine.check_open() }
     }
 
     pub(crate) fn wait_indexed(&self) -> Result<()> {
         self.engine.check_open()?;
         // No append has returned for the others, and a backup must not wait for followers.
-        let log = &self.engine.log;
+        let log = self.engine.log();
         self.engine.flush_and_index_to(log.acknowledged_end())?;
         self.engine.write_few_entries();
         Ok(())
@@ -48,9 +48,9 @@ impl LocalStore {
 
     pub(crate) fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {
         self.engine.check_open()?;
-        if self.engine.options.read_only || !self.engine.options.background {
-            self.engine.directories.probe();
+        if self.engine.options().read_only || !self.engine.options().background {
+            self.engine.directories().probe();
         }
-        Ok(self.cleaner.plan(self.engine.clock.now_ms(), manual))
+        Ok(self.cleaner.plan(self.engine.clock().now_ms(), manual))
     }
 }

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use spanlog_engine::directory::retention::Move;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
-use spanlog_engine::mover::MoveReport;
+use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::Role;
-use spanlog_engine::retention::Move;
 
 use crate::store::LocalStore;
 use crate::timer::is_interrupted;
@@ -14,11 +14,11 @@ use crate::timer::is_interrupted;
 impl LocalStore {
     pub(crate) fn drain(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
-        self.engine.directories.probe();
-        if self.engine.directories.was_removed(path) {
+        self.engine.directories().probe();
+        if self.engine.directories().was_removed(path) {
             return Ok(());
         }
-        let directory = self.engine.directories.find_path(path)?;
+        let directory = self.engine.directories().find_path(path)?;
         if directory.is_missing() {
             let text = "cannot drain an offline directory: bring its disk back, or remove it";
             return Err(Error::new(ErrorKind::Offline, text).at(&directory.path));
@@ -32,13 +32,13 @@ impl LocalStore {
 
     pub(crate) fn plan_rebalance(&self) -> Result<Vec<Move>> {
         self.engine.check_open()?;
-        self.engine.directories.probe();
+        self.engine.directories().probe();
         Ok(self.mover.plan_rebalance())
     }
 
     pub(crate) fn rebalance(&self) -> Result<()> {
         self.engine.check_writable()?;
-        self.engine.directories.probe();
+        self.engine.directories().probe();
         self.mover.start_rebalancing();
         self.wait_for_moves(|| self.mover.is_rebalanced())
     }
@@ -55,7 +55,7 @@ impl LocalStore {
                 return Err(Error::new(ErrorKind::Unresponsive, text));
             }
             self.engine.check_open()?;
-            self.engine.log.status().check_not(LogState::Poisoned)?;
+            self.engine.log().status().check_not(LogState::Poisoned)?;
             self.mover.wait();
         }
         Ok(())

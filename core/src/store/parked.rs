@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spanlog_engine::background::Next;
+use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
@@ -44,7 +44,7 @@ impl LocalStore {
         min_age: Duration,
         max_messages: usize,
     ) -> Result<Vec<ParkedMessage>> {
-        let latest_ms = self.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
+        let latest_ms = self.engine.clock().now_ms().saturating_sub_unsigned(millis(min_age));
         let is_wanted = |message: &ParkedMessage| min_age.is_zero() || message.time_ms <= latest_ms;
         self.with_refresh(|| self.parking.lock().list(HALF, max_messages, is_wanted))
     }
@@ -55,7 +55,7 @@ impl LocalStore {
             let text = "cannot advance the clock: the store was opened without test_clock";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let clock = &self.engine.clock;
+        let clock = self.engine.clock();
         let left_ms = MAX_SKIPPED_MS.saturating_sub(clock.skipped_ms().cast_unsigned());
         if millis(time) > left_ms {
             let text = "cannot advance the clock by more than 100 years in total";
@@ -77,7 +77,7 @@ impl LocalStore {
         &self,
         mut end: impl FnMut(&mut ParkingState) -> Result<()>,
     ) -> Result<()> {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         let term = log.acks().term();
         when_writable(&self.engine, &self.cleaner, || {
             log.status().check_not(LogState::Following)?;

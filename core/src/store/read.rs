@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
-use spanlog_engine::consume_queue::{Bounds, TagFilter};
 use spanlog_engine::disk::Slice;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
+use spanlog_engine::index::consume_queue::{Bounds, TagFilter};
 use spanlog_engine::read;
 use spanlog_engine::read::{
     Batch, Boundary, KeyQuery, ReadLimits, Watcher, offset_at, read_filtered, read_queue,
@@ -64,8 +64,8 @@ impl LocalStore {
     }
 
     pub(crate) fn query(&self, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
-        self.engine.clock.check_unit("the start of the time range", query.from_ms)?;
-        self.engine.clock.check_unit("the end of the time range", query.to_ms)?;
+        self.engine.clock().check_unit("the start of the time range", query.from_ms)?;
+        self.engine.clock().check_unit("the end of the time range", query.to_ms)?;
         self.read_batch(|| read::query(&self.engine, topic, key, query))
     }
 
@@ -76,14 +76,14 @@ impl LocalStore {
     pub(crate) fn get(&self, position: Position) -> Result<Slice> {
         self.engine.check_open()?;
         let record = self.with_refresh(|| self.record_at(position))?;
-        self.engine.log.counters().add_read(1, record.len() as u64);
+        self.engine.log().counters().add_read(1, record.len() as u64);
         Ok(record)
     }
 
     pub(crate) fn read_log(&self, position: Position, max_bytes: usize) -> Result<Vec<u8>> {
         self.engine.check_open()?;
         let end = position.get().saturating_add((max_bytes as u64).min(MAX_LOG_BYTES));
-        self.with_refresh(|| self.engine.log.raw().read(position..Position::new(end)))
+        self.with_refresh(|| self.engine.log().raw().read(position..Position::new(end)))
     }
 
     pub(crate) fn refresh(&self) -> Result<bool> {
@@ -106,7 +106,7 @@ impl LocalStore {
     }
 
     pub(crate) fn bounds(&self, topic: &str, queue: u32) -> Result<Option<Bounds>> {
-        let Some(queue) = self.engine.queues.find(topic, queue) else { return Ok(None) };
+        let Some(queue) = self.engine.queues().find(topic, queue) else { return Ok(None) };
         let indexed = self.engine.index_queue(queue, u64::MAX);
         let mut bounds = queue.bounds();
         if indexed.is_err() {
@@ -124,7 +124,7 @@ impl LocalStore {
         boundary: Boundary,
     ) -> Result<QueueOffset> {
         self.engine.check_open()?;
-        self.engine.clock.check_unit("the time", time_ms)?;
+        self.engine.clock().check_unit("the time", time_ms)?;
         self.with_refresh(|| offset_at(&self.engine, topic, queue, time_ms, boundary))
     }
 
@@ -132,12 +132,12 @@ impl LocalStore {
     fn read_batch(&self, read: impl Fn() -> Result<Batch>) -> Result<Batch> {
         self.engine.check_open()?;
         let batch = self.with_refresh(read)?;
-        self.engine.log.counters().add_read(batch.len(), batch.len_bytes());
+        self.engine.log().counters().add_read(batch.len(), batch.len_bytes());
         Ok(batch)
     }
 
     pub(super) fn record_at(&self, position: Position) -> Result<Slice> {
-        let mut reader = self.engine.log.reader();
+        let mut reader = self.engine.log().reader();
         match reader.record(position)? {
             Some(span) => Ok(reader.slice(span)),
             None => {
@@ -150,7 +150,7 @@ impl LocalStore {
     /// Calls `read` for a caller, unless reads are refused. In a store opened read-only, refreshes
     /// and calls it again if the writer has deleted or moved a file in the meantime.
     pub(super) fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
-        self.engine.directories.check_readable()?;
+        self.engine.directories().check_readable()?;
         match &self.view {
             None => read(),
             Some(view) => view.with_refresh(read),

@@ -5,9 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::disk::{Clock, Disk, MemDisk};
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::options::{DirectoryOptions, Durability};
 use spanlog_engine::read::{Boundary, KeyQuery, ReadLimits, ReadStatus};
 use spanlog_engine::record::Message;
@@ -194,7 +194,7 @@ fn index_entries_in_files_are_evicted() {
         both.reader.refresh().unwrap();
     }
     for queue in 0..3 {
-        let queue = both.reader.local().unwrap().engine.queues.find("orders", queue).unwrap();
+        let queue = both.reader.local().unwrap().engine.queues().find("orders", queue).unwrap();
         assert!(queue.in_memory() < 2 * 16_384, "{} entries", queue.in_memory());
     }
     both.check();
@@ -241,7 +241,7 @@ fn lookups_refresh_if_segments_were_deleted() {
 #[test]
 fn reader_descriptor_becomes_readable_without_refresh() {
     let both = both(&options());
-    let disk = both.writer.local().unwrap().engine.disk.clone();
+    let disk = both.writer.local().unwrap().engine.disk().clone();
     let clock = Arc::clone(&both.clock);
     let read_only = options().read_only(true).background(true);
     let reader = Store::open_on(disk, clock, "/store", read_only).unwrap();
@@ -284,7 +284,8 @@ fn waiting_reader_sees_appends_of_another_process() {
         both.append(0, 3);
         waits.into_iter().for_each(|wait| assert!(wait.join().unwrap().unwrap()));
         let closed = scope.spawn(|| both.reader.wait_appended(Position::new(1 << 40), long));
-        while !both.reader.local().unwrap().engine.waiting.has_waiters() && !closed.is_finished() {
+        while !both.reader.local().unwrap().engine.waiting().has_waiters() && !closed.is_finished()
+        {
             thread::yield_now();
         }
         both.reader.close().unwrap();
@@ -308,9 +309,12 @@ fn reader_notices_replaced_segment_file() {
         .local()
         .unwrap()
         .engine
-        .disk
+        .disk()
         .clone()
-        .replace(&file, &writer.local().unwrap().engine.disk.clone().read(&file).unwrap().unwrap())
+        .replace(
+            &file,
+            &writer.local().unwrap().engine.disk().clone().read(&file).unwrap().unwrap(),
+        )
         .unwrap();
     let writer = Store::open(dir.path(), options).unwrap();
     for count in 2..99 {

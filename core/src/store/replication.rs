@@ -11,9 +11,9 @@ use crate::store::LocalStore;
 impl LocalStore {
     pub(crate) fn promote(&self, force: bool) -> Result<()> {
         self.engine.check_open()?;
-        if self.engine.options.read_only && self.options.shared {
+        if self.engine.options().read_only && self.options.shared {
             let text = "cannot promote: no process has the store open with the option shared";
-            return Err(Error::new(ErrorKind::Invalid, text).at(&self.engine.root));
+            return Err(Error::new(ErrorKind::Invalid, text).at(self.engine.root()));
         }
         self.engine.check_writable()?;
         self.replica.promote(force)

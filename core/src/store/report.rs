@@ -3,15 +3,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::base::offsets::NextOffsets;
-use spanlog_engine::changes::JOURNAL_TOPIC;
-use spanlog_engine::cleaner::DeletedSegment;
-use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::directory::retention::{Directory, Usage};
+use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::Result;
-use spanlog_engine::losses::Loss;
+use spanlog_engine::files::segment::Segment;
+use spanlog_engine::index::consume_queue::Bounds;
+use spanlog_engine::index::missing::Loss;
+use spanlog_engine::maintenance::cleaner::DeletedSegment;
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::record::is_system_topic;
-use spanlog_engine::retention::{Directory, Usage};
-use spanlog_engine::segment::Segment;
 
 use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 use crate::store::LocalStore;
@@ -21,16 +21,16 @@ impl LocalStore {
         let engine = &self.engine;
         // Load them in this order, so that no watermark appears to be past one that it never
         // exceeds.
-        let start = engine.log.start();
+        let start = engine.log().start();
         let indexed = engine.indexed();
-        let flushed = engine.log.flushed();
-        Ok(Watermarks { start, flushed, indexed, appended: engine.log.appended() })
+        let flushed = engine.log().flushed();
+        Ok(Watermarks { start, flushed, indexed, appended: engine.log().appended() })
     }
 
     pub(crate) fn disks(&self) -> Result<Vec<DirectoryReport>> {
         self.engine.check_open()?;
         self.engine.adopt_returned();
-        self.engine.directories.probe_and_recover();
+        self.engine.directories().probe_and_recover();
         Ok(self.directory_reports())
     }
 
@@ -46,7 +46,7 @@ impl LocalStore {
         };
         let in_use = self.cleaner.segments_in_use();
         let deleted = in_use.iter().map(|segment| report(segment, true));
-        let snapshot = engine.log.snapshot();
+        let snapshot = engine.log().snapshot();
         let kept = snapshot.segments().iter().map(|segment| report(segment, false));
         Ok(deleted.chain(kept).collect())
     }
@@ -59,7 +59,7 @@ impl LocalStore {
 
     fn readable_queues(&self) -> Vec<QueueReport> {
         let readable = |report: QueueReport| {
-            let queue = self.engine.queues.find(&report.topic, report.queue)?;
+            let queue = self.engine.queues().find(&report.topic, report.queue)?;
             let is_listed = !queue.is_deleted() && report.topic != JOURNAL_TOPIC;
             is_listed.then(|| QueueReport { bounds: queue.bounds(), ..report })
         };
@@ -80,7 +80,7 @@ impl LocalStore {
 
     pub(crate) fn losses(&self) -> Result<Vec<Loss>> {
         self.engine.check_open()?;
-        self.engine.directories.probe();
+        self.engine.directories().probe();
         self.known_losses()
     }
 
@@ -92,14 +92,15 @@ impl LocalStore {
     pub(crate) fn inspect(&self) -> Result<Inspection> {
         let directories = self.disks()?;
         let mut refused = None;
-        if self.engine.directories.is_full() {
-            refused = Some(self.cleaner.explain(self.engine.directories.full_error()).to_string());
+        if self.engine.directories().is_full() {
+            refused =
+                Some(self.cleaner.explain(self.engine.directories().full_error()).to_string());
         }
         Ok(Inspection {
-            root: self.engine.root.clone(),
+            root: self.engine.root().to_owned(),
             was_clean: self.recovery.was_clean,
             watermarks: self.watermarks()?,
-            segment_size: self.engine.directories.segment_len(),
+            segment_size: self.engine.directories().segment_len(),
             store_bytes: self.engine.store_bytes(),
             capacity_bytes: self.capacity_bytes(),
             directories,
@@ -107,8 +108,8 @@ impl LocalStore {
             queues: self.readable_queues(),
             offline: self.engine.offline_positions(),
             losses: self.known_losses()?,
-            maps: self.engine.budget.in_use(),
-            refused: self.engine.log.status().missing_end().map(str::to_owned).or(refused),
+            maps: self.engine.budget().in_use(),
+            refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
             poisoned: self.poisoned(),
         })
     }
@@ -118,23 +119,24 @@ impl LocalStore {
         let directories = self.disks()?;
         let cursors = self.cursors()?;
         let engine = &self.engine;
-        let counters = engine.log.counters();
+        let counters = engine.log().counters();
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
-        let queues = engine.queues.all().into_iter().filter(|queue| queue.topic() != JOURNAL_TOPIC);
+        let queues =
+            engine.queues().all().into_iter().filter(|queue| queue.topic() != JOURNAL_TOPIC);
         let ends = queues.map(|queue| queue.next());
         let losses = self.known_losses()?;
         let total = |is_offline: bool, count: fn(&Loss) -> u64| {
             losses.iter().filter(|loss| loss.is_offline == is_offline).map(count).sum()
         };
         Ok(Metrics {
-            is_writer: !engine.options.read_only,
+            is_writer: !engine.options().read_only,
             is_full: engine.is_full(),
             is_poisoned: self.poisoned().is_some(),
             store_bytes: engine.store_bytes(),
             capacity_bytes: self.capacity_bytes(),
             appended_messages: ends.fold(0, u64::saturating_add),
-            appended_bytes: engine.log.appended().get(),
+            appended_bytes: engine.log().appended().get(),
             refused_appends: get(&counters.refused_appends),
             read_messages: get(&counters.read_messages),
             read_bytes: get(&counters.read_bytes),
@@ -160,14 +162,14 @@ impl LocalStore {
 
     /// Returns why the store has to be reopened, if it has.
     fn poisoned(&self) -> Option<String> {
-        let log = &self.engine.log;
+        let log = self.engine.log();
         if let Some(cause) = log.status().poison_cause() {
             return Some(cause.to_owned());
         }
         if log.saved().is_poisoned() {
             return Some("an earlier flush of the watermarks failed: reopen the store".to_owned());
         }
-        self.engine.queues.check_flushable().err().map(|error| error.message().to_owned())
+        self.engine.queues().check_flushable().err().map(|error| error.message().to_owned())
     }
 
     fn capacity_bytes(&self) -> Option<u64> {
@@ -177,7 +179,7 @@ impl LocalStore {
     /// Returns the next offset of each queue, counting missing records too.
     pub(crate) fn queue_ends(&self) -> Result<NextOffsets> {
         let mut ends = NextOffsets::new();
-        for queue in self.engine.queues.all() {
+        for queue in self.engine.queues().all() {
             let end = self.engine.assigned_end(&queue)?;
             ends.insert((queue.topic().to_owned(), queue.id()), end);
         }
@@ -186,7 +188,7 @@ impl LocalStore {
 
     /// Like [`Self::queues`], but includes messages that were deleted with their topic.
     fn indexed_queues(&self) -> Vec<QueueReport> {
-        let queues = &self.engine.queues;
+        let queues = self.engine.queues();
         let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
             let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
             QueueReport { topic, queue, bounds, failure }
@@ -196,7 +198,7 @@ impl LocalStore {
 
     fn directory_reports(&self) -> Vec<DirectoryReport> {
         let engine = &self.engine;
-        let snapshot = engine.log.snapshot();
+        let snapshot = engine.log().snapshot();
         let report = |directory: Directory| {
             let held =
                 snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
@@ -216,6 +218,6 @@ impl LocalStore {
                 offline: directory.offline,
             }
         };
-        engine.directories.registry().directories.into_iter().map(report).collect()
+        engine.directories().registry().directories.into_iter().map(report).collect()
     }
 }

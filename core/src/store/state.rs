@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spanlog_engine::background::{Next, Step};
+use spanlog_engine::engine::background::{Next, Step};
 use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::host::StateUpdate;
@@ -33,7 +33,7 @@ impl LocalStore {
     fn apply_to_state(&self, update: &StateUpdate<'_>, call: Option<Call>) -> Result<bool> {
         let mut is_applied = false;
         self.journal.update(|values| {
-            let changes = table::apply(values, update, call, self.engine.clock.now_ms())?;
+            let changes = table::apply(values, update, call, self.engine.clock().now_ms())?;
             is_applied = changes.is_some();
             Ok(changes.unwrap_or_default())
         })?;
@@ -41,7 +41,7 @@ impl LocalStore {
     }
 
     pub(crate) fn state(&self, key: &str) -> Result<Option<Vec<u8>>> {
-        let clock = &self.engine.clock;
+        let clock = self.engine.clock();
         self.journal.read(|values| table::get(values, key, clock.now_ms()).map(Vec::from))
     }
 
@@ -51,7 +51,7 @@ impl LocalStore {
         after: Option<&str>,
         max_entries: usize,
     ) -> Result<Page> {
-        let clock = &self.engine.clock;
+        let clock = self.engine.clock();
         self.journal.read(|values| table::scan(values, prefix, after, max_entries, clock.now_ms()))
     }
 
@@ -62,7 +62,7 @@ impl LocalStore {
         let engine = Arc::clone(&self.engine);
         Box::new(move |now_ms| {
             // An update would wait for them, and they may be waiting for room.
-            if engine.log.acks().lacks_followers() {
+            if engine.log().acks().lacks_followers() {
                 return clean(now_ms);
             }
             let mut has_more = false;

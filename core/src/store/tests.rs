@@ -124,7 +124,7 @@ fn the_log_is_never_ten_segments_ahead_of_the_queues() {
             assert!(last.since(store.watermarks().unwrap().indexed) < 9 * 4096, "{durability:?}");
         }
         assert!(store.segments().unwrap().len() > 20);
-        let written = store.local().unwrap().engine.queues.records_end().unwrap();
+        let written = store.local().unwrap().engine.queues().records_end().unwrap();
         assert!(store.watermarks().unwrap().appended.since(written) < 10 * 4096);
         check(&store, 1000);
     }

@@ -6,10 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::event::PollFlags;
-use spanlog_engine::append::Receipt;
 use spanlog_engine::base::notifier::Urgency;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::disk::{Clock, EventFd, MemDisk, poll};
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::options::Durability;
 use spanlog_engine::record::Message;
@@ -84,7 +84,7 @@ fn waiting_reader_sees_every_append() {
             }
             reader.join().unwrap();
         });
-        assert!(!store.local().unwrap().engine.waiting.has_waiters());
+        assert!(!store.local().unwrap().engine.waiting().has_waiters());
     }
 }
 
@@ -125,7 +125,7 @@ fn watch_is_ready_until_it_is_cleared() {
 #[test]
 fn only_an_append_to_an_awaited_queue_hurries_the_index_step() {
     let store = open(Options::new().background(false));
-    let notifier = &store.local().unwrap().engine.notifiers.index;
+    let notifier = &store.local().unwrap().engine.notifiers().index;
     let hurries = |queue| {
         notifier.wait(Duration::ZERO);
         append(&store, queue);
@@ -203,7 +203,7 @@ fn thousand_watches_are_notified_and_removed() {
     for (queue, watch) in watches.iter().enumerate() {
         assert_eq!(watch.wait(Duration::ZERO).unwrap(), queue % 2 == 0, "{queue}");
     }
-    assert!(store.local().unwrap().engine.waiting.has_waiters());
+    assert!(store.local().unwrap().engine.waiting().has_waiters());
     drop(watches);
-    assert!(!store.local().unwrap().engine.waiting.has_waiters());
+    assert!(!store.local().unwrap().engine.waiting().has_waiters());
 }

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::checkpoint::{Floors, OffsetTable, QueueName, decode_losses};
-use spanlog_engine::deletions::decode_deletions;
 use spanlog_engine::directory::{Policy, SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
+use spanlog_engine::engine::deletions::decode_deletions;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
+use spanlog_engine::files::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
+use spanlog_engine::index::checkpoint::{Floors, OffsetTable, QueueName, decode_losses};
+use spanlog_engine::index::missing::Loss;
 use spanlog_engine::log::read_acknowledged;
-use spanlog_engine::losses::Loss;
 use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
 

@@ -8,17 +8,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::checkpoint::decode_catalogue;
 use spanlog_engine::disk::{Access, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::key_index::{
+use spanlog_engine::files::is_unreadable;
+use spanlog_engine::files::segment::Budget;
+use spanlog_engine::index::checkpoint::decode_catalogue;
+use spanlog_engine::index::key_index::{
     Catalogue, FileScan, INDEX_HEADER_BYTES, IndexFile, KeyEntry, KeyIndexStorage, Summary,
     hash_record, index_files, index_name,
 };
-use spanlog_engine::layout::is_unreadable;
 use spanlog_engine::record::MessageView;
 use spanlog_engine::recovery::Survey;
-use spanlog_engine::segment::Budget;
 
 use crate::finding::{Finding, FindingKind};
 use crate::verify::report::Report;

@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use rustc_hash::FxBuildHasher;
 use spanlog_engine::base::bytes;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::consume_queue::{
-    EntryFiles, GapLimit, INDEX_ENTRY_BYTES, IndexEntry, Queues, needs_rebuild,
-};
 use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::{
+    EntryFiles, GapLimit, INDEX_ENTRY_BYTES, IndexEntry, Queues, needs_rebuild,
+};
 use spanlog_engine::record::{DELAY_TOPIC, MessageView};
 
 use crate::finding::{Finding, FindingKind};

@@ -16,11 +16,11 @@ use spanlog_engine::directory::{
 };
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
+use spanlog_engine::files::segment::{Segment, SegmentList, create_segment_file, used_bytes};
+use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
-use spanlog_engine::segment::{Segment, SegmentList, create_segment_file, used_bytes};
 
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{FileKind, StoreFile};
+use spanlog_engine::files::{FileKind, StoreFile};
+use spanlog_engine::index::missing::{Loss, LostMessages};
 use spanlog_engine::log::{Scan, StopReason};
-use spanlog_engine::losses::{Loss, LostMessages};
 use spanlog_engine::options::{OnDamage, OptionScope, Origin, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::MessageView;
@@ -99,7 +98,8 @@ impl<'a> StoreCopy<'a> {
         let parked_starts = source.local()?.parking.starts();
         source.wait_indexed()?;
         target.wait_indexed()?;
-        let Engine { log, queues, .. } = &*source.local()?.engine;
+        let log = source.local()?.engine.log();
+        let queues = source.local()?.engine.queues();
         let queue_ends = source.local()?.queue_ends()?;
         let limit = log.visible();
         let snapshot = log.snapshot();
@@ -152,11 +152,11 @@ impl<'a> StoreCopy<'a> {
         // Reads cannot show how far an earlier copy got if its last messages were deleted or lost
         // since, or if those that it had to skip were restored.
         let has_passed = |view: &MessageView<'_>| {
-            let queue = target.engine.queues.find(view.topic(), view.queue());
+            let queue = target.engine.queues().find(view.topic(), view.queue());
             view.has_index_entry()
                 && queue.is_some_and(|queue| view.queue_offset().get() < queue.next())
         };
-        let step_bytes = target.engine.disk.limits().step_bytes;
+        let step_bytes = target.engine.disk().limits().step_bytes;
         let stopped = self.scan.step(step_bytes, &mut |view| {
             if has_passed(&view) {
                 return Ok(());
@@ -255,9 +255,9 @@ impl<'a> StoreCopy<'a> {
     /// those that an operator has set there, unless one has set them in the target too. A program
     /// that is started on the copy must not return to the values that an operator has replaced.
     fn copy_options(&self) -> Result<()> {
-        let target = &self.target.local()?.engine.directories;
+        let target = self.target.local()?.engine.directories();
         let mut settings = self.source.options().settings(OptionScope::is_saved);
-        let of_source = self.source.local()?.engine.directories.history();
+        let of_source = self.source.local()?.engine.directories().history();
         let of_target = target.history();
         let follows_source = |name: &str| !of_target.is_configured_here(name);
         settings.retain(|(name, _)| {
@@ -304,7 +304,7 @@ fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<
 }
 
 fn id_of(store: &Store) -> Result<u64> {
-    Ok(store.local()?.engine.directories.registry().store)
+    Ok(store.local()?.engine.directories().registry().store)
 }
 
 /// Fails if the target is not a copy of the source, although none of its messages says so.
@@ -367,7 +367,7 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
 /// Sets the options that a target needs before it gets records. Requires: it was accepted as one.
 fn prepare_options(source: &Store, target: &Store, is_new: bool) -> Result<()> {
     let mut changes = Options::new();
-    let history = target.local()?.engine.directories.history();
+    let history = target.local()?.engine.directories().history();
     if is_new && !history.is_configured_here("retention") {
         changes = changes.retention(Duration::MAX);
     }

@@ -10,11 +10,11 @@ use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::Fault;
 use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{StoreFile, with_remedy};
+use spanlog_engine::files::segment::Segment;
+use spanlog_engine::files::{StoreFile, with_remedy};
 use spanlog_engine::log::{Scan, StopReason, written_after};
 use spanlog_engine::options::Table;
 use spanlog_engine::recovery::Survey;
-use spanlog_engine::segment::Segment;
 
 use crate::finding::{Finding, FindingKind, VerificationReport};
 use crate::handle::Store;
@@ -121,9 +121,9 @@ impl Verification {
             store.wait_indexed()?;
             return Self::new(store.root(), &options);
         };
-        let limit = || Some(local.engine.log.visible());
-        let disk = Arc::clone(&local.engine.disk);
-        Self::begin(disk, Arc::clone(&local.engine.clock), store.root(), &options, limit)
+        let limit = || Some(local.engine.log().visible());
+        let disk = Arc::clone(local.engine.disk());
+        Self::begin(disk, Arc::clone(local.engine.clock()), store.root(), &options, limit)
     }
 
     fn begin(

@@ -32,8 +32,8 @@ fn is_system(path: &str) -> bool {
 fn is_pure(path: &str) -> bool {
     let pure = [
         "core/engine/src/record/",
-        "core/engine/src/retention/",
-        "core/engine/src/segment/name.rs",
+        "core/engine/src/directory/retention/",
+        "core/engine/src/files/segment/name.rs",
         "core/src/filter/",
         "core/src/queue/eviction.rs",
         "core/src/queue/frame.rs",
@@ -50,7 +50,7 @@ const RESTRICTIONS: [Restriction; 8] = [
             has_pair(path, "thread", &words)
         },
         is_allowed: |path| {
-            ["core/engine/src/background/threads.rs", "core/engine/src/disk/pool.rs"]
+            ["core/engine/src/engine/background/threads.rs", "core/engine/src/disk/pool.rs"]
                 .contains(&path)
         },
     },
@@ -127,14 +127,14 @@ fn restricted_features_are_detected() {
         ("core/engine/src/disk/mem.rs", "use std::{fs::File, io};", 1),
         ("core/engine/src/log/read.rs", "use memmap2::MmapRaw;", 1),
         ("core/engine/src/log/read.rs", "fn f() { std::thread::sleep(d); }", 1),
-        ("core/engine/src/background/flush.rs", "use std::thread::{self, Builder};", 1),
-        ("core/engine/src/background/threads.rs", "fn f() { std::thread::spawn(g); }", 0),
+        ("core/engine/src/engine/background/flush.rs", "use std::thread::{self, Builder};", 1),
+        ("core/engine/src/engine/background/threads.rs", "fn f() { std::thread::spawn(g); }", 0),
         ("core/engine/src/record/scan.rs", "use crate::base::sync::Mutex;", 1),
         ("core/engine/src/log/append.rs", "use crate::base::sync::Mutex;", 0),
         ("core/src/store/open.rs", "fn f() { std::env::var(\"A\"); }", 1),
         ("core/src/store/open.rs", "fn f() { std::process::exit(std::process::id()) }", 1),
         ("core/src/store/open.rs", "use std::os::unix::{ffi::OsStrExt, fs::FileExt};", 1),
-        ("core/engine/src/retention/evaluate.rs", "use std::sync::Mutex;", 1),
+        ("core/engine/src/directory/retention/evaluate.rs", "use std::sync::Mutex;", 1),
         ("core/engine/src/disk/os.rs", "use std::os::unix::net::UnixStream;", 1),
         ("core/src/sharing/socket.rs", "use std::os::unix::net::UnixStream;", 0),
         ("core/engine/src/record/scan.rs", "use crate::disk::Clock;", 1),

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive};
+use crate::directory::retention::{Directory, order};
 use crate::directory::{Directories, Removal};
 use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::{is_moving, segment_name, segment_paths};
+use crate::files::segment::{Budget, Segment, SegmentLocation, create_segment_file, increment_end};
 use crate::options::Placement;
-use crate::retention::{Directory, order};
-use crate::segment::name::{is_moving, segment_name, segment_paths};
-use crate::segment::{Budget, Segment, SegmentLocation, create_segment_file, increment_end};
 
 /// Whether a caller waits for a slow disk if no other directory can take the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

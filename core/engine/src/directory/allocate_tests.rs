@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::*;
 use crate::disk::{Disk, MemDisk};
+use crate::files::segment::Budget;
 use crate::options::Options;
-use crate::segment::Budget;
 
 const LEN: u64 = 4096;
 

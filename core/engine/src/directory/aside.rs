@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::disk::{Disk, Entry, PRIVATE_DIR, store_dir_exists};
 use crate::error::Result;
-use crate::segment::name::parse_segment_name;
+use crate::files::segment::name::parse_segment_name;
 
 /// Moves a file durably out of its segment directory, to one of [`aside_dirs`], and returns its new
 /// path.

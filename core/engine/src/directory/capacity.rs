@@ -4,9 +4,9 @@ use std::sync::Weak;
 
 use crate::directory::Directories;
 use crate::directory::directories::State;
+use crate::directory::retention::{Capacity, Directory};
 use crate::directory::space::Meter;
 use crate::options::Options;
-use crate::retention::{Capacity, Directory};
 
 impl Directories {
     /// Sets what measures the files of the store. Without it, they take nothing of the capacity.

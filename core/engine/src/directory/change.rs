@@ -9,12 +9,12 @@ use crate::directory::configure::directory_change;
 use crate::directory::drive::{Depth, Drive};
 use crate::directory::ownership::check_ownership;
 use crate::directory::policy::OptionChange;
+use crate::directory::retention::{Directory, Usage};
 use crate::directory::root::{holds_segments, refuse_removed};
 use crate::directory::{Abandoned, Directories, Registry, resolve, split_lists};
 use crate::disk::Lock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
-use crate::retention::{Directory, Usage};
 
 impl Directories {
     /// Adds a directory or a list of them, and creates each if necessary.

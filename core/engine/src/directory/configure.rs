@@ -11,16 +11,16 @@ use crate::directory::directories::PolicyFile;
 use crate::directory::given::new_role;
 use crate::directory::policy::{OptionChange, Policy, policy_path};
 use crate::directory::resolve::resolve_existing_part;
+use crate::directory::retention::Directory;
 use crate::directory::{Directories, History, split_lists};
 use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::private_dir;
+use crate::files::private_dir;
 use crate::options::table::find;
 use crate::options::{
     DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
     option_of_key, split_parts,
 };
-use crate::retention::Directory;
 
 /// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, or has
 /// lost the file. The defaults could delete what its owner keeps.

@@ -12,6 +12,7 @@ use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
 use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
+use crate::directory::retention::Directory;
 use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
@@ -20,11 +21,10 @@ use crate::directory::{
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, Lock, ok_unless_exhausted, random_number};
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::private_dir;
+use crate::files::private_dir;
+use crate::files::segment::name::parse_segment_name;
+use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation};
 use crate::options::{DirectoryOptions, Options, Role, Setting};
-use crate::retention::Directory;
-use crate::segment::name::parse_segment_name;
-use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
 
 /// RocketMQ's default segment length, and the longest one that is chosen automatically.
 pub const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;

@@ -17,10 +17,10 @@ use crate::base::sync::Mutex;
 use crate::directory::health::{Health, Sickness, Symptom};
 use crate::directory::leftovers::{Leftovers, Removal};
 use crate::directory::registry::parse_label;
+use crate::directory::retention::Directory;
 use crate::disk::{Clock, Disk, Job, Pool, Space, is_pooled, ready};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::millis;
-use crate::retention::Directory;
 
 /// Callers wait in slices and count them. If the whole process was stopped, only one has passed.
 pub(super) const SLICE: Duration = Duration::from_millis(100);

@@ -7,13 +7,13 @@ use crate::directory::ownership::is_labeled_for;
 use crate::directory::policy::{Policy, policy_path};
 use crate::directory::registry::parse_label;
 use crate::directory::resolve::{Plan, find_path, inspect};
+use crate::directory::retention::Directory;
 use crate::directory::root::{holds_segments, registry_path};
 use crate::directory::{Registry, split_lists};
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::parse_segment_file;
 use crate::options::{DirectoryOptions, Options, Role};
-use crate::retention::Directory;
-use crate::segment::name::parse_segment_file;
 
 /// Returns the directories of `options` that take effect. For a new store, or with the option
 /// `adopt`, these are all. Otherwise they only show where the log is: the registry decides which

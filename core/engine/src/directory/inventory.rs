@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::directory::aside::set_aside;
 use crate::directory::registry::LENGTHS;
+use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
 use crate::disk::{Access, Disk, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::{is_moving, parse_segment_file, parse_segment_name};
+use crate::files::segment::{SegmentLocation, resident_from};
 use crate::record::{Content, classify};
-use crate::retention::Directory;
-use crate::segment::name::{is_moving, parse_segment_file, parse_segment_name};
-use crate::segment::{SegmentLocation, resident_from};
 
 /// The segment files of a store.
 #[derive(Debug, Default)]

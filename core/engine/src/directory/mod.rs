@@ -22,6 +22,7 @@ mod registry;
 mod remove;
 mod reserve;
 mod resolve;
+pub mod retention;
 mod root;
 mod sick;
 mod space;

@@ -13,13 +13,13 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::directory::{Directories, Inventory};
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::SegmentLocation;
+use crate::files::segment::name::{is_moving, segment_paths};
 use crate::options::Role;
-use crate::retention::Directory;
-use crate::segment::SegmentLocation;
-use crate::segment::name::{is_moving, segment_paths};
 
 impl Directories {
     /// Completes the move of the segment at `base` to the directory `id`, and returns its final

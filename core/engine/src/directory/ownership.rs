@@ -10,7 +10,7 @@ use crate::disk::{
     Disk, EntryKind, PRIVATE_DIR, is_out_of_resources, ok_unless_exhausted, store_dir_exists,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{CHECKPOINT, KEYS, LOCK, QUEUES, SAVED, StoreFile, private_dir};
+use crate::files::{CHECKPOINT, KEYS, LOCK, QUEUES, SAVED, StoreFile, private_dir};
 
 /// The directories in the root that an operator may move to another disk and replace by a link.
 const MOVABLE: [&str; 3] = [PRIVATE_DIR, QUEUES, KEYS];

@@ -9,7 +9,7 @@ use crate::base::crc::checksum;
 use crate::directory::History;
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{POLICY, private_dir};
+use crate::files::{POLICY, private_dir};
 use crate::options::{OptionScope, Role, Setting, Table, Thresholds, split_parts};
 
 /// The first line of the file.

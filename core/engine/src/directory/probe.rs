@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 
 use crate::directory::Directories;
 use crate::directory::drive::{Depth, Drive};
+use crate::directory::retention::{
+    Directory, Pressure, Usage, describe_early_force, evaluate, probe_delay_ms,
+};
 use crate::disk::Space;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::millis;
-use crate::retention::{
-    Directory, Pressure, Usage, describe_early_force, evaluate, probe_delay_ms,
-};
 
 /// The longest time between two probes while a directory is offline, in milliseconds.
 const SICK_PROBE_MS: u64 = 1000;

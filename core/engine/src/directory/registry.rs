@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use crate::base::crc::checksum;
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::error::{Error, ErrorKind, Result};
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
-use crate::retention::Directory;
 
 /// The format version of stores and record queues. Earlier ones were never released. They are
 /// refused, because their other files would be taken for corrupt and be replaced.

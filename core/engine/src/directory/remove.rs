@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::directory::{Directories, Removal};
 use crate::error::Result;
-use crate::segment::Segment;
+use crate::files::segment::Segment;
 
 impl Directories {
     /// Removes the file of a segment durably.

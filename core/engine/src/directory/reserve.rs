@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::directory::{Directories, PRIVATE_DIR};
 use crate::disk::{Disk, is_not_found, is_out_of_resources};
 use crate::error::{ErrorKind, Result};
-use crate::layout::RESERVE;
+use crate::files::RESERVE;
 
 /// Length of each file. All of them have room for the saved watermarks and the offsets of some
 /// thousand queues.

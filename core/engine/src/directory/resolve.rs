@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf, absolute};
 
 use crate::directory::PRIVATE_DIR;
 use crate::directory::registry::{Registry, parse_label, root_of_label};
+use crate::directory::retention::Directory;
 use crate::directory::root::{holds_segments, is_root, labels_are_lost};
 use crate::disk::{Disk, EntryKind, Stat, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
-use crate::retention::Directory;
 
 /// Finds every directory of the store: first the requested ones in the given order, then the others
 /// in the registry. A registered directory that is offline is not an error here. A new directory

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use super::registry::{parse_label, root_of_label};
 use super::{PRIVATE_DIR, Registry};
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::disk::{Access, Disk, Entry, EntryKind, Stat, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::REGISTRY;
+use crate::files::REGISTRY;
+use crate::files::segment::name::parse_segment_file;
 use crate::options::Role;
 use crate::record::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
-use crate::retention::Directory;
-use crate::segment::name::parse_segment_file;
 
 /// Returns the default segment directory, which RocketMQ uses, too.
 #[must_use]

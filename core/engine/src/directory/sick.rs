@@ -8,10 +8,10 @@ use crate::directory::Directories;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive, SLICE};
 use crate::directory::health::Symptom;
 use crate::directory::ownership::check_ownership;
+use crate::directory::retention::Directory;
 use crate::disk::{Disk, Entry, Space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Role;
-use crate::retention::Directory;
 
 impl Directories {
     /// Returns the drive of directory `id`, unless it was removed.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::root::{put_label, write_registry};
 use super::*;
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::disk::{Disk, MemDisk, OsDisk};
 use crate::error::{ErrorKind, Result};
+use crate::files::segment::SegmentLocation;
+use crate::files::segment::name::segment_name;
 use crate::options::{DirectoryOptions, Role};
 use crate::record::{Encoding, Message, Stamp, UniqueIds, encode, stamp};
-use crate::retention::Directory;
-use crate::segment::SegmentLocation;
-use crate::segment::name::segment_name;
 
 use Contents::{Empty, Length, Record, Zeros};
 

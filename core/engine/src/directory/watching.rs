@@ -8,9 +8,9 @@ use crate::directory::registry::parse_label;
 use crate::directory::{Inventory, SavedWatermarks, read_registry};
 use crate::disk::{Access, Disk, File};
 use crate::error::Result;
-use crate::layout::{WATERMARKS, private_dir};
-use crate::segment::FindMoved;
-use crate::segment::name::segment_paths;
+use crate::files::segment::FindMoved;
+use crate::files::segment::name::segment_paths;
+use crate::files::{WATERMARKS, private_dir};
 
 /// Number of times that a reader looks through the directories while segments move between them.
 const MAX_LISTINGS: usize = 8;

@@ -9,7 +9,7 @@ use crate::base::offsets::Position;
 use crate::disk::Disk;
 use crate::disk::slots::Slots;
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::envelope::{self, Kind};
+use crate::files::envelope::{self, Kind};
 
 /// The watermarks of a store at the time they were saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

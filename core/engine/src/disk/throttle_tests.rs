@@ -141,6 +141,6 @@ fn a_pause_ends_when_the_disk_has_caught_up() {
     assert!(matches!(long, Pace::Pause(time) if time > Duration::from_secs(86_400)));
     throttle.begin_flush(0);
     throttle.end_flush(0);
-    crate::background::keep_pace(&throttle, long, &Default::default(), || Ok(()));
+    crate::engine::background::keep_pace(&throttle, long, &Default::default(), || Ok(()));
     assert_eq!([pace(), pace()], [Pace::Pause(Duration::ZERO), long]);
 }

@@ -8,12 +8,12 @@ use crate::base::sync::MutexGuard;
 use crate::directory::Limit;
 use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Segment;
 use crate::log::admission::{Allowance, SpacePressure};
 use crate::log::flush::{limit_unflushed, start_flush};
 use crate::log::tail::{Tail, WritePath, Writer};
 use crate::log::{Log, Purpose};
 use crate::record::PADDING_BYTES;
-use crate::segment::Segment;
 
 /// Full segments that may be waiting for their index entries. After a crash, RocketMQ 5.5 reads no
 /// more than the last 10 segments again (`commitLogRecoverMaxNum`). It would never index older

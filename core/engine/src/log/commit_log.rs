@@ -10,10 +10,10 @@ use crate::base::sync::{Mutex, RwLock};
 use crate::base::watermark::{Published, Watermark};
 use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
+use crate::files::segment::{Segment, SegmentList};
 use crate::log::flush::Stranded;
 use crate::log::tail::Tail;
 use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
-use crate::segment::{Segment, SegmentList};
 
 /// The commit log of one store. Any thread may use it; appends are serialized.
 ///

@@ -17,9 +17,9 @@ use crate::base::watermark::Published;
 use crate::directory::Directories;
 use crate::disk::{Access, File};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentList};
 use crate::log::recover::CHUNK_BYTES;
 use crate::log::{Log, Scan};
-use crate::segment::{Segment, SegmentList};
 
 /// The side of a copy that has failed.
 #[derive(Debug)]

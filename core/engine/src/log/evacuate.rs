@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use crate::disk::{Entry, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Segment;
+use crate::files::segment::name::parse_segment_name;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::flush::Flusher;
 use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files};
-use crate::segment::Segment;
-use crate::segment::name::parse_segment_name;
 
 impl Log {
     /// Completes the truncation that recovery could not do on sick disks, and moves the last

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 
 use crate::directory::{Removal, SavedWatermarks};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Segment;
+use crate::files::segment::name::segment_name;
 use crate::log::Log;
-use crate::segment::Segment;
-use crate::segment::name::segment_name;
 
 /// What has kept [`clear`] from removing a mark.
 #[derive(Debug)]

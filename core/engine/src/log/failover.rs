@@ -13,12 +13,12 @@ use crate::base::offsets::Position;
 use crate::directory::Limit;
 use crate::disk::{File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, used_bytes};
 use crate::log::Log;
 use crate::log::appender::{reserved_writer, writer};
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::failed_files::{self, ClearError};
 use crate::log::tail::{Staged, Tail, Writer};
-use crate::segment::{Segment, used_bytes};
 
 /// Why a segment that is not finished leaves its directory.
 #[derive(Debug)]

@@ -13,12 +13,12 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Disk};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentList, resident_from, used_bytes};
 use crate::log::salvage::unused_path;
 use crate::record::{
     Content, Encoding, Message, PADDING_BYTES, Stamp, UniqueIds, classify, encode, padding,
     property, stamp, sys_flag,
 };
-use crate::segment::{Segment, SegmentList, resident_from, used_bytes};
 
 /// The topic of records that replace corrupt ranges.
 const TOPIC: &str = "SPANLOG_DAMAGED";

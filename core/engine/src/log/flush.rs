@@ -14,12 +14,12 @@ use crate::base::sync::MutexGuard;
 use crate::directory::{CALL_LIMIT, Pending};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::{Error, Result};
+use crate::files::segment::{Segment, SegmentList};
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::tail::Staged;
 use crate::log::{Log, LogState, Scan, WritePath};
 use crate::record::PADDING_BYTES;
-use crate::segment::{Segment, SegmentList};
 
 /// A flush hangs if it writes fewer bytes per second, apart from [`CALL_LIMIT`].
 const MIN_RATE: u64 = 1 << 20;

@@ -11,7 +11,7 @@
 //! | `appender.rs`, `tail.rs` | writing at the end, with the append lock |
 //! | `flush.rs`, `save.rs` | flushing, with the flush lock; the saved watermarks |
 //! | `read.rs`, `walk.rs` | reading |
-//! | `recover.rs`, `salvage.rs`, `fill.rs`, `lost.rs` | finding the end; damaged and lost ranges |
+//! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
 //! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
 //! | `relocate.rs` | moving a finished one |
@@ -26,7 +26,7 @@ mod failed_files;
 mod failover;
 mod fill;
 mod flush;
-mod lost;
+mod gaps;
 mod read;
 mod recover;
 mod relocate;

@@ -10,9 +10,9 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentList};
 use crate::log::{Log, LogState, Suspect, Suspects};
 use crate::record::{MIN_RECORD_BYTES, MessageView};
-use crate::segment::{Segment, SegmentList};
 
 /// The last bytes of the log are in memory until they are flushed, so they need no check.
 const FRESH_BYTES: u64 = 256 * 1024;

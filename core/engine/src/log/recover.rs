@@ -16,11 +16,11 @@ use crate::base::report::path_text;
 use crate::base::watermark::Published;
 use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentList, increment_end};
 use crate::record::{
     Content, Damage, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, check_size, classify,
     is_padding, resync_within,
 };
-use crate::segment::{Segment, SegmentList, increment_end};
 
 /// Bytes that are searched before the file system is queried again for the next data.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;

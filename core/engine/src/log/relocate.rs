@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::directory::{Directories, Removal};
 use crate::error::Result;
+use crate::files::segment::name::is_moving;
+use crate::files::segment::{Segment, SegmentLocation, increment_end, used_bytes};
 use crate::log::Log;
 use crate::log::copy::{CopyResult, SegmentCopy};
 use crate::log::failed_files::{self, ClearError};
-use crate::retention::Directory;
-use crate::segment::name::is_moving;
-use crate::segment::{Segment, SegmentLocation, increment_end, used_bytes};
 
 /// The move of one finished segment.
 #[derive(Debug)]

@@ -8,9 +8,9 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentList};
 use crate::log::recover::{CHUNK_BYTES, Scan, written_chunks};
 use crate::record::{MessageView, PADDING_BYTES};
-use crate::segment::{Segment, SegmentList};
 
 /// Saves all whole records at or after `end` to a new file in `dir`, one after the other. Returns
 /// their number and the path of the file, or `None` if there are none. The log must not be

@@ -7,8 +7,8 @@ use crate::base::sync::Mutex;
 use crate::directory::SavedWatermarks;
 use crate::disk::slots::Slots;
 use crate::error::Result;
+use crate::files::segment::Segment;
 use crate::log::{Log, LogState};
-use crate::segment::Segment;
 
 /// The file of the saved watermarks, and its content.
 #[derive(Debug, Default)]

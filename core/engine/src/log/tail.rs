@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge};
 use crate::error::Result;
+use crate::files::segment::Segment;
 use crate::record::{PADDING_BYTES, padding};
-use crate::segment::Segment;
 
 /// How bytes reach the segment files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

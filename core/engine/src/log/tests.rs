@@ -11,13 +11,13 @@ use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::disk::{Access, Disk, MemDisk};
 use crate::error::{ErrorKind, Result};
+use crate::files::segment::name::segment_name;
+use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation};
 use crate::options::Options;
 use crate::options::Thresholds;
 use crate::record::{
     Encoding, Message, MessageView, PADDING_BYTES, Stamp, UniqueIds, encode, stamp,
 };
-use crate::segment::name::segment_name;
-use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
 
 const LEN: u64 = 4096;
 const DIRS: [&str; 2] = ["/d0", "/d1"];
@@ -135,7 +135,7 @@ fn found(disk: &Arc<MemDisk>) -> SegmentList {
     let mut segments = Vec::new();
     for dir in DIRS.map(Path::new) {
         for entry in disk.list(dir).unwrap() {
-            let base = crate::segment::name::parse_segment_name(&entry.name).unwrap();
+            let base = crate::files::segment::name::parse_segment_name(&entry.name).unwrap();
             let place =
                 SegmentLocation { base, len: LEN, path: dir.join(entry.name), directory: 0 };
             segments.push(Arc::new(Segment::existing(&seam, &budget, place, Access::Write)));

@@ -7,9 +7,9 @@ use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::disk::prefetch;
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::SegmentList;
 use crate::log::{Log, LogReader, Scan};
 use crate::record::{Content, MessageView, PADDING_BYTES, classify_structure, is_padding, resync};
-use crate::segment::SegmentList;
 
 /// Bytes that one chunk covers.
 const CHUNK_BYTES: u64 = 256 * 1024;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::choices;
 use crate::error::{Error, ErrorKind, Result};
-use crate::quantity::{parse_ratio, parse_size_bytes};
+use crate::options::quantity::{parse_ratio, parse_size_bytes};
 
 /// How a directory is used.
 ///

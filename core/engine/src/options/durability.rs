@@ -5,7 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::choices;
-use crate::quantity::{format_duration, format_size_bytes, parse_duration, parse_size_bytes};
+use crate::options::quantity::{
+    format_duration, format_size_bytes, parse_duration, parse_size_bytes,
+};
 
 /// When appended records are flushed to disk. A durable append always returns after its records
 /// are flushed.

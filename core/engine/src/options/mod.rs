@@ -8,11 +8,13 @@
 //! Options are the only configuration: the engine reads no environment variables and has no global
 //! settings.
 
+pub mod choices;
 mod directory;
 mod disks;
 mod durability;
 mod given;
 mod hours;
+pub mod quantity;
 mod store;
 pub mod table;
 pub mod value;

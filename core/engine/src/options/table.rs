@@ -7,8 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use super::directory::DirectoryOptions;
 use super::given::{Given, Setting};
 use super::value::{OptionKind, Value};
-use crate::choices::one_of;
 use crate::error::{Error, ErrorKind, Result};
+use crate::options::choices::one_of;
 
 /// The description of an option, for reference documentation and for programs that accept options
 /// by name.

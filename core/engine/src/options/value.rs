@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::{DeleteHours, Durability, OnDamage, Placement, Quantifier, Thresholds};
-use crate::quantity::{format_duration, format_size_bytes, parse_duration, parse_size_bytes};
+use crate::options::quantity::{
+    format_duration, format_size_bytes, parse_duration, parse_size_bytes,
+};
 
 /// The type of an option's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

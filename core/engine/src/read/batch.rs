@@ -9,10 +9,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::base::bytes;
 use crate::base::offsets::{Position, QueueOffset};
-use crate::consume_queue::{Bounds, ConsumeQueue};
 use crate::disk::{Clock, Slice};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::{Bounds, ConsumeQueue};
 use crate::log::{LogReader, Span};
 use crate::record::MessageView;
 

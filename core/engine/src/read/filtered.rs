@@ -1,9 +1,9 @@
 //! Reading with filters: by tags, and by any condition on the message.
 
 use crate::base::offsets::QueueOffset;
-use crate::consume_queue::{IndexEntry, TagFilter};
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::index::consume_queue::{IndexEntry, TagFilter};
 use crate::read::batch::{Batch, ReadLimits, ReadStatus};
 use crate::read::queue::{read_queue, read_with};
 use crate::record::MessageView;

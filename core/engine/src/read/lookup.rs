@@ -8,10 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
-use crate::consume_queue::Bounds;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
-use crate::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
+use crate::index::consume_queue::Bounds;
+use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use crate::base::bytes;
 use crate::base::offsets::QueueOffset;
-use crate::consume_queue::{Bounds, ConsumeQueue, IndexEntry};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::QUEUES;
+use crate::files::QUEUES;
+use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry};
 use crate::log::{LogReader, Suspect};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};

@@ -10,18 +10,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::background::{Next, Workers};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::watermark::Published;
 use crate::directory::{Directories, SavedWatermarks, read_registry, registry_path};
 use crate::disk::is_not_found;
 use crate::engine::Engine;
+use crate::engine::background::{Next, Workers};
 use crate::error::{ErrorKind, Result};
-use crate::layout::{WATERMARKS, private_dir};
+use crate::files::segment::{Segment, SegmentList, SegmentLocation};
+use crate::files::{WATERMARKS, private_dir};
 use crate::log::{Scan, StopReason, read_acknowledged};
 use crate::record::MessageView;
-use crate::segment::{Segment, SegmentList, SegmentLocation};
 
 /// How often a store opened read-only polls the writer while a caller waits.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -5,12 +5,12 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
-use crate::cleaner::last_store_ms;
-use crate::consume_queue::{ConsumeQueue, EntryFile, IndexEntry, Queues, TimeRun, Times};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::{ConsumeQueue, EntryFile, IndexEntry, Queues, TimeRun, Times};
 use crate::log::LogReader;
+use crate::maintenance::cleaner::last_store_ms;
 use crate::options::OnDamage;
 use crate::read::queue::matches_entry;
 use crate::record::{STORE_TIME_PREFIX_BYTES, Stamp, store_ms_of};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::waiting::Waiter;
-use crate::condition::WaitCondition;
 use crate::disk::{Deadline, EventFd};
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::index::condition::WaitCondition;
 use crate::read::ReadOnlyView;
 use crate::read::read_only::POLL_INTERVAL;
 

@@ -3,10 +3,10 @@
 //! Such a store writes no index entry before its record is durable, so a crash leaves no entry
 //! after the end of a queue, and recovery has nothing to remove.
 
-use crate::checkpoint::OffsetTable;
-use crate::consume_queue::Opener;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::Opener;
 use crate::options::OnDamage;
 use crate::recovery::survey::Survey;
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::checkpoint::decode_catalogue;
 use crate::disk::Access;
 use crate::error::Result;
-use crate::key_index::{Catalogue, KeyIndex, KeyIndexStorage, Shape, index_files};
-use crate::layout::private_dir;
+use crate::files::private_dir;
+use crate::index::checkpoint::decode_catalogue;
+use crate::index::key_index::{Catalogue, KeyIndex, KeyIndexStorage, Shape, index_files};
 use crate::options::Options;
 use crate::recovery::survey::Survey;
 

@@ -6,9 +6,9 @@
 //! deleted topics. The result is saved in the floors before any of that evidence is overwritten.
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
-use crate::checkpoint::{Floors, OffsetTable};
 use crate::error::Result;
-use crate::layout::{DELETIONS, private_dir};
+use crate::files::{DELETIONS, private_dir};
+use crate::index::checkpoint::{Floors, OffsetTable};
 use crate::options::OnDamage;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::Survey;

@@ -12,30 +12,30 @@ use std::sync::atomic::AtomicU64;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
-use crate::changes::Unlogged;
-use crate::checkpoint::{Checkpoints, Floors};
 use crate::directory::{Removal, SavedWatermarks, with_reserve};
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
+use crate::engine::changes::Unlogged;
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
-use crate::indexer::Indexer;
-use crate::key_index::KeyIndex;
-use crate::layout::{
+use crate::files::segment::Segment;
+use crate::files::{
     ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
 };
+use crate::index::checkpoint::{Checkpoints, Floors};
+use crate::index::indexer::Indexer;
+use crate::index::key_index::KeyIndex;
+use crate::index::missing::Losses;
 use crate::log::{
     Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, salvage,
     truncate_where_possible,
 };
-use crate::losses::Losses;
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
 use crate::record::{Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Survey, find_root};
-use crate::segment::Segment;
 
 /// A store that was opened and recovered. No background step runs yet.
 pub struct Opened<T> {

@@ -1,11 +1,11 @@
 //! Changes to the log that an open store cannot make, because its watermarks only increase.
 
 use crate::base::offsets::Position;
-use crate::checkpoint::OffsetTable;
-use crate::consume_queue::Bounds;
 use crate::directory::SavedWatermarks;
 use crate::disk::slots::Slots;
 use crate::error::{Error, ErrorKind, Result};
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::Bounds;
 use crate::log::{Scan, salvage, truncate_log};
 use crate::recovery::survey::Survey;
 

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
-use crate::checkpoint::OffsetTable;
-use crate::consume_queue::needs_rebuild;
 use crate::disk::HEAD_BYTES;
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::resident_from;
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::needs_rebuild;
 use crate::log::{Damaged, Scan, StopReason};
 use crate::options::OnDamage;
 use crate::record::{Content, classify};
 use crate::recovery::survey::Survey;
-use crate::segment::resident_from;
 
 /// Number of records after which new index entries are published, to bound memory.
 const PUBLISH_RECORDS: u64 = 65_536;

@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use crate::base::offsets::Position;
-use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
-use crate::consume_queue::{QueueStorage, Queues};
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
     files_aside, holds_segments, is_lost, read_registry, refuse_dledger_root,
@@ -15,14 +13,16 @@ use crate::directory::{
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{
+use crate::files::segment::{Budget, SegmentList};
+use crate::files::{
     ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, CHECKPOINT, DESTROYING, FLOORS, KEYS, LOCK,
     LOSSES, OFFSET_TABLE, QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
 };
+use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
+use crate::index::consume_queue::{QueueStorage, Queues};
 use crate::log::read_acknowledged;
 use crate::options::{OptionScope, Options, Table};
 use crate::read::retry_reading;
-use crate::segment::{Budget, SegmentList};
 
 /// The files of a store, and the state that was saved when it was last open. Creating a survey
 /// changes nothing on disk, except that missing directories are created for a new store.

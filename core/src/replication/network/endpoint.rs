@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use spanlog_engine::background::sleep;
 use spanlog_engine::base::sync::{Mutex, RwLock};
 use spanlog_engine::disk::Deadline;
+use spanlog_engine::engine::background::sleep;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use super::stream::{Connection, Stream, failure, refusal};

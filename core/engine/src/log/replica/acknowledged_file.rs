@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::base::offsets::Position;
 use crate::disk::Disk;
 use crate::error::Result;
-use crate::layout::envelope::{self, Kind};
+use crate::files::envelope::{self, Kind};
 
 /// Reads the saved watermark. Returns `None` if the log waits for no other node. A corrupt file
 /// counts as the start of the log.

@@ -1,0 +1,239 @@
+//! Selects the segments to delete, with a reason for every segment.
+
+use super::dates::dates;
+use super::directory::Directory;
+use super::evaluate::evaluate;
+use super::plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
+use crate::base::offsets::{ClockJump, Position};
+use crate::options::{Options, Role, millis};
+
+/// Something that needs records, and so prevents their segments from being deleted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// The reason that is reported for the segments it keeps.
+    pub reason: Reason,
+    /// Position of the first record that it needs.
+    pub from: Position,
+    /// Maximum age of the segments it keeps, in milliseconds.
+    pub max_age_ms: Option<u64>,
+    /// Maximum distance from the start of a segment it keeps to the end of the log, in bytes.
+    pub max_bytes: Option<u64>,
+}
+
+impl Holder {
+    /// Creates a holder that keeps all records from `from` on.
+    #[must_use]
+    pub fn new(reason: Reason, from: Position) -> Self {
+        Self { reason, from, max_age_ms: None, max_bytes: None }
+    }
+
+    /// Returns true if the holder keeps `segment`, in a log that ends at `end`.
+    fn keeps(&self, segment: &SegmentInfo, age_ms: Option<u64>, end: Position) -> bool {
+        self.from < segment.base + segment.len
+            && self.max_age_ms.is_none_or(|most| age_ms.is_none_or(|age_ms| age_ms <= most))
+            && self.max_bytes.is_none_or(|most| end.since(segment.base) <= most)
+    }
+}
+
+/// A round of cleaning: everything that its decisions depend on, except for the segments.
+#[derive(Clone, Debug)]
+pub struct Round<'a> {
+    /// Current time in milliseconds since 1970.
+    pub now_ms: i64,
+    /// The last jump of the clock that was noticed.
+    pub jump: Option<ClockJump>,
+    /// Hour of the day in local time, from 0 to 23.
+    pub local_hour: u32,
+    /// Whether the caller requested the round: expired segments are then deleted at any hour and
+    /// disk usage.
+    pub manual: bool,
+    /// The caller no longer needs the records before this position. At a follower, the leader has
+    /// released them.
+    pub trim: Position,
+    /// At a follower, the start of its leader's log.
+    pub leader_start: Option<Position>,
+    /// The options of the store.
+    pub options: &'a Options,
+    /// The store's directories. The space of deleted segments is counted as free here.
+    pub directories: Vec<Directory>,
+    /// Everything that keeps segments.
+    pub holders: &'a [Holder],
+}
+
+impl Round<'_> {
+    /// Decides for each of `segments` whether it is deleted. They must be all segments of the log,
+    /// oldest first.
+    ///
+    /// * Only the oldest segments are deleted: the first segment that is kept also keeps all later
+    ///   ones. The last segment and segments in read-only directories are always kept. Segments in
+    ///   offline directories can be deleted, because otherwise a failed disk would stop retention.
+    /// * *Expired* segments, whose age is at least the retention time, are deleted during
+    ///   `delete_hours`, when [`Evaluation::clean`] or [`Evaluation::force`] is set, or on request.
+    ///   Their number is not limited. A jump of the clock by years does not count as age.
+    /// * Other segments are deleted only if the options allow it and while [`Evaluation::force`] is
+    ///   set. Their number per round is limited. The space of each deleted segment counts as free,
+    ///   so no more are deleted than necessary.
+    /// * Segments that end at or before [`Round::trim`] are deleted at any age.
+    /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
+    /// * A follower ignores ages. It deletes the segments before [`Round::leader_start`], and while
+    ///   [`Evaluation::force`] is set, those before [`Round::trim`].
+    ///
+    /// Rounds are idempotent: a second call in the same state deletes no segments that the first
+    /// one kept, except for those kept by the limit per round.
+    ///
+    /// [`Evaluation::clean`]: crate::directory::retention::Evaluation::clean
+    /// [`Evaluation::force`]: crate::directory::retention::Evaluation::force
+    #[must_use]
+    pub fn decide(mut self, segments: &[SegmentInfo]) -> CleanPlan {
+        let evaluation = evaluate(&self.directories, self.options);
+        for (directory, pressure) in self.directories.iter_mut().zip(evaluation.pressures) {
+            directory.pressure = pressure;
+            if let Some(used) = &mut directory.capacity {
+                used.pressure = evaluation.capacity_pressure;
+            }
+        }
+        let is_hour = self.options.delete_hours.contains(self.local_hour);
+        let deletes_expired = self.manual || is_hour || evaluation.clean || evaluation.force;
+        let end = segments.last().map_or(Position::ZERO, |last| last.base + last.len);
+        let mut forced = 0;
+        let mut decisions: Vec<SegmentDecision> = Vec::with_capacity(segments.len());
+        let dates = dates(segments, self.now_ms, self.jump, self.options);
+        for (segment, stored_ms) in segments.iter().zip(dates.times_ms) {
+            let reason = if decisions.len() + 1 == segments.len() {
+                Reason::KeptLast
+            } else if decisions.last().is_some_and(|earlier| !earlier.deletes) {
+                Reason::KeptNotOldest
+            } else if self.is_read_only(segment) {
+                Reason::KeptReadOnly
+            } else if let Some(leader_start) = self.leader_start {
+                self.decide_by_leader(segment, leader_start, stored_ms, forced)
+            } else {
+                let reason = if segment.base + segment.len <= self.trim {
+                    Reason::Trimmed
+                } else {
+                    self.decide_by_age_and_usage(stored_ms, deletes_expired, forced)
+                };
+                let holder = self.holder_of(segment, stored_ms, end);
+                holder.filter(|_| reason.deletes()).unwrap_or(reason)
+            };
+            if reason.deletes() {
+                self.count_as_free(segment);
+            }
+            forced += u32::from(matches!(reason, Reason::Forced { .. }));
+            decisions.push(SegmentDecision::new(segment, reason));
+        }
+        let delete_count = decisions.iter().take_while(|decision| decision.deletes).count();
+        assert!(
+            decisions[delete_count..].iter().all(|decision| !decision.deletes),
+            "only the oldest segments are deleted"
+        );
+        assert!(decisions.last().is_none_or(|last| !last.deletes), "the last segment is kept");
+        assert!(forced <= self.options.max_forced_per_round, "forced deletions are limited");
+        let start = segments.get(delete_count).filter(|_| delete_count > 0).map(|kept| kept.base);
+        CleanPlan { delete_count, start, decisions }
+    }
+
+    fn is_read_only(&self, segment: &SegmentInfo) -> bool {
+        let directory = self.directories.get(segment.directory);
+        directory.is_some_and(|directory| directory.role == Role::ReadOnly)
+    }
+
+    /// Returns the reason to keep a segment for a holder, if there is one. The log ends at `end`.
+    fn holder_of(
+        &self,
+        segment: &SegmentInfo,
+        stored_ms: Option<i64>,
+        end: Position,
+    ) -> Option<Reason> {
+        let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
+        let mut holders = self.holders.iter();
+        let holder = holders.find(|holder| holder.keeps(segment, age_ms, end))?;
+        Some(holder.reason.clone())
+    }
+
+    /// Decides about a segment of a follower. The leader has applied the holds of the cursors.
+    fn decide_by_leader(
+        &self,
+        segment: &SegmentInfo,
+        leader_start: Position,
+        stored_ms: Option<i64>,
+        forced: u32,
+    ) -> Reason {
+        let end = segment.base + segment.len;
+        let holders = self.holders.iter().filter(|holder| holder.from < end);
+        let mut reasons = holders.map(|holder| &holder.reason);
+        // The record that has ended a parked message may not have arrived yet. A full follower
+        // cannot wait for it.
+        let is_parked = reasons.clone().any(|reason| *reason == Reason::KeptForParked);
+        let is_local = |reason: &&Reason| {
+            !matches!(reason, Reason::KeptForCursor { .. } | Reason::KeptForParked)
+        };
+        if let Some(reason) = reasons.find(is_local) {
+            reason.clone()
+        } else if end <= leader_start && !is_parked {
+            Reason::DeletedByLeader
+        } else if end > self.trim || !evaluate(&self.directories, self.options).force {
+            Reason::KeptForLeader
+        } else if forced < self.options.max_forced_per_round {
+            Reason::Forced { age_ms: stored_ms.map(|stored_ms| self.age_ms(stored_ms)) }
+        } else {
+            Reason::KeptRoundLimit
+        }
+    }
+
+    /// Decides about a segment by its age and by disk usage. `forced` segments were already deleted
+    /// in this round before they expired.
+    fn decide_by_age_and_usage(
+        &self,
+        stored_ms: Option<i64>,
+        deletes_expired: bool,
+        forced: u32,
+    ) -> Reason {
+        let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
+        let retention_ms = millis(self.options.retention);
+        let must_free_space =
+            || self.options.may_force() && evaluate(&self.directories, self.options).force;
+        match (age_ms.filter(|&age_ms| age_ms >= retention_ms), stored_ms) {
+            (Some(age_ms), _) if deletes_expired => Reason::Expired { age_ms },
+            _ if must_free_space() => {
+                if forced < self.options.max_forced_per_round {
+                    Reason::Forced { age_ms }
+                } else {
+                    Reason::KeptRoundLimit
+                }
+            }
+            (Some(age_ms), _) => Reason::KeptNoPressure { age_ms },
+            (None, Some(stored_ms)) => {
+                let until_ms = stored_ms.saturating_add_unsigned(retention_ms);
+                let left_ms = until_ms.saturating_sub(self.now_ms).max(0).unsigned_abs();
+                Reason::KeptYoung { age_ms: self.age_ms(stored_ms), left_ms, until_ms }
+            }
+            (None, None) => Reason::KeptUndated,
+        }
+    }
+
+    /// Returns the time since `stored_ms`, or 0 if it is in the future.
+    fn age_ms(&self, stored_ms: i64) -> u64 {
+        self.now_ms.saturating_sub(stored_ms).max(0).unsigned_abs()
+    }
+
+    /// Counts the space of a deleted segment as free, unless a reader still uses it or its
+    /// directory is offline. It leaves the capacity in any case.
+    fn count_as_free(&mut self, segment: &SegmentInfo) {
+        for used in self.directories.iter_mut().filter_map(|row| row.capacity.as_mut()) {
+            used.used_bytes = used.used_bytes.saturating_sub(segment.len);
+        }
+        let Some(directory) = self.directories.get(segment.directory) else { return };
+        if segment.held {
+            return;
+        }
+        let directory = directory.clone();
+        for row in self.directories.iter_mut().filter(|row| directory.shares_disk(row)) {
+            row.usage = row.usage.map(|usage| usage.freed(segment.len));
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "decide_tests.rs"]
+mod tests;

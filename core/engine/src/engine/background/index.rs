@@ -1,0 +1,258 @@
+//! The index step, which advances `indexed` to the visible end of the log.
+//!
+//! It adds an entry for each new record to its consume queue and notifies waiting readers. Then it
+//! adds the keys to the key index, which may lag behind. A reader that needs later messages runs
+//! the same code in its own thread, through [`Engine::index_to`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::offsets::Position;
+use crate::engine::Engine;
+use crate::engine::background::{Next, Step};
+use crate::error::Result;
+use crate::index::consume_queue::ConsumeQueue;
+use crate::index::indexer::STEP_RECORDS;
+use crate::log::LogState;
+
+/// Batches per step that are added to the key index while no consume queue is behind.
+const STEP_BATCHES: usize = 16;
+
+/// Delay in milliseconds before another attempt to write the key index after an error.
+const RETRY_MS: u64 = 1000;
+
+/// Returns the step that adds records to their consume queues and to the key index.
+pub fn index_step(engine: Arc<Engine>) -> Step {
+    // The end of the log at the last run.
+    let mut seen = engine.log.visible().end();
+    Box::new(move |now_ms| {
+        let visible = engine.log.visible().end();
+        let has_grown = std::mem::replace(&mut seen, visible) != visible;
+        let next = engine.run_index_step(visible, now_ms)?;
+        // While the log grows, records gather and share the cost of a step. If the step became
+        // idle, each append would have to wake it, even if readers do all the indexing.
+        Ok(if has_grown && next == Next::Idle { Next::Soon } else { next })
+    })
+}
+
+impl Engine {
+    /// Returns the position below which all records are in their consume queues.
+    #[inline]
+    #[must_use]
+    pub fn indexed(&self) -> Position {
+        self.indexer.indexed.load()
+    }
+
+    /// Blocks until all records below `target` are indexed, or all that readers may see if that is
+    /// less. One of the waiting threads runs the index step for all of them.
+    ///
+    /// # Errors
+    /// `Corrupt` if the log has no valid record at the next position: indexing stops there. The
+    /// call may be repeated after any other error.
+    pub fn index_to(&self, target: Position) -> Result<()> {
+        let target = target.min(self.log.visible().end());
+        self.indexer.indexed.wait_or_run(target, || {
+            let outcome = self.index_batch();
+            self.notify_indexed();
+            self.notifiers.checkpoint.keep_active();
+            self.notifiers.probe.keep_active();
+            // The batch may have failed after the target.
+            if self.indexed() >= target { Ok(()) } else { outcome }
+        })
+    }
+
+    /// Makes sure that readers see the messages of a queue below offset `end` that were appended
+    /// before this call.
+    ///
+    /// # Errors
+    /// Those of [`Engine::index_to`], if they affect one of these messages. Readers then see those
+    /// before it, and the end of the queue's bounds is not its true end.
+    #[inline]
+    pub fn index_queue(&self, queue: &ConsumeQueue, end: u64) -> Result<()> {
+        if queue.bounds().max.get() >= end || !queue.has_unindexed() {
+            return Ok(());
+        }
+        let wanted = end.min(queue.next());
+        match self.index_appended() {
+            Err(error) if queue.bounds().max.get() < wanted => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Engine::index_queue`], for all messages of a topic.
+    pub fn index_topic(&self, topic: &str) -> Result<()> {
+        let Err(error) = self.index_appended() else { return Ok(()) };
+        let queues = self.queues.of_topic(topic);
+        // A follower learns the queue of a record only by indexing it.
+        if self.log.status.is(LogState::Following)
+            || queues.iter().any(|queue| queue.has_unindexed())
+        {
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Makes sure that readers see everything that was appended before this call.
+    ///
+    /// # Errors
+    /// Those of [`Engine::index_to`]. Readers then see what is before the cause.
+    pub fn index_appended(&self) -> Result<()> {
+        let end = self.log.visible().end();
+        // In a store opened read-only, the writing process indexes.
+        if self.options.read_only || self.indexed() >= end {
+            return Ok(());
+        }
+        self.index_to(end)
+    }
+
+    /// Like [`Engine::index_appended`], for work that has to continue beside a failing disk, and
+    /// that draws no conclusion from the absence of a message.
+    pub fn index_if_possible(&self) {
+        if let Err(error) = self.index_appended() {
+            log::debug!("the latest messages are not readable yet: {error}");
+        }
+    }
+
+    /// Adds everything below `end` to the consume queues. Flushes it first and waits for followers
+    /// if readers may not see it earlier. A fenced log only adds what is acknowledged.
+    ///
+    /// # Errors
+    /// `Unreplicated`, and those of [`Log::flush_to`](crate::log::Log::flush_to) and
+    /// [`Engine::index_to`].
+    pub fn flush_and_index_to(&self, end: Position) -> Result<()> {
+        self.make_visible(end)?;
+        self.index_to(end)
+    }
+
+    /// Like [`Engine::flush_and_index_to`], but does not index, and so reads no segment.
+    pub fn make_visible(&self, end: Position) -> Result<()> {
+        let log = &self.log;
+        let term = log.acks.term();
+        if log.visible().end() < end {
+            log.flush_to(end)?;
+        }
+        if log.visible().end() < end && !log.status.is(LogState::Following) {
+            // The caller may hold locks, so it does not wait for followers to come back.
+            let limit = if log.acks.lacks_followers() { Duration::ZERO } else { Duration::MAX };
+            log.sleep_until_acknowledged(term, end, limit)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the keys of all indexed records to the key index.
+    ///
+    /// # Errors
+    /// An error of the key index. The remaining keys are added later.
+    pub fn wait_keys_indexed(&self) -> Result<()> {
+        if !self.keys.is_writable() {
+            return Ok(());
+        }
+        let mut indexing = self.indexer.lock();
+        indexing.add_keys(&self.log, &self.keys, self.indexed(), usize::MAX)
+    }
+
+    /// Adds the keys that the index step has deferred, so that lookups need not read the log.
+    pub(crate) fn add_deferred_keys(&self) {
+        if self.key_lag() > 0
+            && self.defers_keys()
+            && let Err(error) = self.wait_keys_indexed()
+        {
+            log::debug!("cannot add the latest keys to the key index: {error}");
+        }
+    }
+
+    /// Returns the bytes of indexed records whose keys are still to be added.
+    fn key_lag(&self) -> u64 {
+        self.keys.lag(self.log.start()..self.indexed())
+    }
+
+    /// Returns true if new keys can wait for more. Each one changes a random block of the index
+    /// file, so the keys of a slow stream are added only when they can share these blocks.
+    fn defers_keys(&self) -> bool {
+        !self.log.gauge.is_fast() && self.key_lag() < self.keys.shape().dirty_bytes() / 2
+    }
+
+    /// Adds some of the records below `visible` to their consume queues and to the key index.
+    ///
+    /// # Errors
+    /// Those of [`Engine::index_to`].
+    fn run_index_step(&self, visible: Position, now_ms: i64) -> Result<Next> {
+        // `index_to` lets only one thread index at a time, so this step never runs beside a caller
+        // that waits for the index.
+        if self.indexed() < visible {
+            self.index_to(self.indexed() + 1)?;
+        }
+        if self.indexed() < visible {
+            self.index_keys(now_ms, self.indexer.pending.spare_batches());
+            return Ok(Next::Again);
+        }
+        Ok(match self.index_keys(now_ms, STEP_BATCHES) {
+            Next::Again if self.keys.indexed() >= visible => Next::Soon,
+            other => other,
+        })
+    }
+
+    /// Adds one batch of records to their consume queues.
+    ///
+    /// Requires: called by [`Engine::index_to`], which lets only one thread index at a time.
+    fn index_batch(&self) -> Result<()> {
+        let mut indexing = self.indexer.lock();
+        // Created with the index lock held: cleaning holds that lock while it deletes segments that
+        // are not indexed yet.
+        let reader = self.log.reader();
+        // On a full disk, cleaning may have deleted records that were not indexed yet.
+        let mut position = self.indexed().max(reader.start());
+        let mut records = 0;
+        let mut last = None;
+        let mut outcome = Ok(());
+        let pending = &self.indexer.pending;
+        let queues = &self.queues;
+        let keys = &self.keys;
+        while records < STEP_RECORDS && position < reader.end() {
+            if let Some(lost) = reader.lost_range(position) {
+                position = lost.end.min(reader.end());
+                continue;
+            }
+            let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
+                Some(chunk) => chunk,
+                None => match indexing.index_from_log(&self.log, queues, keys, position) {
+                    Ok(chunk) => chunk,
+                    Err(error) => {
+                        // The records before it still become readable.
+                        outcome = Err(error);
+                        break;
+                    }
+                },
+            };
+            debug_assert!(chunk.end >= position, "the log is indexed in order");
+            position = chunk.end;
+            records += chunk.records;
+            last = chunk.last.or(last);
+        }
+        queues.publish(self.entry_limit());
+        if self.indexed() < reader.start() {
+            // These entries belong to segments that were deleted in the meantime.
+            queues.raise_min(reader.start())?;
+        }
+        self.indexer.publish(position, last);
+        outcome
+    }
+
+    /// Adds up to `batches` batches of indexed records to the key index.
+    fn index_keys(&self, now_ms: i64, batches: usize) -> Next {
+        if !self.keys.is_writable() || self.keys.indexed() >= self.indexed() {
+            return Next::Idle;
+        }
+        let mut indexing = self.indexer.lock();
+        if !indexing.is_adding_keys && self.defers_keys() {
+            return Next::Idle;
+        }
+        match indexing.add_keys(&self.log, &self.keys, self.indexed(), batches) {
+            Ok(()) => Next::Again,
+            Err(error) => {
+                indexing.log_failure(&error);
+                Next::At(now_ms.saturating_add_unsigned(RETRY_MS))
+            }
+        }
+    }
+}

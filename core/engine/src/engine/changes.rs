@@ -1,0 +1,61 @@
+//! Changes that the caller keeps beside the log, such as acknowledgements. The engine has them
+//! written to the log before each later record, so that every prefix of the log contains all
+//! changes that were made before its last message.
+
+use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{OnceLock, Weak};
+
+use crate::error::Result;
+use crate::log::Purpose;
+
+/// The system topic whose queue 0 has the records of the changes.
+pub const JOURNAL_TOPIC: &str = "rmq_sys_journal";
+
+/// Something above the engine whose changes belong into the log.
+pub trait Changes: Debug + Send + Sync {
+    /// Writes the changes that the log lacks with [`write_changes`], and then calls
+    /// [`Unlogged::set`]. After an error, the write for `purpose` that needed this fails too.
+    ///
+    /// [`write_changes`]: crate::engine::append::write_changes
+    fn log(&self, purpose: Purpose) -> Result<()>;
+}
+
+/// Whether there are changes that the log lacks, and who has them.
+#[derive(Debug, Default)]
+pub struct Unlogged {
+    is_set: AtomicBool,
+    changes: OnceLock<Weak<dyn Changes>>,
+}
+
+impl Unlogged {
+    /// Names the owner of the changes. Requires: this is the first call.
+    pub fn connect(&self, changes: Weak<dyn Changes>) {
+        assert!(self.changes.set(changes).is_ok(), "a log has one source of changes");
+    }
+
+    /// Says whether the next append has to call [`Changes::log`] first.
+    pub fn set(&self, is_set: bool) {
+        self.is_set.store(is_set, Ordering::Release);
+    }
+
+    /// Returns true if there are changes that the log lacks.
+    #[inline]
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Acquire)
+    }
+
+    /// Has the changes written, if there are any.
+    #[inline]
+    pub(crate) fn log(&self, purpose: Purpose) -> Result<()> {
+        if self.is_set() { self.call(purpose) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn call(&self, purpose: Purpose) -> Result<()> {
+        let Some(changes) = self.changes.get() else { return Ok(()) };
+        let Some(changes) = changes.upgrade() else { return Ok(()) };
+        changes.log(purpose)
+    }
+}

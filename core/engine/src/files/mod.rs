@@ -1,0 +1,103 @@
+//! The files of a store or record queue. `FORMAT.md` describes their contents.
+//!
+//! [`StoreFile::ALL`] lists them, and `bad_file.rs` decides what happens if one cannot be used.
+
+mod bad_file;
+pub mod envelope;
+pub mod segment;
+mod table;
+
+use std::path::{Path, PathBuf};
+
+pub use bad_file::{discard, is_unreadable, rebuilding_bad_files, with_remedy};
+pub use table::{FileKind, IfBad, StoreFile};
+
+pub(crate) use bad_file::ignoring_bad_files;
+
+use crate::disk::PRIVATE_DIR;
+
+/// The file in the root that is locked while a store is open for writing.
+pub const LOCK: &str = "lock";
+
+/// RocketMQ's checkpoint, in the root.
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+
+/// The registry, under `.spanlog/`.
+pub(crate) const REGISTRY: &str = "store";
+
+/// The saved options, under `.spanlog/`.
+pub(crate) const POLICY: &str = "policy";
+
+/// The meta page of a record queue, under `.spanlog/`.
+pub const QUEUE_META: &str = "queue";
+
+/// The files that reserve space for metadata, under `.spanlog/`. Each one also keeps an inode:
+/// opening a store takes one, and closing it up to two more.
+pub(crate) const RESERVE: [&str; 4] = ["reserve-1", "reserve-2", "reserve-3", "reserve-4"];
+
+/// Exists in the root while a store is open, as in RocketMQ. If it exists at open, the store was
+/// not closed cleanly.
+pub(crate) const ABORT: &str = "abort";
+
+/// The directory of the consume queues, under the root. Those of topics with batch queues are in a
+/// directory of the same name under `.spanlog/`.
+pub(crate) const QUEUES: &str = "consumequeue";
+
+/// The directory of RocketMQ's batch queues, under the root. spanlog never writes to it.
+pub(crate) const BATCH_QUEUES: &str = "batchconsumequeue";
+
+/// The directory of the key index, under the root.
+pub(crate) const KEYS: &str = "index";
+
+/// The saved watermarks, under `.spanlog/`.
+pub(crate) const WATERMARKS: &str = "marks";
+
+/// The offset table, under `.spanlog/`.
+pub(crate) const OFFSET_TABLE: &str = "queues";
+
+/// The queue offsets that are saved when a full disk has no room for the offset table, under
+/// `.spanlog/`.
+pub(crate) const FLOORS: &str = "floors";
+
+/// The catalogue of the key index, under `.spanlog/`.
+pub(crate) const CATALOGUE: &str = "keys";
+
+/// The messages of the lost ranges, under `.spanlog/`.
+pub(crate) const LOSSES: &str = "losses";
+
+/// The journal of cursors, state and deleted topics, under `.spanlog/`.
+pub const JOURNAL: &str = "journal";
+
+/// The snapshot of the parked messages, under `.spanlog/`.
+pub const PARKED: &str = "parked";
+
+/// The queue offsets at which topics were deleted, under `.spanlog/`.
+pub const DELETIONS: &str = "deleted";
+
+/// The role of a replicated store and the epochs of its log, under `.spanlog/`.
+pub const REPLICATION: &str = "replication";
+
+/// The position up to which a replicated log is acknowledged, under `.spanlog/`.
+pub const ACKNOWLEDGED: &str = "acknowledged";
+
+/// The directory of bytes that were saved before they were truncated or overwritten, under
+/// `.spanlog/`.
+pub(crate) const SAVED: &str = "saved";
+
+/// The socket on which the owner of a shared store serves, under `.spanlog/`.
+pub(crate) const SOCKET: &str = "socket";
+
+/// Marks a store whose deletion has begun, under `.spanlog/`.
+pub const DESTROYING: &str = "destroying";
+
+/// Returns the directory under `root` that holds spanlog's own files.
+#[must_use]
+pub fn private_dir(root: &Path) -> PathBuf {
+    root.join(PRIVATE_DIR)
+}
+
+/// Returns the path of the socket of the store or queue at `root`.
+#[must_use]
+pub fn socket_path(root: &Path) -> PathBuf {
+    private_dir(root).join(SOCKET)
+}

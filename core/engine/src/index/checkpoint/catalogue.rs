@@ -1,0 +1,87 @@
+//! The catalogue of the key index, which lists the durable index files and how much of the log they
+//! cover.
+
+use crate::files::envelope::{self, Kind};
+use crate::index::key_index::{Catalogue, Shape};
+
+/// Encodes the catalogue (`FORMAT.md`, section 10).
+#[must_use]
+pub(crate) fn encode_catalogue(catalogue: &Catalogue) -> Vec<u8> {
+    envelope::encode(Kind::Catalogue, catalogue)
+}
+
+/// Decodes a catalogue. Returns `None` if it is corrupt. The key index is then rebuilt.
+#[must_use]
+pub fn decode_catalogue(from: &[u8]) -> Option<Catalogue> {
+    let catalogue: Catalogue = envelope::decode(Kind::Catalogue, from).ok()?;
+    let Shape { slots, entries } = catalogue.shape;
+    // RocketMQ stores the length of a file as a signed 32-bit integer.
+    let max = i32::MAX.unsigned_abs();
+    if !(1..=max / 4).contains(&slots) || !(2..=max / 20).contains(&entries) {
+        return None;
+    }
+    // Entry 0 is never used, so even an empty file has a count of 1.
+    if catalogue.files.iter().any(|file| file.count == 0) {
+        return None;
+    }
+    Some(catalogue)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::offsets::Position;
+    use crate::index::key_index::Summary;
+
+    fn catalogue() -> Catalogue {
+        let file = |number, count, begin, end| Summary {
+            number,
+            count,
+            begin: Position::new(begin),
+            end: Position::new(end),
+        };
+        Catalogue {
+            position: Position::new(9000),
+            shape: Shape { slots: 50, entries: 200 },
+            full_ms: 1_700_000_000_000,
+            files: vec![file(20_231_114_221_320_123, 200, 0, 4000), file(7, 31, 4000, 8900)],
+        }
+    }
+
+    #[test]
+    fn round_trip() {
+        assert_eq!(decode_catalogue(&encode_catalogue(&catalogue())), Some(catalogue()));
+        let none = Catalogue { files: Vec::new(), ..catalogue() };
+        assert_eq!(decode_catalogue(&encode_catalogue(&none)), Some(none));
+    }
+
+    #[test]
+    fn bytes_are_stable() {
+        let file = Summary { number: 5, count: 6, begin: Position::new(7), end: Position::new(8) };
+        let shape = Shape { slots: 2, entries: 3 };
+        let catalogue =
+            Catalogue { position: Position::new(9), shape, full_ms: 2, files: vec![file] };
+        let bytes = encode_catalogue(&catalogue);
+        assert_eq!(bytes[..10], *b"SPAN\x03\x01\0\0\0\x09");
+        assert_eq!(bytes[10..19], [9, 2, 3, 4, 1, 5, 6, 7, 8]);
+    }
+
+    /// A lookup subtracts 1 from the count.
+    #[test]
+    fn decode_rejects_a_file_with_a_count_of_zero() {
+        let mut crafted = catalogue();
+        crafted.files[0].count = 0;
+        assert_eq!(decode_catalogue(&encode_catalogue(&crafted)), None);
+    }
+
+    #[test]
+    fn decode_rejects_corrupt_bytes() {
+        let whole = encode_catalogue(&catalogue());
+        for at in 0..whole.len() {
+            let mut corrupted = whole.clone();
+            corrupted[at] ^= 0x10;
+            assert_eq!(decode_catalogue(&corrupted), None, "byte {at}");
+            assert_eq!(decode_catalogue(&whole[..at]), None, "first {at} bytes");
+        }
+    }
+}

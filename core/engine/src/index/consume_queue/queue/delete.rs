@@ -1,0 +1,50 @@
+//! Deleted topics. A queue hides its deleted messages but keeps their index entries, so that it
+//! still matches the log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use crate::index::consume_queue::{ConsumeQueue, Queues};
+use crate::record::MessageView;
+
+impl ConsumeQueue {
+    /// Returns the offset below which all messages were deleted with their topic.
+    #[must_use]
+    pub fn deleted_below(&self) -> u64 {
+        self.deleted_below.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the topic was deleted, and the queue has had no message since.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        (1..=self.deleted_below()).contains(&self.bounds().max.get())
+    }
+}
+
+impl Queues {
+    /// Returns the offsets below which messages were deleted, by topic and number. None is 0.
+    #[must_use]
+    pub fn deletions(&self) -> BTreeMap<(String, u32), u64> {
+        self.deletions.lock().clone()
+    }
+
+    /// Sets [`ConsumeQueue::deleted_below`] of all queues.
+    pub(crate) fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
+        let mut current = self.deletions.lock();
+        for (topic, id) in current.keys().filter(|queue| !deletions.contains_key(queue)) {
+            self.find_or_create(topic, *id).deleted_below.store(0, Ordering::Release);
+        }
+        for ((topic, id), &end) in deletions {
+            self.find_or_create(topic, *id).deleted_below.store(end, Ordering::Release);
+        }
+        current.clone_from(deletions);
+        current.retain(|_, end| *end > 0);
+    }
+
+    /// Returns true if the message was deleted with its topic.
+    #[must_use]
+    pub fn is_deleted(&self, view: &MessageView<'_>) -> bool {
+        let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
+        queue.is_some_and(|queue| view.queue_offset().get() < queue.deleted_below())
+    }
+}

@@ -1,0 +1,92 @@
+//! Finds the messages of a queue whose records are in gaps of the log. A gap costs two binary
+//! searches, however many messages it has.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::Position;
+use crate::error::Result;
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
+
+impl ConsumeQueue {
+    /// Returns the offsets of the messages in each of the `gaps`, which are in order, with the
+    /// index of the gap. The log begins at `start`, and the queue has assigned the offsets below
+    /// `end`.
+    ///
+    /// A rebuilt queue has fillers instead of the entries of missing messages. They count for the
+    /// first gap after the message before them.
+    pub(crate) fn offsets_in(
+        &self,
+        gaps: &[Range<Position>],
+        start: Position,
+        end: u64,
+    ) -> Result<Vec<(usize, Range<u64>)>> {
+        let first = self.first_in_files()?;
+        let mut found = Vec::new();
+        let mut low = first;
+        let mut at = 0;
+        while let Some(gap) = gaps.get(at) {
+            let (mut from, next) = self.bracket(gap.start, low)?;
+            if from == first && at == 0 {
+                // No message precedes these offsets. Retention may have deleted their messages.
+                let max = self.entry_bounds().max.get();
+                let kept = next.map_or(max, |(offset, _)| offset);
+                from = if start == Position::ZERO { 0 } else { kept };
+            }
+            let is_in_gap = next.is_some_and(|(_, entry)| entry.position < gap.end);
+            let after = if is_in_gap { self.bracket(gap.end, from.max(low))?.1 } else { next };
+            let to = after.map_or(end, |(offset, _)| offset);
+            if from < to {
+                found.push((at, from..to));
+            }
+            let Some((offset, entry)) = after else { break };
+            low = offset;
+            at = gaps.partition_point(|gap| gap.end <= entry.position).max(at + 1);
+        }
+        Ok(found)
+    }
+
+    /// Makes the queue start at a lost message until retention passes the given position, even if
+    /// its first entry is later. `None` ends this.
+    pub(crate) fn set_first_lost(&self, lost: Option<(u64, Position)>) {
+        let (offset, until) = lost.unwrap_or((u64::MAX, Position::ZERO));
+        self.lost_until.store(until.get(), Ordering::Release);
+        self.lost_from.store(offset, Ordering::Release);
+    }
+
+    /// Returns true if the queue keeps no entry of a message before `offset`.
+    pub(crate) fn has_none_before(&self, offset: u64) -> Result<bool> {
+        Ok(self.next_entry(self.entry_bounds().min.get(), offset)?.is_none())
+    }
+
+    /// Returns the first offset that has an entry. A rebuild raises the start of the queue past its
+    /// missing messages, but keeps their files.
+    pub(crate) fn first_in_files(&self) -> Result<u64> {
+        self.open()?;
+        let min = self.entry_bounds().min.get();
+        let (first, end) = self.files.covered();
+        Ok(if min <= end { first.min(min) } else { min })
+    }
+
+    /// Returns the offset after the last message before `position`, or `low` if there is none from
+    /// that offset on, and the first message at or after `position`. Only fillers are in between.
+    pub(crate) fn bracket(
+        &self,
+        position: Position,
+        mut low: u64,
+    ) -> Result<(u64, Option<(u64, IndexEntry)>)> {
+        let mut high = self.entry_bounds().max.get();
+        let mut first = None;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.next_entry(middle, high)? {
+                Some((offset, entry)) if entry.position < position => low = offset + 1,
+                found => {
+                    first = found.or(first);
+                    high = middle;
+                }
+            }
+        }
+        Ok((low, first))
+    }
+}

@@ -1,0 +1,184 @@
+//! Opens the files of a queue on first use, and rebuilds its entries if they are bad. Recovery
+//! leaves this for later if a store has many queues.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use crate::base::offsets::Position;
+use crate::disk::{Access, Clock, is_out_of_resources};
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::{ConsumeQueue, GapLimit, IndexEntry, Queues, needs_rebuild};
+use crate::record::MessageView;
+
+/// Calls its argument for each record of the log, and returns the range of the log after that.
+type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>)) -> Result<Range<Position>>;
+
+/// Time after a failed rebuild in which the log is not read for another one, in milliseconds.
+const REBUILD_PAUSE_MS: u64 = 60_000;
+
+impl ConsumeQueue {
+    /// Returns true if the list of files is known.
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    /// Opens the files unless they are open. Every use of the files begins with this call.
+    /// Requires: no lock of the queues is held.
+    #[inline]
+    pub(crate) fn open(&self) -> Result<()> {
+        if self.is_open() {
+            return Ok(());
+        }
+        match self.files.storage.opener.get().and_then(Weak::upgrade) {
+            Some(opener) => opener.open_queue(&self.topic, self.id),
+            None => self.open_files(Position::ZERO),
+        }
+    }
+
+    /// Lists the files, and checks that they contain the entries that are not in memory. Cleaning
+    /// may have deleted those below `start`, the start of the log.
+    ///
+    /// # Errors
+    /// An error for which [`needs_rebuild`] is true if entries are missing or inaccessible.
+    pub(in crate::index::consume_queue) fn open_files(&self, start: Position) -> Result<()> {
+        let mut min = self.min.load(Ordering::Acquire);
+        let max = self.written.load(Ordering::Acquire);
+        self.files.load(max)?;
+        let (first, end) = self.files.covered();
+        if (min + 1..max).contains(&first) && self.files.is_deleted_at(first, start)? {
+            min = first;
+        }
+        if min < max && (min < first || end < max || self.files.get(max - 1)?.is_none()) {
+            let text = "index entries of the queue are missing";
+            return Err(Error::new(ErrorKind::Corrupt, text).at(&self.files.dir).with_offset(max));
+        }
+        self.min.fetch_max(min, Ordering::AcqRel);
+        self.is_open.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Returns true if all entries of the queue are in memory.
+    fn needs_no_files(&self) -> bool {
+        self.min.load(Ordering::Acquire) >= self.written.load(Ordering::Acquire)
+    }
+
+    /// Replaces the entries of the files by those that were `found` in the range `log`. They stay
+    /// in memory until they are written. Returns true if the queue has to be added to the changed
+    /// ones.
+    fn rebuild(&self, found: &BTreeMap<u64, IndexEntry>, log: &Range<Position>) -> Result<bool> {
+        let mut state = self.state.0.lock();
+        let mut offsets = self.min.load(Ordering::Acquire).min(state.first)..state.first;
+        if log.start.get() >= self.min_until.load(Ordering::Acquire) {
+            // Cleaning has deleted messages, and `min` was not raised yet.
+            offsets.start = found.range(offsets.clone()).next().map_or(offsets.end, |(&at, _)| at);
+        }
+        let missing = offsets.end - offsets.start - found.range(offsets.clone()).count() as u64;
+        if !GapLimit::default().allows(1, missing, true) {
+            let text = "the log lacks the messages of the queue: reopen the store";
+            return Err(Error::new(ErrorKind::Corrupt, text).at(&self.files.dir));
+        }
+        let entry = |offset| match found.range(offset..).next() {
+            Some((&at, &entry)) if at == offset => entry,
+            next => {
+                let last = IndexEntry { position: log.end, ..IndexEntry::FILLER };
+                let next = next.map_or(last, |(_, &entry)| entry);
+                IndexEntry::filler_before(next, self.files.segment_len())
+            }
+        };
+        state.entries.splice(..0, offsets.clone().flat_map(|offset| entry(offset).encode()));
+        state.first = offsets.start;
+        state.rebuilt_end = Some(offsets.end);
+        self.files.forget();
+        if state.entries.is_empty()
+            && self.files.storage.access == Access::Write
+            && let Err(error) = self.files.discard()
+        {
+            log::debug!("bad files remain until the queue is written: {error}");
+        }
+        self.min.fetch_max(state.first, Ordering::AcqRel);
+        self.written.store(state.first, Ordering::Release);
+        self.is_open.store(true, Ordering::Release);
+        Ok(!std::mem::replace(&mut state.is_changed, true))
+    }
+}
+
+impl Queues {
+    /// Opens the files of a queue, in a log that begins at `start`. If they are bad, checks all
+    /// other queues too, so that one `walk` rebuilds them all.
+    pub(crate) fn open_queue(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        start: Position,
+        clock: &Clock,
+        walk: Walk<'_>,
+    ) -> Result<()> {
+        let mut failed = self.opening.lock();
+        let open = |queue: &ConsumeQueue| {
+            if queue.is_open() { Ok(()) } else { queue.open_files(start) }
+        };
+        let damage = match open(queue) {
+            Err(error) if needs_rebuild(&error) => error,
+            outcome => return outcome,
+        };
+        if queue.needs_no_files() {
+            log::warn!("discarding the files of the queue: {damage}");
+            return self.replace_files(queue, &BTreeMap::new(), &(start..start));
+        }
+        let refusal = |error: &Error| {
+            let text = format!("cannot rebuild the queue: {error}");
+            Error::new(error.kind(), text).at(&queue.files.dir)
+        };
+        if let Some((failed_ms, error)) = &*failed
+            && failed_ms.abs_diff(clock.steady_ms()) < REBUILD_PAUSE_MS
+        {
+            return Err(refusal(error));
+        }
+        log::warn!("rebuilding the queue: {damage}");
+        let mut bad = self.all();
+        bad.retain(|other| {
+            Arc::ptr_eq(other, queue) || open(other).is_err_and(|error| needs_rebuild(&error))
+        });
+        let error = match self.rebuild(&bad, walk) {
+            Err(error) if !is_out_of_resources(&error) => error,
+            outcome => return outcome,
+        };
+        self.has_lost_file.store(true, Ordering::Release);
+        let outcome = if queue.is_open() { Ok(()) } else { Err(refusal(&error)) };
+        *failed = Some((clock.steady_ms(), error));
+        outcome
+    }
+
+    /// Rebuilds as many of the queues as possible, and returns the first error.
+    fn rebuild(&self, queues: &[Arc<ConsumeQueue>], walk: Walk<'_>) -> Result<()> {
+        let mut found: BTreeMap<_, _> =
+            queues.iter().map(|queue| (queue.number, BTreeMap::new())).collect();
+        let log = walk(&mut |view| {
+            let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
+            if let Some(entries) = queue.and_then(|queue| found.get_mut(&queue.number)) {
+                let entry = IndexEntry::of(view, &self.delay_levels);
+                entries.entry(view.queue_offset().get()).or_insert(entry);
+            }
+        })?;
+        let mut outcome = Ok(());
+        for queue in queues {
+            let entries = found.remove(&queue.number).unwrap_or_default();
+            outcome = outcome.and(self.replace_files(queue, &entries, &log));
+        }
+        outcome
+    }
+
+    fn replace_files(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        found: &BTreeMap<u64, IndexEntry>,
+        log: &Range<Position>,
+    ) -> Result<()> {
+        if queue.rebuild(found, log)? {
+            self.changed.lock().push(Arc::clone(queue));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Changes the entries of a queue for a segment that is restored, and repairs corrupt ones.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::{Position, QueueOffset};
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
+
+impl ConsumeQueue {
+    /// Returns the entries that point into `segment`, and the fillers before them, with the first
+    /// offset. They include the offsets `new`. `None` stands for a filler.
+    pub(crate) fn entries_for(
+        &self,
+        segment: &Range<Position>,
+        new: Option<Range<u64>>,
+    ) -> Result<(u64, Vec<Option<IndexEntry>>)> {
+        let from = self.bracket(segment.start, self.first_in_files()?)?.0;
+        let to = self.bracket(segment.end, from)?.0;
+        let offsets = new.map_or(from..to, |new| from.min(new.start)..to.max(new.end));
+        let mut entries = vec![None; (offsets.end - offsets.start) as usize];
+        let first = QueueOffset::new(offsets.start);
+        self.visit(first, QueueOffset::new(offsets.end), &mut |offset, entry| {
+            entries[(offset - first) as usize] = entry.filter(|entry| !entry.is_filler());
+        })?;
+        Ok((offsets.start, entries))
+    }
+
+    /// Replaces the entries from offset `first` on, durably, with fillers where they are `None`.
+    /// They point into the lost `segment`. Requires: the index lock is held.
+    pub(crate) fn replace_entries(
+        &self,
+        first: u64,
+        entries: &[Option<IndexEntry>],
+        segment: &Range<Position>,
+    ) -> Result<()> {
+        self.open()?;
+        self.min_until.store(0, Ordering::Release);
+        let end = first + entries.len() as u64;
+        if end > self.written.load(Ordering::Acquire) {
+            let why = self.failure().unwrap_or_else(|| "they are not indexed".to_owned());
+            let text = format!("cannot write entries of queue {}/{}: {why}", self.topic, self.id);
+            return Err(Error::new(ErrorKind::Io, text));
+        }
+        let filler_before = |next| IndexEntry::filler_before(next, self.files.segment_len());
+        let mut next = IndexEntry { position: segment.end, ..IndexEntry::FILLER };
+        let mut new = Vec::with_capacity(entries.len());
+        for entry in entries.iter().rev() {
+            new.push(entry.unwrap_or_else(|| filler_before(next)));
+            next = entry.unwrap_or(next);
+        }
+        new.reverse();
+        self.files.extend_down_to(first, filler_before(next))?;
+        // An entry stays a filler while its position changes, so that neither a reader nor a crash
+        // finds half of a change.
+        let mut steps: Vec<_> = new.iter().map(|entry| entry.to_filler()).collect();
+        self.files.visit(first, end, &mut |offset, old| {
+            let at = (offset - first) as usize;
+            if let Some(old) = old.filter(|old| !old.is_filler()) {
+                steps[at] = if old == new[at] { old } else { old.to_filler() };
+            }
+        })?;
+        [steps, new].iter().try_for_each(|entries| {
+            let bytes: Vec<_> = entries.iter().flat_map(|entry| entry.encode()).collect();
+            self.files.write_durably(first, &bytes)
+        })
+    }
+
+    /// Writes `entry` durably if the files have another one at `offset`. Returns true if they did.
+    pub(crate) fn repair_entry(&self, offset: u64, entry: IndexEntry) -> Result<bool> {
+        self.open()?;
+        let _state = self.state.0.lock();
+        let in_files = self.min.load(Ordering::Acquire)..self.written.load(Ordering::Acquire);
+        if !in_files.contains(&offset) || self.files.get(offset)? == Some(entry) {
+            return Ok(false);
+        }
+        self.files.write_durably(offset, &entry.encode()).map(|()| true)
+    }
+
+    /// Makes the queue start at `offset`, unless it starts earlier. Returns true if that changed
+    /// it.
+    pub(crate) fn lower_min(&self, offset: u64) -> bool {
+        self.min_until.store(0, Ordering::Release);
+        self.min.fetch_min(offset, Ordering::AcqRel) > offset
+    }
+}

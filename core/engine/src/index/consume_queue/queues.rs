@@ -1,0 +1,571 @@
+//! The consume queues of a store. Records are applied to them in log order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Once, Weak};
+use std::time::Duration;
+
+use crate::base::offsets::{Position, QueueOffset};
+use crate::base::sync::{Mutex, MutexGuard};
+use crate::disk::{Access, EntryKind, FileSystem, is_inaccessible};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::{BATCH_QUEUES, is_unreadable};
+use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
+use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
+use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
+use crate::index::consume_queue::queue::{Bounds, ConsumeQueue};
+use crate::index::consume_queue::table::QueueTable;
+use crate::index::consume_queue::times::Times;
+use crate::record::{MessageView, is_directory_name};
+
+/// Number of queues that a store with many opens at once, to notice if all files are missing.
+const SAMPLED_QUEUES: usize = 16;
+
+/// All consume queues of a store. Any thread may look up a queue. One thread at a time may apply
+/// records.
+#[derive(Debug)]
+pub struct Queues {
+    /// `<root>/consumequeue`.
+    pub(super) dir: PathBuf,
+    /// The directory that contains the queues of batch topics instead.
+    batch_dir: PathBuf,
+    batch_topics: BTreeSet<String>,
+    /// On a case-insensitive file system, the topics by their names in lower case.
+    pub(super) spellings: Option<Mutex<BTreeMap<String, String>>>,
+    /// The delay levels, which determine the tag codes in RocketMQ's delay topic.
+    pub(super) delay_levels: Vec<Duration>,
+    pub(super) storage: Arc<QueueStorage>,
+    table: QueueTable,
+    /// Recovery has not looked for files, so a queue that is new to the table may have some.
+    is_deferred: AtomicBool,
+    /// Held while the files of a queue are opened on first use. Has the time and the error of the
+    /// last rebuild that failed.
+    pub(super) opening: Mutex<Option<(i64, Error)>>,
+    /// The start of the log to which the minimum offsets of all queues were raised.
+    start: AtomicU64,
+    times: Mutex<Times>,
+    gap_limit: Mutex<GapLimit>,
+    /// The offsets below which messages were deleted with their topics.
+    pub(super) deletions: Mutex<BTreeMap<(String, u32), u64>>,
+    /// Queues with entries that are not visible yet.
+    pub(super) unpublished: Mutex<Vec<Arc<ConsumeQueue>>>,
+    /// Queues with visible entries that are not durable yet.
+    pub(super) changed: Mutex<Vec<Arc<ConsumeQueue>>>,
+    /// Queues with new entries whose waiters were not notified yet.
+    pub(super) grown: Mutex<Vec<Arc<ConsumeQueue>>>,
+    /// The number of queues whose entries could not be written.
+    pub(super) failures: AtomicUsize,
+    /// Directories whose own names are durable. Locked while queues are made durable. A directory
+    /// that already existed is synced once, too: the process that created it may have been killed.
+    pub(super) synced_dirs: Mutex<BTreeSet<PathBuf>>,
+    /// Opens `file_system`, when the first of many queues is written.
+    pub(super) watching: Once,
+    /// The file system of `dir`, until a flush of it fails.
+    pub(super) file_system: Mutex<Option<FileSystem>>,
+    /// A flush failed, and it is not known which entries are durable.
+    pub(super) has_flush_failed: AtomicBool,
+    /// A file has become inaccessible, and may lack entries.
+    pub(super) has_lost_file: AtomicBool,
+}
+
+/// Returns true if a saved queue is valid. Topics are used as directory names.
+#[must_use]
+pub(crate) fn is_valid_queue(topic: &str, id: u32, bounds: Bounds) -> bool {
+    is_directory_name(topic.as_bytes())
+        && id <= i32::MAX.unsigned_abs()
+        && bounds.min <= bounds.max
+        && bounds.max.get() <= MAX_OFFSET
+}
+
+/// Returns true if the error means that the files of a queue cannot be used.
+#[must_use]
+pub fn needs_rebuild(error: &Error) -> bool {
+    error.kind() == ErrorKind::Corrupt || is_inaccessible(error)
+}
+
+impl Queues {
+    /// Creates an empty set of queues. Their files are below `dir`.
+    #[must_use]
+    pub(crate) fn new(dir: &Path, storage: Arc<QueueStorage>) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            batch_dir: PathBuf::new(),
+            batch_topics: BTreeSet::new(),
+            spellings: None,
+            delay_levels: Vec::new(),
+            storage,
+            table: QueueTable::default(),
+            is_deferred: AtomicBool::new(false),
+            opening: Mutex::default(),
+            start: AtomicU64::new(0),
+            times: Mutex::default(),
+            gap_limit: Mutex::default(),
+            unpublished: Mutex::default(),
+            changed: Mutex::default(),
+            grown: Mutex::default(),
+            failures: AtomicUsize::new(0),
+            deletions: Mutex::default(),
+            synced_dirs: Mutex::default(),
+            watching: Once::new(),
+            file_system: Mutex::default(),
+            has_flush_failed: AtomicBool::new(false),
+            has_lost_file: AtomicBool::new(false),
+        }
+    }
+
+    /// Sets the topics for which RocketMQ keeps batch queues, and the directory for their index
+    /// entries. RocketMQ refuses to start if a topic has both kinds of queues in its own
+    /// directories.
+    #[must_use]
+    pub(crate) fn with_batch_topics(
+        mut self,
+        batch_topics: BTreeSet<String>,
+        batch_dir: PathBuf,
+    ) -> Self {
+        self.batch_dir = batch_dir;
+        self.batch_topics = batch_topics;
+        self
+    }
+
+    /// Sets the delay levels.
+    #[must_use]
+    pub(crate) fn with_delay_levels(self, delay_levels: Vec<Duration>) -> Self {
+        Self { delay_levels, ..self }
+    }
+
+    /// Returns true if RocketMQ keeps batch queues for the topic. Nothing is appended to these,
+    /// because their next offset depends on the bodies of the records.
+    #[must_use]
+    pub fn is_batch_topic(&self, topic: &str) -> bool {
+        self.batch_topics.contains(topic)
+    }
+
+    /// Locks the store times of the applied records.
+    pub(crate) fn times(&self) -> MutexGuard<'_, Times> {
+        self.times.lock()
+    }
+
+    /// Returns the queue if it exists.
+    #[inline]
+    #[must_use]
+    pub fn find(&self, topic: &str, id: u32) -> Option<&Arc<ConsumeQueue>> {
+        self.table.find(topic, id)
+    }
+
+    /// Returns the number of queues.
+    #[must_use]
+    pub(crate) fn count(&self) -> usize {
+        self.table.count()
+    }
+
+    /// Returns the space that the entries of all queues take in their sparse files, in bytes.
+    /// Includes entries that are not written yet.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
+        let entries = |queue: &Arc<ConsumeQueue>| {
+            let (first, end) = queue.files.covered();
+            let of_min = queue.entry_bounds().min.get() / file_entries * file_entries;
+            queue.next().saturating_sub(if first < end { first } else { of_min })
+        };
+        self.all().iter().map(entries).sum::<u64>() * INDEX_ENTRY_BYTES
+    }
+
+    /// Returns the queue, and creates it if it does not exist. Files are created when its first
+    /// entries are written.
+    #[must_use]
+    pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
+        self.find(topic, id).unwrap_or_else(|| {
+            let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+            let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
+            self.table.insert(queue)
+        })
+    }
+
+    fn unopened(&self, topic: &str, id: u32, bounds: Bounds) -> ConsumeQueue {
+        let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+        ConsumeQueue::new(topic, id, files, bounds, false)
+    }
+
+    /// Returns the queues of a topic, ordered by number.
+    #[must_use]
+    pub fn of_topic(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
+        self.table.of_topic(topic, usize::MAX)
+    }
+
+    /// Returns one queue of a topic, if it has any.
+    pub(crate) fn any_of_topic(&self, topic: &str) -> Option<Arc<ConsumeQueue>> {
+        self.table.of_topic(topic, 1).pop()
+    }
+
+    /// Returns the queue with this [`ConsumeQueue::number`].
+    #[must_use]
+    pub(crate) fn by_number(&self, number: usize) -> Arc<ConsumeQueue> {
+        self.table.by_number(number)
+    }
+
+    /// Adds the entries of consecutive messages, starting at offset `first`. They become visible
+    /// with [`Queues::publish`].
+    pub(crate) fn add(&self, queue: &Arc<ConsumeQueue>, first: u64, entries: &[IndexEntry]) {
+        if queue.add(first, entries, true, &mut GapLimit::UNLIMITED.clone()) {
+            self.unpublished.lock().push(Arc::clone(queue));
+        }
+    }
+
+    /// Returns all queues, ordered by topic and number.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<ConsumeQueue>> {
+        self.table.all()
+    }
+
+    /// Adds the store time and the index entry of a record. The entry becomes visible with
+    /// [`Queues::publish`].
+    pub(crate) fn apply(&self, view: &MessageView<'_>) {
+        let position = view.position();
+        let end = position + u64::from(view.size());
+        self.times().add(std::iter::once((position, end, view.store_ms())));
+        let mut gap_limit = self.gap_limit.lock();
+        gap_limit.advance(position, end);
+        if !view.has_index_entry() {
+            return;
+        }
+        let queue = self.find_or_create(view.topic(), view.queue());
+        let has_checksum = view.has_record_checksum();
+        let entry = IndexEntry::of(view, &self.delay_levels);
+        if queue.add(view.queue_offset().get(), &[entry], has_checksum, &mut gap_limit) {
+            self.unpublished.lock().push(Arc::clone(queue));
+        }
+    }
+
+    /// Returns true if a file has become inaccessible. The next open has to rebuild the queues.
+    #[must_use]
+    pub(crate) fn has_lost_file(&self) -> bool {
+        self.has_lost_file.load(Ordering::Acquire)
+    }
+
+    /// Drops the error of a file that has become inaccessible, so that one queue does not stop the
+    /// checkpoints and the cleaning of all others.
+    pub(super) fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
+        outcome.or_else(|error| self.lose_file_if(is_inaccessible(&error), error))
+    }
+
+    /// Likewise for a file that cannot be read for any lasting reason, or that `queue` could not
+    /// rebuild.
+    fn isolate_unreadable(&self, queue: &ConsumeQueue, outcome: Result<()>) -> Result<()> {
+        if !queue.is_open() && self.has_lost_file() {
+            return Ok(());
+        }
+        outcome.or_else(|error| {
+            let disk = self.storage.disk.as_ref();
+            let is_unreadable = error.path().is_some_and(|path| is_unreadable(disk, path));
+            self.lose_file_if(is_unreadable || is_inaccessible(&error), error)
+        })
+    }
+
+    fn lose_file_if(&self, is_lost: bool, error: Error) -> Result<()> {
+        if !is_lost {
+            return Err(error);
+        }
+        if !self.has_lost_file.swap(true, Ordering::AcqRel) {
+            log::warn!("the consume queues are rebuilt when the store is reopened: {error}");
+        }
+        Ok(())
+    }
+
+    /// Returns the offsets of each queue by topic and number, for the offset table.
+    #[must_use]
+    pub fn bounds(&self) -> BTreeMap<(String, u32), Bounds> {
+        // A queue whose first append failed never had a message.
+        self.each_bounds(ConsumeQueue::entry_bounds)
+    }
+
+    /// Like [`Queues::bounds`], but as if all messages so far were deleted.
+    #[must_use]
+    pub(crate) fn ends(&self) -> BTreeMap<(String, u32), Bounds> {
+        self.each_bounds(|queue| {
+            let next = QueueOffset::new(queue.next());
+            Bounds { min: next, max: next }
+        })
+    }
+
+    fn each_bounds(&self, of: impl Fn(&ConsumeQueue) -> Bounds) -> BTreeMap<(String, u32), Bounds> {
+        let row = |queue: &Arc<ConsumeQueue>| ((queue.topic().to_owned(), queue.id()), of(queue));
+        self.all().iter().map(row).filter(|(_, bounds)| bounds.max > QueueOffset::ZERO).collect()
+    }
+
+    /// Opens the queues with these offsets. Requires: their entries were durable. Cleaning may
+    /// have deleted those below `start`, the start of the log, since.
+    ///
+    /// With `defers`, the files of most queues are opened on first use. This requires that the
+    /// minimum offsets are those for `start`.
+    ///
+    /// # Errors
+    /// An error for which [`needs_rebuild`] is true if the files of a queue do not contain its
+    /// entries or are inaccessible. No queue is open then.
+    pub(crate) fn resume(
+        &self,
+        known: &BTreeMap<(String, u32), Bounds>,
+        start: Position,
+        defers: bool,
+    ) -> Result<()> {
+        let stride = if defers { known.len().div_ceil(SAMPLED_QUEUES) } else { 1 };
+        let mut opened = Vec::new();
+        for ((topic, id), bounds) in known.iter().step_by(stride) {
+            self.claim(topic)?;
+            let queue = self.unopened(topic, *id, *bounds);
+            queue.open_files(start)?;
+            opened.push(queue);
+        }
+        let mut opened = opened.into_iter();
+        for (at, ((topic, id), bounds)) in known.iter().enumerate() {
+            let queue = if at % stride == 0 { opened.next() } else { None };
+            let mut queue = queue.unwrap_or_else(|| self.unopened(topic, *id, *bounds));
+            queue.min_until = AtomicU64::new(if defers { start.get() + 1 } else { 0 });
+            self.table.insert(queue);
+        }
+        self.is_deferred.store(defers, Ordering::Release);
+        Ok(())
+    }
+
+    /// Returns true if the files of queues are opened on first use.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.is_deferred.load(Ordering::Acquire)
+    }
+
+    /// Sets what opens them. Requires: this is the first call.
+    pub(crate) fn set_opener(&self, opener: Weak<dyn Opener>) {
+        assert!(self.storage.opener.set(opener).is_ok(), "queues belong to one engine");
+    }
+
+    /// Opens the queues on disk that are not open yet, with their entries that point below `start`.
+    /// The log is replayed from there. A queue with corrupt files is rebuilt.
+    pub(crate) fn resume_below(&self, start: Position) -> Result<()> {
+        self.open_found(&|topic, id, files| expired_part(topic, id, files, start))
+    }
+
+    /// Opens the queues on disk that are not in the offset table. They were created after it, so
+    /// all their messages are replayed, and none of their entries are known to be durable.
+    pub(crate) fn resume_unlisted(&self) -> Result<()> {
+        let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::ZERO };
+        self.open_found(&|topic, id, files| Ok(ConsumeQueue::new(topic, id, files, bounds, true)))
+    }
+
+    fn open_found(
+        &self,
+        make: &dyn Fn(&str, u32, EntryFiles) -> Result<ConsumeQueue>,
+    ) -> Result<()> {
+        for (topic, id) in self.on_disk()? {
+            if self.find(&topic, id).is_some() {
+                continue;
+            }
+            match self.open_files(&topic, id) {
+                Ok(files) => drop(self.table.insert(make(&topic, id, files)?)),
+                Err(error) if needs_rebuild(&error) => {
+                    log::warn!("rebuilding the queue: {error}");
+                    match self.discard(&topic, id) {
+                        // Its entries stay in memory, as after any failed write.
+                        Err(error) if is_inaccessible(&error) => log::debug!("{error}"),
+                        outcome => outcome?,
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the end of the last record that any queue on disk points to.
+    pub fn records_end(&self) -> Result<Position> {
+        let mut end = Position::ZERO;
+        for (topic, id) in self.on_disk()? {
+            if let Ok(files) = self.open_files(&topic, id) {
+                end = end.max(last_end(&files)?);
+            }
+        }
+        Ok(end)
+    }
+
+    /// Reserves the offsets below `floor` in a queue, which are not assigned again.
+    pub fn raise_next(&self, topic: &str, id: u32, floor: QueueOffset) {
+        self.find_or_create(topic, id).reserve_below(floor);
+    }
+
+    /// Raises the minimum offsets to the first messages at or after `start`. Deletes no files.
+    pub(crate) fn raise_min(&self, start: Position) -> Result<()> {
+        for queue in self.all() {
+            self.isolate_unreadable(&queue, queue.raise_min(start))?;
+        }
+        self.set_start(start);
+        Ok(())
+    }
+
+    /// Like [`ConsumeQueue::first_at`], for callers that ask all queues. If there are many, only
+    /// those are searched that may have earlier messages.
+    pub fn first_at(&self, queue: &ConsumeQueue, start: Position) -> Result<u64> {
+        if self.count() > self.few() && start.get() < queue.min_until.load(Ordering::Acquire) {
+            return Ok(queue.entry_bounds().min.get());
+        }
+        queue.first_at(start)
+    }
+
+    /// Returns [`Limits::few_queues`](crate::disk::Limits::few_queues).
+    pub(crate) fn few(&self) -> usize {
+        self.storage.limits.few_queues
+    }
+
+    /// Records that no minimum offset is that of a message below `start`.
+    pub(crate) fn set_start(&self, start: Position) {
+        self.start.fetch_max(start.get(), Ordering::AcqRel);
+    }
+
+    /// Returns the position of [`Queues::set_start`].
+    pub(crate) fn start(&self) -> Position {
+        Position::new(self.start.load(Ordering::Acquire))
+    }
+
+    /// Raises the minimum offsets to the first messages at or after `start`, and deletes the files
+    /// wholly below them. Returns the number of deleted files.
+    pub(crate) fn remove_before(&self, start: Position) -> Result<usize> {
+        let mut removed = 0;
+        self.times().remove_before(start);
+        for queue in self.all() {
+            match queue.remove_before(start) {
+                Ok(count) => removed += count,
+                Err(error) => self.isolate_unreadable(&queue, Err(error))?,
+            }
+        }
+        self.set_start(start);
+        Ok(removed)
+    }
+
+    /// Opens the files of a queue.
+    ///
+    /// # Errors
+    /// `Corrupt` if a file has an unexpected length or a file between two others is missing.
+    pub fn open_files(&self, topic: &str, id: u32) -> Result<EntryFiles> {
+        let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+        files.load(u64::MAX)?;
+        Ok(files)
+    }
+
+    /// Raises the minimum offsets after the writer has moved the start of the log, and closes files
+    /// that it has deleted. Used by read-only stores.
+    pub(crate) fn refresh(&self, start: Position) -> Result<()> {
+        self.all().iter().try_for_each(|queue| queue.refresh(start))
+    }
+
+    /// Discards the messages of all queues. The next message of each queue may have any offset.
+    /// Used by read-only stores.
+    pub(crate) fn reset(&self) {
+        self.all().iter().for_each(|queue| queue.reset());
+    }
+
+    /// Returns the topic and number of each queue that has a directory.
+    pub fn on_disk(&self) -> Result<Vec<(String, u32)>> {
+        let mut found = Vec::new();
+        let mut topics = self.directories(&self.dir)?;
+        topics.retain(|topic| !self.is_batch_topic(topic));
+        topics.extend(self.batch_topics.iter().cloned());
+        for topic in topics {
+            for id in self.directories(&self.topics_dir(&topic).join(&topic))? {
+                // RocketMQ also ignores names that are not numbers.
+                if let Ok(id) = id.parse() {
+                    found.push((topic.clone(), id));
+                }
+            }
+        }
+        found.sort();
+        Ok(found)
+    }
+
+    /// Returns the directories that a RocketMQ broker loads as queues. They include those of its
+    /// batch queues, which this store does not use.
+    pub fn broker_directories(&self) -> Result<Vec<PathBuf>> {
+        let mut found = Vec::new();
+        for topics_dir in [self.dir.clone(), self.dir.with_file_name(BATCH_QUEUES)] {
+            for topic in self.directories(&topics_dir)? {
+                let topic_dir = topics_dir.join(topic);
+                for id in self.directories(&topic_dir)? {
+                    if id.parse::<u32>().is_ok() {
+                        found.push(topic_dir.join(id));
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn directories(&self, dir: &Path) -> Result<Vec<String>> {
+        let disk = &self.storage.disk;
+        let list = || if disk.stat(dir)?.is_some() { disk.list(dir) } else { Ok(Vec::new()) };
+        let entries = match list() {
+            // The queues in it are rebuilt in memory.
+            Err(error) if is_inaccessible(&error) => return Ok(Vec::new()),
+            entries => entries?.into_iter(),
+        };
+        let directories = entries.filter(|entry| entry.kind == EntryKind::Directory);
+        Ok(directories.map(|entry| entry.name).collect())
+    }
+
+    /// Deletes the files of a queue that cannot be used.
+    fn discard(&self, topic: &str, id: u32) -> Result<()> {
+        if self.storage.access == Access::Read {
+            return Ok(());
+        }
+        EntryFiles::empty(&self.storage, self.queue_dir(topic, id)).discard()
+    }
+
+    /// Returns the directory that contains the one of `topic`.
+    pub(super) fn topics_dir(&self, topic: &str) -> &Path {
+        if self.is_batch_topic(topic) { &self.batch_dir } else { &self.dir }
+    }
+
+    /// Returns the directory of a queue.
+    #[must_use]
+    pub fn queue_dir(&self, topic: &str, id: u32) -> PathBuf {
+        self.topics_dir(topic).join(format!("{topic}/{id}"))
+    }
+}
+
+/// Opens a queue with only its entries that point below `start`. Their messages were deleted, but
+/// the entries preserve the offsets.
+///
+/// Fillers at the end are kept unless an entry of an existing message follows. In that case the
+/// range is replayed, since segments that were offline may be available again.
+fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Result<ConsumeQueue> {
+    let (first, end) = files.covered();
+    let mut expired = first;
+    let mut written = first;
+    let mut is_live = false;
+    let mut is_past_end = false;
+    files.visit(first, end, &mut |offset, entry: Option<IndexEntry>| {
+        is_past_end |= entry.is_none();
+        let Some(entry) = entry.filter(|_| !is_past_end && !is_live) else { return };
+        is_live = !entry.is_filler() && entry.position >= start;
+        written = offset + 1;
+        if !entry.is_filler() && !is_live {
+            expired = written;
+        }
+    })?;
+    // Without deleted messages, the files contain nothing that the log does not.
+    let known = if is_live && expired == first { 0 } else { expired };
+    let max = QueueOffset::new(if is_live { known } else { written });
+    Ok(ConsumeQueue::new(topic, id, files, Bounds { min: max, max }, true))
+}
+
+/// Returns the end of the last record that the entries point to.
+fn last_end(files: &EntryFiles) -> Result<Position> {
+    let (first, end) = files.covered();
+    let segment_len = files.segment_len();
+    let mut last = Position::ZERO;
+    files.visit(first, end, &mut |_, entry| {
+        if let Some(entry) = entry
+            && !entry.is_filler()
+        {
+            // Entries have no checksum, but no record extends beyond its segment.
+            let segment_end = (entry.position.get() + 1).next_multiple_of(segment_len);
+            last = last.max(entry.end().min(Position::new(segment_end)));
+        }
+    })?;
+    Ok(last)
+}

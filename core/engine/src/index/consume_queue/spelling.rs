@@ -1,0 +1,52 @@
+//! Topics on case-insensitive file systems, such as the default one of macOS. The queues of `a` and
+//! `A` would overwrite each other there, so only the first spelling of a topic is accepted.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::base::sync::Mutex;
+use crate::disk::Disk;
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::queue::ConsumeQueue;
+use crate::index::consume_queue::queues::Queues;
+
+impl Queues {
+    /// Enables [`Queues::claim`] if the file system of the store's `root` is case-insensitive.
+    pub(crate) fn detect_case(&mut self, disk: &dyn Disk, root: &Path) -> Result<()> {
+        let Some(upper) = disk.stat(&root.join("LOCK"))? else { return Ok(()) };
+        if disk.stat(&root.join("lock"))?.is_none_or(|lower| lower.inode != upper.inode) {
+            return Ok(());
+        }
+        self.spellings = Some(Mutex::default());
+        self.directories(&self.dir)?.iter().try_for_each(|topic| self.claim(topic))
+    }
+
+    /// Reserves the directory of a topic for this spelling.
+    ///
+    /// # Errors
+    /// `Invalid` if it belongs to another spelling.
+    pub fn claim(&self, topic: &str) -> Result<()> {
+        let Some(mut spellings) = self.spellings.as_ref().map(Mutex::lock) else { return Ok(()) };
+        let first = spellings.entry(topic.to_lowercase()).or_insert_with(|| topic.to_owned());
+        if first == topic {
+            return Ok(());
+        }
+        let text = format!("topics {first:?} and {topic:?} require a case-sensitive file system");
+        Err(Error::new(ErrorKind::Invalid, text).at(&self.dir))
+    }
+
+    /// Calls [`Queues::claim`] for the topics of all queues.
+    pub(crate) fn claim_all(&self) -> Result<()> {
+        self.all().iter().try_for_each(|queue| self.claim(queue.topic()))
+    }
+
+    /// Returns the queue. If it does not exist, calls [`Queues::claim`] and creates it.
+    #[inline]
+    pub fn find_or_claim(&self, topic: &str, id: u32) -> Result<&Arc<ConsumeQueue>> {
+        if let Some(queue) = self.find(topic, id) {
+            return Ok(queue);
+        }
+        self.claim(topic)?;
+        Ok(self.find_or_create(topic, id))
+    }
+}

@@ -1,0 +1,288 @@
+//! Adds records to their consume queues and to the key index, with the index lock held.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, Queues};
+use crate::index::indexer::backlog::{Backlog, RecordKeys};
+use crate::index::indexer::pending::{Pending, RecordInfo};
+use crate::index::key_index::{KeyIndex, KeyWriter, hash_record};
+use crate::log::{Chunk, Log, LogReader};
+
+/// Records per step: enough to spread its fixed cost, and few enough not to delay a waiting
+/// reader.
+pub(crate) const STEP_RECORDS: usize = 4096;
+
+/// The state of the index step, protected by the index lock.
+#[derive(Debug, Default)]
+pub(crate) struct Indexing {
+    /// Records received from the appenders, in log order. Some may be missing.
+    received: Vec<RecordInfo>,
+    /// The hashes of their keys, in the order of the records.
+    received_hashes: Vec<u32>,
+    /// Number of those records that were indexed or skipped.
+    consumed: usize,
+    /// Number of their hashes that were used or skipped.
+    consumed_hashes: usize,
+    /// Index entries that are about to be added to their queues, by the store-wide number of the
+    /// queue. `None` for queues that were not looked up yet.
+    runs: Vec<Option<Run>>,
+    /// Numbers of the queues that have such entries.
+    nonempty: Vec<usize>,
+    /// Scratch buffer for the hashes of a record that was read.
+    hashes: Vec<u32>,
+    /// Records that wait for the key index.
+    backlog: Backlog,
+    /// Many keys are being added through the mapping. The rest follows in the same way.
+    pub(crate) is_adding_keys: bool,
+    /// The last error of the key index that was logged.
+    failure: String,
+}
+
+/// Consecutive index entries of one queue.
+#[derive(Debug)]
+struct Run {
+    queue: Arc<ConsumeQueue>,
+    /// Queue offset of the first entry.
+    first: u64,
+    entries: Vec<IndexEntry>,
+}
+
+impl Indexing {
+    /// Takes more records from the appenders if all previous ones are used up.
+    fn refill(&mut self, pending: &Pending) {
+        if self.consumed == self.received.len() {
+            debug_assert_eq!(self.consumed_hashes, self.received_hashes.len(), "no hash is left");
+            self.consumed = 0;
+            self.consumed_hashes = 0;
+            pending.take(&mut self.received, &mut self.received_hashes);
+        }
+    }
+
+    /// Forgets what the appenders have passed on. Their records are read from the log instead.
+    pub(crate) fn discard_pending(&mut self, pending: &Pending) {
+        pending.take(&mut self.received, &mut self.received_hashes);
+        self.consumed = self.received.len();
+        self.consumed_hashes = self.received_hashes.len();
+    }
+
+    /// Skips received records below `position`, which were read from the log.
+    fn skip_below(&mut self, position: Position) {
+        while let Some(record) =
+            self.received.get(self.consumed).filter(|record| record.position < position)
+        {
+            self.consumed_hashes += record.hashes as usize;
+            self.consumed += 1;
+        }
+    }
+
+    /// Indexes the received records from `position` on, up to the end of `reader`. Returns `None`
+    /// if the record at `position` was not received.
+    pub(crate) fn index_pending(
+        &mut self,
+        pending: &Pending,
+        queues: &Queues,
+        keys: &KeyIndex,
+        reader: &LogReader,
+        position: Position,
+    ) -> Option<Chunk> {
+        self.skip_below(position);
+        // Called after the reader was created: records are added to the list before they become
+        // visible.
+        self.refill(pending);
+        self.skip_below(position);
+        let received = &self.received[self.consumed..];
+        if received.first()?.position != position {
+            return None;
+        }
+        let segment = reader.snapshot().find(position)?;
+        let end = segment.end().min(reader.end());
+        let mut next = position;
+        let consecutive = received.iter().take(STEP_RECORDS).take_while(|record| {
+            let is_next = record.position == next && record.end() <= end;
+            next = record.end();
+            is_next
+        });
+        let count = consecutive.count();
+        let last = *received[..count].last()?;
+        let times =
+            received[..count].iter().map(|record| (record.position, record.end(), record.store_ms));
+        queues.times().add(times);
+        for at in self.consumed..self.consumed + count {
+            self.add_entry(queues, self.received[at]);
+        }
+        self.flush(queues);
+        let records = &self.received[self.consumed..][..count];
+        let hash_count = records.iter().map(|record| record.hashes as usize).sum();
+        if keys.is_writable() {
+            let hashes = &self.received_hashes[self.consumed_hashes..][..hash_count];
+            self.backlog.push_all(records.iter().map(RecordKeys::from), hashes);
+        }
+        self.consumed += count;
+        self.consumed_hashes += hash_count;
+        segment.set_last_store_ms(last.store_ms);
+        let last_record = Some((last.position, last.store_ms));
+        Some(Chunk { end: last.end(), records: count, last: last_record })
+    }
+
+    #[inline]
+    fn add_entry(&mut self, queues: &Queues, record: RecordInfo) {
+        let Some(number) = record.queue.map(|number| number as usize) else { return };
+        if self.runs.get(number).is_none_or(Option::is_none) {
+            self.runs.resize_with(self.runs.len().max(number + 1), || None);
+            let queue = queues.by_number(number);
+            self.runs[number] = Some(Run { queue, first: 0, entries: Vec::new() });
+        }
+        let run =
+            self.runs[number].as_mut().expect("a queue is registered before its first message");
+        if run.entries.is_empty() {
+            run.first = record.offset;
+            self.nonempty.push(number);
+        } else if record.offset != run.first + run.entries.len() as u64 {
+            run.flush(queues);
+            run.first = record.offset;
+        }
+        let RecordInfo { position, size, tag_code, .. } = record;
+        run.entries.push(IndexEntry { position, size, tag_code });
+    }
+
+    fn flush(&mut self, queues: &Queues) {
+        for number in self.nonempty.drain(..) {
+            let run = self.runs[number].as_mut().expect("the run was filled");
+            run.flush(queues);
+        }
+    }
+
+    /// Indexes the next chunk of the log by reading it.
+    pub(crate) fn index_from_log(
+        &mut self,
+        log: &Log,
+        queues: &Queues,
+        keys: &KeyIndex,
+        position: Position,
+    ) -> Result<Chunk> {
+        let is_writable = keys.is_writable();
+        let backlog = &mut self.backlog;
+        let hashes = &mut self.hashes;
+        let mut end = position;
+        let chunk = log.walk_chunk(position, &mut |view| {
+            queues.apply(view);
+            if is_writable {
+                backlog.push_view(view, hashes);
+            }
+            end += u64::from(view.size());
+        })?;
+        if is_writable {
+            backlog.push_padding(end, chunk.end);
+        }
+        // Only this walk sets the time: any other one may end in the middle of a full segment.
+        if let Some((position, store_ms)) = chunk.last
+            && let Some(segment) = log.snapshot().find(position)
+        {
+            segment.set_last_store_ms(store_ms);
+        }
+        Ok(chunk)
+    }
+
+    /// Adds the keys of the records below `indexed`, at most `batches` batches of them.
+    ///
+    /// # Errors
+    /// An error of the key index or of reading the log. No key is lost, and the call may be
+    /// repeated.
+    pub(crate) fn add_keys(
+        &mut self,
+        log: &Log,
+        keys: &KeyIndex,
+        indexed: Position,
+        batches: usize,
+    ) -> Result<()> {
+        // With more keys, system calls would change most blocks of the slots too.
+        let are_many = keys.lag(log.start()..indexed) >= keys.shape().dirty_bytes() / 8;
+        self.is_adding_keys |= are_many || log.gauge.is_fast();
+        let mut writer = keys.writer().sparing(!self.is_adding_keys);
+        for _ in 0..batches {
+            let position = keys.indexed().max(log.start());
+            if position >= indexed {
+                break;
+            }
+            if self.backlog.drain_into(&mut writer, position, indexed)? {
+                continue;
+            }
+            let end = self.read_keys(log, keys, &mut writer, position..indexed)?;
+            writer.advance(end);
+        }
+        self.is_adding_keys &= keys.lag(log.start()..indexed) > 0;
+        Ok(())
+    }
+
+    /// Adds the keys of the first chunk of `range` by reading the log, and returns where to
+    /// continue.
+    fn read_keys(
+        &mut self,
+        log: &Log,
+        keys: &KeyIndex,
+        writer: &mut KeyWriter<'_>,
+        range: Range<Position>,
+    ) -> Result<Position> {
+        let hashes = &mut self.hashes;
+        let mut outcome = Ok(());
+        // The copy that will replace a corrupt record may have other keys.
+        let expects_repair = log.raw().expects_repair();
+        let is_given_up = !expects_repair && log.suspects.get().is_some();
+        let mut corrupt = None;
+        let walked = log.walk_chunk(range.start, &mut |view| {
+            let position = view.position();
+            if corrupt.is_none() {
+                corrupt = log.raw().check_repaired(view).err().map(|error| (position, error));
+            }
+            if is_given_up && view.verify().is_err() {
+                keys.mark_incomplete();
+            }
+            if outcome.is_ok() && corrupt.is_none() {
+                hashes.clear();
+                hash_record(view, hashes);
+                outcome = writer.add(position, view.store_ms(), hashes);
+                if outcome.is_err() {
+                    // Otherwise the next open would add the entries of the earlier records again.
+                    writer.advance(position);
+                }
+            }
+        });
+        outcome?;
+        let error = match (corrupt, walked) {
+            (Some((position, _)), _) if position > range.start => return Ok(position),
+            (Some((_, error)), _) => return Err(error),
+            (None, Ok(chunk)) => return Ok(chunk.end),
+            (None, Err(error)) => error,
+        };
+        let is_corrupt = error.kind() == ErrorKind::Corrupt;
+        if is_corrupt && expects_repair {
+            return Err(error);
+        }
+        if error.kind() == ErrorKind::Offline || is_corrupt && is_given_up {
+            // The index lacks the records of this range, so the next open has to rebuild it.
+            keys.mark_incomplete();
+        }
+        let next = log.resume_after(range.start, &error)?.ok_or(error)?;
+        Ok(next.min(range.end))
+    }
+
+    /// Logs an error of the key index, unless it is the same as the last one.
+    pub(crate) fn log_failure(&mut self, error: &Error) {
+        let text = error.to_string();
+        if self.failure != text {
+            log::warn!("the key index is falling behind: {text}");
+            self.failure = text;
+        }
+    }
+}
+
+impl Run {
+    fn flush(&mut self, queues: &Queues) {
+        debug_assert!(!self.entries.is_empty(), "only runs with entries are listed");
+        queues.add(&self.queue, self.first, &self.entries);
+        self.entries.clear();
+    }
+}

@@ -1,0 +1,240 @@
+//! Writes entries into the last index file, in an order that lets other threads read it meanwhile.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::Position;
+use crate::disk::{Access, File, Map, PAGE_BYTES};
+use crate::error::Result;
+use crate::index::key_index::file::{
+    BEGIN, BEGIN_MS, END, END_MS, ENTRY_BYTES, HASH, INDEX_HEADER_BYTES, IndexFile, SLOT_BYTES,
+    Summary, USED,
+};
+
+/// Bytes of slots that are prepared at once. This is a huge page, since new entries and lookups
+/// access slots all over the file.
+const SLOT_CHUNK_BYTES: u64 = 2 << 20;
+
+/// Bytes of entries that are prepared at once.
+pub(super) const ENTRY_CHUNK_BYTES: u64 = 256 * 1024;
+
+/// The file that entries are added to.
+#[derive(Debug)]
+pub(super) struct Active {
+    pub(super) file: Arc<IndexFile>,
+    pub(super) map: Arc<Map>,
+    /// Set if a store to the mapping could need a new block, and while `is_sparing`. The file is
+    /// written by system calls then.
+    unmapped: Option<Arc<dyn File>>,
+    /// Entries are written by system calls, which change single blocks instead of huge pages.
+    pub(super) is_sparing: bool,
+    begin_ms: i64,
+    /// Number of slots that point to an entry.
+    used_slots: u32,
+    /// One bit for each chunk of slots that can be written.
+    prepared_slots: Vec<u64>,
+    /// Entries can be written up to this byte.
+    prepared_end: u64,
+    /// The last record, and how many of its entries were written, including those in earlier files.
+    pub(super) partial: (Position, usize),
+    /// The store time of the last entry, if the header does not count that entry yet.
+    unsaved_ms: Option<i64>,
+}
+
+impl Active {
+    /// Continues a file after its last complete entry.
+    pub(super) fn resume(file: &Arc<IndexFile>, is_sparing: bool) -> Result<Self> {
+        let map = file.segment.map_for_writing()?;
+        // New entries modify slots all over the file.
+        map.prefer_huge_pages();
+        let count = file.count.load(Ordering::Relaxed);
+        let slot_bytes = file.shape.slot_at(file.shape.slots);
+        let mut active = Self {
+            file: Arc::clone(file),
+            map,
+            unmapped: None,
+            is_sparing,
+            begin_ms: 0,
+            used_slots: 0,
+            prepared_slots: vec![0; slot_bytes.div_ceil(64 * SLOT_CHUNK_BYTES) as usize],
+            prepared_end: 0,
+            partial: (Position::ZERO, 0),
+            unsaved_ms: None,
+        };
+        active.set_sparing(is_sparing)?;
+        if !file.linked.load(Ordering::Relaxed) {
+            active.relink(count)?;
+        }
+        active.begin_ms = active.map.load_u64(BEGIN_MS) as i64;
+        active.used_slots = active.map.load_word(USED);
+        Ok(active)
+    }
+
+    /// Selects how the file is written, and prepares its header for that.
+    #[cold]
+    pub(super) fn set_sparing(&mut self, is_sparing: bool) -> Result<()> {
+        let file = self.file.segment.file()?;
+        self.file.segment.close_file();
+        let unmapped = Some(file).filter(|file| is_sparing || !file.overwrites_in_place());
+        let access = if unmapped.is_some() { Access::Read } else { Access::Write };
+        let header = self.map.populate(0..INDEX_HEADER_BYTES, access);
+        header.map_err(|error| error.at(self.file.path()))?;
+        self.unmapped = unmapped;
+        self.is_sparing = is_sparing;
+        // System calls may have passed the prepared entries.
+        let next = self.file.shape.entry_at(self.file.count.load(Ordering::Relaxed));
+        self.prepared_end = self.prepared_end.max(next - next % PAGE_BYTES);
+        Ok(())
+    }
+
+    /// Corrects slots that point past the last complete entry, as a crash may leave them, and
+    /// updates the header.
+    fn relink(&self, count: u32) -> Result<()> {
+        let shape = self.file.shape;
+        self.map.make_resident(0..shape.entry_at(count))?;
+        let mut newest = vec![0; shape.slots as usize];
+        for number in 1..count {
+            let hash = self.map.load_word(shape.entry_at(number) + HASH);
+            newest[shape.slot_of(hash) as usize] = number;
+        }
+        for (slot, &number) in newest.iter().enumerate() {
+            let at = shape.slot_at(slot as u32);
+            if self.map.load_word(at) >= count {
+                self.prepare_range(at..at + SLOT_BYTES)?;
+                self.store(at, [number])?;
+            }
+        }
+        let used_slots = newest.iter().filter(|&&number| number != 0).count();
+        self.store_u64(END, self.file.end().get())?;
+        self.store(USED, [used_slots as u32, count])?;
+        self.file.linked.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Stores consecutive words at byte `at` in ascending order. Requires: the range was prepared.
+    #[inline(always)]
+    fn store<const N: usize>(&self, at: u64, words: [u32; N]) -> Result<()> {
+        debug_assert!(at.is_multiple_of(4), "words are aligned");
+        match &self.unmapped {
+            None => self.map.store_words(at, words),
+            Some(file) => self.write(file.as_ref(), at, words)?,
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn write<const N: usize>(&self, file: &dyn File, at: u64, words: [u32; N]) -> Result<()> {
+        let _storing = self.file.storing.lock();
+        file.write_at(at, words.map(u32::to_be_bytes).as_flattened())
+    }
+
+    fn store_u64(&self, at: u64, value: u64) -> Result<()> {
+        self.store(at, [(value >> 32) as u32, value as u32])
+    }
+
+    #[inline]
+    pub(super) fn has_room(&self) -> bool {
+        self.file.count.load(Ordering::Relaxed) < self.file.shape.entries
+    }
+
+    /// Adds the entries of a record from hash number `next` on, until the file is full. The caller
+    /// must call [`Active::save_header`] after its last record.
+    #[inline]
+    pub(super) fn insert(
+        &mut self,
+        hashes: &[u32],
+        next: &mut usize,
+        position: Position,
+        store_ms: i64,
+    ) -> Result<()> {
+        let mut number = self.file.count.load(Ordering::Relaxed);
+        if number == 1 {
+            self.begin_ms = store_ms;
+            self.file.begin.store(position.get(), Ordering::Relaxed);
+            self.store_u64(BEGIN_MS, store_ms as u64)?;
+            self.store_u64(BEGIN, position.get())?;
+        }
+        let seconds = (store_ms.saturating_sub(self.begin_ms) / 1000).clamp(0, i32::MAX.into());
+        let high = (position.get() >> 32) as u32;
+        let low = position.get() as u32;
+        let is_first = number == 1;
+        while let Some(&hash) = hashes.get(*next).filter(|_| number < self.file.shape.entries) {
+            self.insert_one(number, hash, [high, low, seconds as u32])?;
+            self.unsaved_ms = Some(store_ms);
+            number += 1;
+            *next += 1;
+        }
+        // After a crash, RocketMQ discards a file by the time in its header.
+        if is_first { self.save_header() } else { Ok(()) }
+    }
+
+    /// Writes the header if entries were added. It only has to be current in a closed store:
+    /// lookups do not use it, and it is rebuilt after a crash.
+    pub(super) fn save_header(&mut self) -> Result<()> {
+        let Some(end_ms) = self.unsaved_ms else { return Ok(()) };
+        let Summary { end, count, .. } = self.file.summary();
+        // The fields are written in order, the count last.
+        self.store_u64(END_MS, end_ms as u64)?;
+        self.store(END, [(end.get() >> 32) as u32, end.get() as u32, self.used_slots, count])?;
+        self.unsaved_ms = None;
+        Ok(())
+    }
+
+    /// Adds an entry. The entry is written first, then the count, then the slot that points to it.
+    #[inline]
+    fn insert_one(&mut self, number: u32, hash: u32, rest: [u32; 3]) -> Result<()> {
+        let shape = self.file.shape;
+        debug_assert!(number < shape.entries, "the file has room for the entry");
+        let slot_at = shape.slot_at(shape.slot_of(hash));
+        let entry_at = shape.entry_at(number);
+        if !self.is_slot_prepared(slot_at) || entry_at + ENTRY_BYTES > self.prepared_end {
+            self.prepare(slot_at, entry_at)?;
+        }
+        let previous = self.map.load_word(slot_at);
+        let [high, low, seconds] = rest;
+        self.store(entry_at, [hash, high, low, seconds, previous])?;
+        self.file.end.store(u64::from(high) << 32 | u64::from(low), Ordering::Release);
+        self.file.count.store(number + 1, Ordering::Release);
+        // An entry counts only if its slot points to it.
+        if let Err(error) = self.store(slot_at, [number]) {
+            self.file.count.store(number, Ordering::Release);
+            return Err(error);
+        }
+        self.used_slots += u32::from(previous == 0);
+        Ok(())
+    }
+
+    #[inline]
+    fn is_slot_prepared(&self, slot_at: u64) -> bool {
+        let chunk = slot_at / SLOT_CHUNK_BYTES;
+        self.prepared_slots[(chunk / 64) as usize] >> (chunk % 64) & 1 == 1
+    }
+
+    /// Makes the file writable at these offsets. On a full disk, a write to a hole in a mapped file
+    /// would kill the process, so the blocks are allocated first.
+    #[cold]
+    fn prepare(&mut self, slot_at: u64, entry_at: u64) -> Result<()> {
+        if self.is_sparing {
+            // Loading the pages before the write makes them huge pages.
+            self.prepare_range(entry_at..entry_at + ENTRY_BYTES)?;
+            return self.prepare_range(slot_at..slot_at + SLOT_BYTES);
+        }
+        if !self.is_slot_prepared(slot_at) {
+            let chunk = slot_at / SLOT_CHUNK_BYTES;
+            self.prepare_range(chunk * SLOT_CHUNK_BYTES..(chunk + 1) * SLOT_CHUNK_BYTES)?;
+            self.prepared_slots[(chunk / 64) as usize] |= 1 << (chunk % 64);
+        }
+        if entry_at + ENTRY_BYTES > self.prepared_end {
+            let end = self.prepared_end + ENTRY_CHUNK_BYTES;
+            self.prepare_range(self.prepared_end..end)?;
+            self.prepared_end = end;
+        }
+        Ok(())
+    }
+
+    fn prepare_range(&self, range: Range<u64>) -> Result<()> {
+        let access = if self.unmapped.is_some() { Access::Read } else { Access::Write };
+        self.map.populate(range, access).map_err(|error| error.at(self.file.path()))
+    }
+}

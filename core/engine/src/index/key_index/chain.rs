@@ -1,0 +1,83 @@
+//! The entries of an index file with the same hash, newest first.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::Position;
+use crate::disk::Map;
+use crate::error::{Error, Result};
+use crate::index::key_index::file::{IndexFile, SLOT_BYTES};
+
+/// Follows the chain of a slot. Each step leads to an entry with a lower number, so the chain
+/// always ends, even in a corrupt file.
+#[derive(Debug)]
+pub(crate) struct KeyChain {
+    file: Arc<IndexFile>,
+    map: Arc<Map>,
+    hash: u32,
+    /// The next entry to read; 0 at the end of the chain.
+    next: u32,
+    /// The remaining entries may not point past this position.
+    limit: u64,
+    /// The slot is invalid after a crash, so all entries are read in sequence.
+    is_linear: bool,
+}
+
+impl KeyChain {
+    /// Returns the chain of `hash` in `file`.
+    ///
+    /// # Errors
+    /// `Corrupt` if the slot is invalid.
+    pub(super) fn of(file: Arc<IndexFile>, hash: u32) -> Result<Self> {
+        let map = file.segment.map()?;
+        let at = file.shape.slot_at(file.shape.slot_of(hash));
+        map.make_resident(at..at + SLOT_BYTES)?;
+        let next = {
+            let _storing = file.storing.lock();
+            map.load_word(at)
+        };
+        // The writer updates the count before the slot.
+        let count = file.count.load(Ordering::Acquire);
+        let is_linear = next >= count && !file.linked.load(Ordering::Acquire);
+        let next = if is_linear { count - 1 } else { next };
+        if next >= count {
+            return Err(file.corrupt(at, "a slot points past the last entry"));
+        }
+        Ok(Self { file, map, hash, next, limit: u64::MAX, is_linear })
+    }
+
+    /// Returns the position of the next older record that may have the key.
+    ///
+    /// # Errors
+    /// `Corrupt` if an entry is invalid.
+    pub(crate) fn next(&mut self) -> Result<Option<Position>> {
+        while self.next != 0 {
+            let number = self.next;
+            let entry = self.file.entry(&self.map, number)?;
+            self.next = if self.is_linear { number - 1 } else { entry.previous };
+            let shape = self.file.shape;
+            let is_misplaced =
+                !self.is_linear && shape.slot_of(entry.hash) != shape.slot_of(self.hash);
+            if is_misplaced || self.next >= number || entry.position > self.limit {
+                return Err(self.corrupt(number));
+            }
+            self.limit = entry.position;
+            if entry.hash == self.hash {
+                return Ok(Some(Position::new(entry.position)));
+            }
+        }
+        Ok(None)
+    }
+
+    #[cold]
+    fn corrupt(&self, number: u32) -> Error {
+        self.file.corrupt(self.file.shape.entry_at(number), "an entry does not belong to its chain")
+    }
+
+    /// Returns the error for an entry that points to a record without its key.
+    #[must_use]
+    pub(crate) fn mismatch_error(&self, position: Position) -> Error {
+        let text = format!("an entry points to {position}, where no record has its key");
+        self.file.corrupt(self.file.shape.slot_at(self.file.shape.slot_of(self.hash)), &text)
+    }
+}

@@ -1,0 +1,301 @@
+//! An index file: a header, slots and entries, all made of 32-bit words (`FORMAT.md`, section 5).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::disk::{Access, Disk, Map};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Budget, Segment, SegmentLocation};
+use crate::index::key_index::name::index_name;
+
+/// Length of the header of an index file in bytes.
+pub const INDEX_HEADER_BYTES: u64 = 40;
+pub(super) const SLOT_BYTES: u64 = 4;
+pub(super) const ENTRY_BYTES: u64 = 20;
+
+/// Offsets of the header fields.
+pub(super) const BEGIN_MS: u64 = 0;
+pub(super) const END_MS: u64 = 8;
+pub(super) const BEGIN: u64 = 16;
+pub(super) const END: u64 = 24;
+pub(super) const USED: u64 = 32;
+pub(super) const COUNT: u64 = 36;
+
+/// Offsets of the fields of an entry.
+pub(super) const HASH: u64 = 0;
+const POSITION: u64 = 4;
+const SECONDS: u64 = 12;
+const PREVIOUS: u64 = 16;
+
+/// The number of slots and entries in every index file of a store (RocketMQ's `maxHashSlotNum` and
+/// `maxIndexNum`). Entry 0 is never used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shape {
+    /// Number of slots, at least 1.
+    pub slots: u32,
+    /// Number of entries, at least 2.
+    pub entries: u32,
+}
+
+impl Shape {
+    /// RocketMQ's defaults, for segments of 1 GiB.
+    pub(crate) const DEFAULT: Self = Self { slots: 5_000_000, entries: 20_000_000 };
+
+    /// Returns the default shape scaled to segments of this length.
+    #[must_use]
+    pub(crate) fn for_segments(segment_len: u64) -> Self {
+        let scaled = |whole: u32| {
+            let scaled = (u64::from(whole) * segment_len) >> 30;
+            u32::try_from(scaled.max(16)).expect("a segment is shorter than 2 GiB")
+        };
+        Self { slots: scaled(Self::DEFAULT.slots), entries: scaled(Self::DEFAULT.entries) }
+    }
+
+    /// Returns the shape of a file with this length and the usual four entries per slot.
+    #[must_use]
+    pub fn of_len(len: u64) -> Option<Self> {
+        let len = Some(len).filter(|&len| len <= i32::MAX.unsigned_abs().into())?;
+        let slots = len.checked_sub(INDEX_HEADER_BYTES)? / (SLOT_BYTES + 4 * ENTRY_BYTES);
+        let slots = u32::try_from(slots).ok().filter(|&slots| slots > 0)?;
+        let shape = Self { slots, entries: slots.checked_mul(4)? };
+        (shape.file_len() == len).then_some(shape)
+    }
+
+    /// Returns the shape of the complete entries in a file with this length and `slots` slots.
+    #[must_use]
+    pub fn with_slots(slots: u32, len: u64) -> Option<Self> {
+        let entries = len.checked_sub(Self { slots, entries: 0 }.file_len())? / ENTRY_BYTES;
+        Some(Self { slots, entries: entries.try_into().ok()? })
+    }
+
+    /// Returns the length of a file in bytes.
+    #[must_use]
+    pub fn file_len(self) -> u64 {
+        self.entry_at(self.entries)
+    }
+
+    /// Returns how many bytes the disk may receive after entries were added through the mapping:
+    /// all slots, and two huge pages of entries. It is 0 for a file of a few blocks.
+    #[must_use]
+    pub(crate) fn dirty_bytes(self) -> u64 {
+        let dirty = self.file_len().min(self.slot_at(self.slots) + (4 << 20));
+        if dirty <= 64 << 10 { 0 } else { dirty }
+    }
+
+    #[inline]
+    pub(super) fn slot_of(self, hash: u32) -> u32 {
+        hash % self.slots
+    }
+
+    #[inline]
+    pub(super) fn slot_at(self, slot: u32) -> u64 {
+        INDEX_HEADER_BYTES + SLOT_BYTES * u64::from(slot)
+    }
+
+    /// Returns the offset of an entry in bytes.
+    #[must_use]
+    #[inline]
+    pub fn entry_at(self, number: u32) -> u64 {
+        self.slot_at(self.slots) + ENTRY_BYTES * u64::from(number)
+    }
+
+    /// Reads an entry. Requires: the file has room for an entry with this number.
+    pub fn read_entry(self, map: &Map, number: u32) -> Result<KeyEntry> {
+        assert!(number < self.entries, "index entry number out of range: {number}");
+        let at = self.entry_at(number);
+        map.make_resident(at..at + ENTRY_BYTES)?;
+        Ok(KeyEntry {
+            number,
+            hash: map.load_word(at + HASH),
+            position: map.load_u64(at + POSITION),
+            seconds: map.load_word(at + SECONDS),
+            previous: map.load_word(at + PREVIOUS),
+        })
+    }
+}
+
+/// The header of an index file, as it is stored.
+#[derive(Clone, Copy, Debug)]
+pub struct IndexHeader {
+    /// Store time of the first record with an entry, in milliseconds.
+    pub begin_ms: i64,
+    /// Store time of the last record with an entry, in milliseconds.
+    pub end_ms: i64,
+    /// Position of the first record with an entry.
+    pub begin: u64,
+    /// Position of the last record with an entry.
+    pub end: u64,
+    /// Number of the next entry.
+    pub count: u32,
+}
+
+impl IndexHeader {
+    /// Reads the header. Requires: the file is not shorter than a header.
+    pub fn read(map: &Map) -> Result<Self> {
+        map.make_resident(0..INDEX_HEADER_BYTES)?;
+        Ok(Self {
+            count: map.load_word(COUNT),
+            begin_ms: map.load_u64(BEGIN_MS).cast_signed(),
+            end_ms: map.load_u64(END_MS).cast_signed(),
+            begin: map.load_u64(BEGIN),
+            end: map.load_u64(END),
+        })
+    }
+}
+
+/// Index file metadata that is kept in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The file's name as a number, by which files are ordered.
+    pub number: u64,
+    /// Entries below this number are complete; 1 if there are none.
+    pub count: u32,
+    /// Position of the first record with an entry.
+    pub begin: Position,
+    /// Position of the last record with an entry.
+    pub end: Position,
+}
+
+impl Summary {
+    /// Returns the metadata of a file without entries.
+    #[must_use]
+    pub fn empty(number: u64) -> Self {
+        Self { number, count: 1, begin: Position::ZERO, end: Position::ZERO }
+    }
+}
+
+/// An entry of an index file: a record that has a key with this hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyEntry {
+    /// The entry's number in its file.
+    pub number: u32,
+    /// The hash of the key.
+    pub hash: u32,
+    /// Position of the record in the log.
+    pub position: u64,
+    /// Store time of the record, in seconds after the first record in the file.
+    pub seconds: u32,
+    /// Number of the previous entry in the same slot, or 0.
+    pub previous: u32,
+}
+
+/// An index file. Any number of threads may read while one writes.
+#[derive(Debug)]
+pub struct IndexFile {
+    pub(super) segment: Arc<Segment>,
+    pub(super) shape: Shape,
+    pub(super) number: u64,
+    /// Entries below this number are complete.
+    pub(super) count: AtomicU32,
+    pub(super) begin: AtomicU64,
+    pub(super) end: AtomicU64,
+    /// Every slot points to a complete entry. After a crash, slots may point past the last complete
+    /// entry, and their previous values may be lost.
+    pub(super) linked: AtomicBool,
+    /// Entries were added since the last flush. Changed while the index is locked for writing.
+    pub(super) is_dirty: AtomicBool,
+    /// Held while words are written by a system call, and while a slot is read. The kernel may copy
+    /// bytes one by one, and a reader would take half of a word for corruption.
+    pub(super) storing: Mutex<()>,
+}
+
+impl IndexFile {
+    /// Returns the existing file that `summary` describes. `linked` is true if every slot points to
+    /// a complete entry.
+    #[must_use]
+    pub fn existing(storage: &KeyIndexStorage, summary: Summary, linked: bool) -> Self {
+        let location = storage.location(summary.number);
+        let segment = Segment::existing(&storage.disk, &storage.budget, location, storage.access);
+        Self::of(Arc::new(segment), storage.shape, summary, linked)
+    }
+
+    pub(super) fn of(segment: Arc<Segment>, shape: Shape, summary: Summary, linked: bool) -> Self {
+        Self {
+            segment,
+            shape,
+            number: summary.number,
+            count: AtomicU32::new(summary.count),
+            begin: AtomicU64::new(summary.begin.get()),
+            end: AtomicU64::new(summary.end.get()),
+            linked: AtomicBool::new(linked),
+            is_dirty: AtomicBool::new(false),
+            storing: Mutex::default(),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.segment.path()
+    }
+
+    /// Returns the current metadata.
+    pub(super) fn summary(&self) -> Summary {
+        Summary {
+            number: self.number,
+            count: self.count.load(Ordering::Acquire),
+            begin: Position::new(self.begin.load(Ordering::Relaxed)),
+            end: self.end(),
+        }
+    }
+
+    /// Returns the position of the last record with an entry.
+    pub(super) fn end(&self) -> Position {
+        Position::new(self.end.load(Ordering::Acquire))
+    }
+
+    /// Reads the metadata from the header. Returns `None` if the first and last entry do not match
+    /// it. A file without entries has a count of 1.
+    pub fn read_summary(&self) -> Result<Option<Summary>> {
+        let map = self.segment.map()?;
+        let IndexHeader { count, begin, end, .. } = IndexHeader::read(&map)?;
+        if count <= 1 && begin == 0 {
+            return Ok(Some(Summary::empty(self.number)));
+        }
+        if count <= 1 || count > self.shape.entries {
+            return Ok(None);
+        }
+        let first = self.entry(&map, 1)?;
+        let last = self.entry(&map, count - 1)?;
+        let is_consistent = first.position == begin && last.position == end && begin <= end;
+        let begin = Position::new(begin);
+        let end = Position::new(end);
+        Ok(is_consistent.then_some(Summary { number: self.number, count, begin, end }))
+    }
+
+    /// Reads an entry. Requires: the file has room for an entry with this number.
+    pub(super) fn entry(&self, map: &Map, number: u32) -> Result<KeyEntry> {
+        self.shape.read_entry(map, number)
+    }
+
+    /// Returns a `Corrupt` error for byte `at` of the file.
+    pub(super) fn corrupt(&self, at: u64, what: &str) -> Error {
+        let text = format!("the key index is corrupt: {what}");
+        Error::new(ErrorKind::Corrupt, text).at(self.path()).with_offset(at)
+    }
+}
+
+/// Storage parameters of the key index.
+#[derive(Clone, Debug)]
+pub struct KeyIndexStorage {
+    /// The disk.
+    pub disk: Arc<dyn Disk>,
+    /// The store's budget for mappings.
+    pub budget: Arc<Budget>,
+    /// `<root>/index`.
+    pub dir: PathBuf,
+    /// The shape of the files.
+    pub shape: Shape,
+    /// Whether files may be written.
+    pub access: Access,
+}
+
+impl KeyIndexStorage {
+    pub(super) fn location(&self, number: u64) -> SegmentLocation {
+        let path = self.dir.join(index_name(number));
+        SegmentLocation { base: Position::ZERO, len: self.shape.file_len(), path, directory: 0 }
+    }
+}

@@ -1,0 +1,147 @@
+//! Adds entries to the key index. One thread writes while others read.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::Position;
+use crate::base::sync::MutexGuard;
+use crate::error::Result;
+use crate::files::segment::Segment;
+use crate::index::key_index::active::Active;
+use crate::index::key_index::file::{END_MS, IndexFile, SLOT_BYTES, Summary};
+use crate::index::key_index::index::KeyIndex;
+use crate::index::key_index::name::index_number;
+
+/// Adds entries to the key index. It holds a lock, so there is only one at a time.
+#[derive(Debug)]
+pub(crate) struct KeyWriter<'a> {
+    index: &'a KeyIndex,
+    active: MutexGuard<'a, Option<Active>>,
+    is_sparing: bool,
+}
+
+impl KeyIndex {
+    /// Locks the index to add entries.
+    pub(crate) fn writer(&self) -> KeyWriter<'_> {
+        debug_assert!(self.is_writable(), "keys are only added to a writable index");
+        KeyWriter { index: self, active: self.active.lock(), is_sparing: false }
+    }
+}
+
+impl Drop for KeyWriter<'_> {
+    fn drop(&mut self) {
+        // The next writer tries again. Opening repairs a header that does not match the entries.
+        if let Some(Err(error)) = self.active.as_mut().map(Active::save_header) {
+            log::debug!("cannot write the header of the key index yet: {error}");
+        }
+    }
+}
+
+impl KeyWriter<'_> {
+    /// Sets whether entries are written by system calls, which change single blocks instead of huge
+    /// pages. This is for few entries: it takes much longer.
+    #[must_use]
+    pub(crate) fn sparing(mut self, is_sparing: bool) -> Self {
+        self.is_sparing = is_sparing;
+        self
+    }
+
+    /// Adds the entries of the record at `position`. Records below [`KeyIndex::indexed`] are
+    /// ignored.
+    ///
+    /// After an error, the call can be repeated. It skips the entries that were already added.
+    #[inline]
+    pub(crate) fn add(&mut self, position: Position, store_ms: i64, hashes: &[u32]) -> Result<()> {
+        let (last, added) =
+            self.active.as_ref().map_or((Position::ZERO, 0), |active| active.partial);
+        if position < self.index.indexed().max(last) {
+            return Ok(());
+        }
+        let mut added = if position == last { added } else { 0 };
+        while added < hashes.len() {
+            let active = self.active_with_room(store_ms)?;
+            let outcome = active.insert(hashes, &mut added, position, store_ms);
+            active.partial = (position, added);
+            outcome?;
+        }
+        Ok(())
+    }
+
+    /// Prefetches the slots of these hashes. Does not block.
+    #[inline]
+    pub(crate) fn prefetch(&self, hashes: &[u32]) {
+        let Some(active) = &*self.active else { return };
+        for &hash in hashes {
+            let at = active.file.shape.slot_at(active.file.shape.slot_of(hash));
+            active.map.prefetch(at, SLOT_BYTES as u32);
+        }
+    }
+
+    /// Sets the position below which all records are in the index.
+    pub(crate) fn advance(&mut self, to: Position) {
+        self.index.advance(to);
+    }
+
+    /// Returns a file that has room for an entry, and marks it as not durable.
+    #[inline]
+    fn active_with_room(&mut self, store_ms: i64) -> Result<&mut Active> {
+        if !self.active.as_ref().is_some_and(Active::has_room) {
+            self.change_file(store_ms)?;
+        }
+        let active = self.active.as_mut().expect("set above");
+        if active.is_sparing != self.is_sparing {
+            active.set_sparing(self.is_sparing)?;
+        }
+        if !active.file.is_dirty.load(Ordering::Relaxed) {
+            active.file.is_dirty.store(true, Ordering::Relaxed);
+        }
+        Ok(active)
+    }
+
+    #[cold]
+    fn change_file(&mut self, store_ms: i64) -> Result<()> {
+        if let Some(full) = &mut *self.active {
+            full.save_header()?;
+            self.index.set_full_ms(full.map.load_u64(END_MS) as i64);
+        }
+        *self.active = Some(self.next_active(store_ms)?);
+        Ok(())
+    }
+
+    fn next_active(&self, store_ms: i64) -> Result<Active> {
+        self.index.remove_stray_files()?;
+        let last = self.index.files().last().cloned();
+        if let Some(last) = &last
+            && last.count.load(Ordering::Relaxed) < last.shape.entries
+        {
+            return Active::resume(last, self.is_sparing);
+        }
+        let number = index_number(store_ms, last.map(|last| last.number));
+        let file = self.create_file(number)?;
+        let active = Active::resume(&file, self.is_sparing)?;
+        self.index.push(file);
+        Ok(active)
+    }
+
+    /// Creates an index file. If it cannot be mapped, it is deleted again.
+    fn create_file(&self, number: u64) -> Result<Arc<IndexFile>> {
+        let storage = &self.index.storage;
+        storage.disk.make_dir(&storage.dir)?;
+        let file = storage.disk.create(&storage.dir, storage.shape.file_len())?;
+        let location = storage.location(number);
+        file.link(&location.path)?;
+        let segment = Segment::created(&storage.disk, &storage.budget, location, file);
+        let summary = Summary::empty(number);
+        let file = IndexFile::of(Arc::new(segment), storage.shape, summary, true);
+        // The mapping keeps the file open without a descriptor.
+        let mapped = file.segment.map_for_writing();
+        file.segment.close_file();
+        match mapped {
+            Ok(_) => Ok(Arc::new(file)),
+            Err(error) => {
+                drop(file.segment.remove());
+                Err(error)
+            }
+        }
+    }
+}

@@ -1,0 +1,645 @@
+//! Cleaning: deletes segments from the front of the log, one at a time and off the append path.
+//!
+//! The probe step measures the disks, and [`retention`](crate::directory::retention) decides which segments to
+//! delete. For each of them, the clean step flushes and indexes its records, advances `start`,
+//! saves the watermarks, and only then removes the file.
+//!
+//! **What frees space never waits for space or for a timer.** `rounds` starts cleaning when it can
+//! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
+//! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
+
+mod group;
+mod room;
+mod rounds;
+mod state;
+
+use std::cell::OnceCell;
+use std::fmt::Debug;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::clock_steps::ClockStep;
+use crate::base::offsets::{NextOffsets, Position};
+use crate::base::report::path_text;
+use crate::base::sync::Mutex;
+use crate::directory::retention::{
+    CleanPlan, ClockJump, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo, dates,
+    is_jump,
+};
+use crate::disk::is_out_of_resources;
+use crate::engine::Engine;
+use crate::error::{ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentList, resident_from};
+use crate::log::{Grants, Purpose};
+use crate::maintenance::cleaner::state::{Progress, Schedule};
+use crate::options::{Options, millis};
+use crate::record::MessageView;
+
+pub use rounds::clean_step;
+
+/// Deleted segments that are kept for reports.
+const MAX_REMEMBERED: usize = 1000;
+
+/// A smaller change of the clock is not a step yet, in milliseconds.
+const MIN_STEP_MS: u64 = 100;
+
+/// A smaller step is not logged, in milliseconds.
+const LOGGED_STEP_MS: u64 = 60_000;
+
+/// A segment that cleaning deleted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedSegment {
+    /// Position of its first byte.
+    pub base: Position,
+    /// Path of its file.
+    #[serde(serialize_with = "path_text")]
+    pub path: PathBuf,
+    /// When it was deleted, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// True if it was deleted before it expired, because the store was full.
+    pub is_forced: bool,
+    /// Why it was deleted, for people.
+    pub reason: String,
+}
+
+/// Something above the engine that needs records, and so keeps their segments from being deleted.
+pub trait Hold: Debug + Send + Sync {
+    /// Returns the positions from which records are needed.
+    fn holders(&self) -> Vec<Holder>;
+
+    /// Called every `clean_interval`, also if there is nothing to delete. A hold that reads the log
+    /// to find its records catches up here, so that it never has to read much.
+    fn catch_up(&self) {}
+
+    /// Saves what must outlive the records before `end`, which this store or a follower is about
+    /// to delete. After an error, they are kept.
+    fn before_deletion(&self, _end: Position) -> Result<()> {
+        Ok(())
+    }
+
+    /// Fails with `NotLeader` if another store decides which records are deleted.
+    fn check_leading(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Copies records that keep segments as [`Reason::KeptForParked`] to the end of the log. It may
+    /// stop early. Returns true if it has copied any.
+    fn vacate(&self, _request: VacateRequest) -> bool {
+        false
+    }
+}
+
+/// The segments that a [`Hold`] is asked to move its records out of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VacateRequest {
+    /// The end of the segments that would be deleted now.
+    pub end: Position,
+    /// A caller has asked to delete the segments before this position. Records after it are only
+    /// moved if that frees enough space.
+    pub required: Position,
+    /// The end of the segments that may be deleted if those before `end` do not free enough.
+    pub limit: Position,
+    /// Whether appends are refused. Even a small gain is worth the copying then.
+    pub is_urgent: bool,
+}
+
+/// Selects and deletes the segments that retention no longer keeps.
+#[derive(Debug)]
+pub struct Cleaner {
+    engine: Arc<Engine>,
+    holds: Vec<Arc<dyn Hold>>,
+    /// Held while a segment is deleted: callers that trim the log do so in their own threads.
+    deleting: Mutex<Schedule>,
+    /// What writers that need space wait for.
+    progress: Progress,
+    /// Deleted segments that were still mapped by readers. Their space is free once the readers
+    /// release them.
+    in_use: Mutex<Vec<Arc<Segment>>>,
+    /// The deleted segments, newest last. Limited in number.
+    deleted: Mutex<Vec<DeletedSegment>>,
+    grants: Grants,
+    /// When the machine has started, by the clock as it was set at the last step.
+    boot_ms: Mutex<i64>,
+}
+
+impl Cleaner {
+    /// Creates the cleaner of an open store. The `holds` are asked in this order, so one that
+    /// passes records on to another must come before it.
+    #[must_use]
+    pub fn new(engine: &Arc<Engine>, holds: Vec<Arc<dyn Hold>>) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            holds,
+            deleting: Mutex::default(),
+            progress: Progress::default(),
+            in_use: Mutex::default(),
+            deleted: Mutex::default(),
+            grants: Grants::new(&engine.directories),
+            boot_ms: Mutex::new(engine.clock.now_and_boot_ms().1),
+        }
+    }
+
+    /// Returns what the nodes of a replication group have agreed to delete.
+    #[must_use]
+    pub fn grants(&self) -> &Grants {
+        &self.grants
+    }
+
+    /// See [`Hold::check_leading`].
+    pub fn check_leading(&self) -> Result<()> {
+        self.holds.iter().try_for_each(|hold| hold.check_leading())
+    }
+
+    /// Remembers it if the clock was set since the last call. The next checkpoint saves that.
+    /// Returns the time of day, without skipped time.
+    pub fn note_clock_step(&self) -> i64 {
+        let engine = &self.engine;
+        let mut known_ms = self.boot_ms.lock();
+        let (now_ms, boot_ms) = engine.clock.now_and_boot_ms();
+        let size_ms = boot_ms.abs_diff(*known_ms);
+        if size_ms >= MIN_STEP_MS {
+            if boot_ms < *known_ms {
+                engine.queues.times().clock_steps.undo(size_ms);
+            } else {
+                if size_ms >= LOGGED_STEP_MS {
+                    let seconds = size_ms / 1000;
+                    log::warn!("the clock was set ahead by {seconds} s, which retention ignores");
+                }
+                let position = engine.log.appended();
+                let before_ms = now_ms.saturating_sub_unsigned(size_ms);
+                let step = ClockStep { position, before_ms, time_ms: now_ms, size_ms };
+                engine.queues.times().clock_steps.add(step);
+            }
+            *known_ms = boot_ms;
+        }
+        engine.queues.times().clock_steps.limit_to(now_ms);
+        now_ms
+    }
+
+    /// Returns the segments that were deleted, oldest first. Only the last ones are kept.
+    #[must_use]
+    pub fn deleted_segments(&self) -> Vec<DeletedSegment> {
+        self.deleted.lock().clone()
+    }
+
+    /// Returns the deleted segments that readers still use.
+    #[must_use]
+    pub fn segments_in_use(&self) -> Vec<Arc<Segment>> {
+        self.in_use.lock().iter().filter(|segment| segment.is_held()).cloned().collect()
+    }
+
+    /// Returns the decision that a round would make about each segment now. `manual` is true if a
+    /// caller requested the round.
+    #[must_use]
+    pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
+        self.plan_with_holds(&self.engine.policy(), now_ms, manual, Position::ZERO).0
+    }
+
+    /// Runs a requested round, and another one after each that parked messages have ended. Returns
+    /// the deleted segments. `retention` replaces the option of that name.
+    pub fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
+        let log = &self.engine.log;
+        // Records that this call moves land after this position, and are not moved again.
+        let last = log.snapshot().segments().last().map(|segment| segment.base());
+        let mut all = Vec::new();
+        loop {
+            let (plan, deleted) = self.clean_round(retention, usize::MAX)?;
+            let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
+            let continues = is_parked && !deleted.is_empty() && plan.start < last;
+            all.extend(deleted);
+            if !continues {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Plans a requested round, and deletes up to `max_segments` of its segments. `retention`
+    /// replaces the option of that name for this round. If records that can be moved keep the
+    /// oldest segment, moves them first.
+    pub fn clean_round(
+        &self,
+        retention: Option<Duration>,
+        max_segments: usize,
+    ) -> Result<(CleanPlan, Vec<DeletedSegment>)> {
+        let mut schedule = self.deleting.lock();
+        let engine = &self.engine;
+        // Checked under the lock: `close` waits for it.
+        engine.check_open()?;
+        self.unmap_released();
+        engine.directories.probe();
+        let now_ms = engine.clock.now_ms();
+        let policy = engine.policy();
+        let retention = retention.unwrap_or(policy.retention);
+        let options = Options::clone(&policy).retention(retention).forced_clean(policy.may_force());
+        let plan = || self.plan_with_holds(&options, now_ms, true, Position::ZERO);
+        if max_segments == 0 {
+            return Ok((plan().0, Vec::new()));
+        }
+        self.check_leading()?;
+        self.engine.log.remove_expired_files()?;
+        schedule.restart();
+        let end = Some(engine.log.appended());
+        let plan = loop {
+            let (plan, holders) = plan();
+            let vacate = || self.vacate(self.vacate_request(&options, now_ms, end, &holders));
+            if !plan.awaits_moves() || !vacate() {
+                break plan;
+            }
+        };
+        let mut deleted = Vec::new();
+        for decision in plan.deleted().iter().take(max_segments) {
+            deleted.extend(self.delete_first(decision, now_ms)?);
+        }
+        engine.probe();
+        Ok((plan, deleted))
+    }
+
+    /// Deletes the segments that end at or before `before`, unless a [`Hold`] keeps them.
+    pub fn trim(&self, before: Position) -> Result<()> {
+        let mut schedule = self.deleting.lock();
+        let now_ms = self.engine.clock.now_ms();
+        // Checked under the lock: `close` waits for it.
+        self.engine.check_open()?;
+        self.check_leading()?;
+        // An earlier call may have failed to save the start.
+        self.engine.log.remove_expired_files()?;
+        schedule.restart();
+        let options = &self.engine.policy();
+        let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
+        let request =
+            VacateRequest { end: before, required: before, limit: before, is_urgent: false };
+        loop {
+            let (plan, holders) = self.plan_with_holds(options, now_ms, false, before);
+            for decision in plan.deleted().iter().take_while(is_trimmed) {
+                self.delete_first(decision, now_ms)?;
+            }
+            let start = self.engine.log.start();
+            let plan = self.plan_for(options, now_ms, false, before, &|| fixed(&holders));
+            let end = plan.deleted().iter().take_while(is_trimmed).last().map_or(start, end_of);
+            if end <= start || !self.vacate(VacateRequest { end, required: end, ..request }) {
+                break;
+            }
+        }
+        self.engine.probe();
+        Ok(())
+    }
+
+    /// Deletes the whole log, which continues at `base`, and each queue at its offset in `offsets`.
+    /// For a follower that lacks records which its leader has deleted. Requires: the log is fenced
+    /// and acknowledged, and no other thread copies records.
+    pub fn restart_at(&self, base: Position, offsets: &NextOffsets) -> Result<()> {
+        let _schedule = self.deleting.lock();
+        let engine = &self.engine;
+        engine.check_writable()?;
+        engine.index_to(base)?;
+        // First, because no record shows the offsets of queues whose messages have all expired.
+        engine.reserve_offsets(offsets)?;
+        let indexing = engine.indexer.lock();
+        engine.log.raw().restart_at(base)?;
+        drop(indexing);
+        self.engine.log.remove_expired_files()?;
+        engine.index_to(base)?;
+        // A queue with entries in memory would need fillers up to its new offset.
+        engine.write_entries(true);
+        trim_derived(engine)?;
+        for ((topic, id), &offset) in offsets {
+            let queue = engine.queues.find_or_create(topic, *id);
+            queue.trim(offset, base)?;
+            queue.expect_gap(offset);
+            queue.reserve_below(offset);
+        }
+        engine.probe();
+        engine.write_checkpoint(false)
+    }
+
+    /// Blocks until a deletion that began before the call has ended.
+    pub fn wait_for_deletion(&self) {
+        drop(self.deleting.lock());
+    }
+
+    /// Frees the space of deleted segments that readers no longer use.
+    fn unmap_released(&self) {
+        self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
+    }
+
+    /// See [`Hold::before_deletion`].
+    fn before_deletion(&self, end: Position) -> Result<()> {
+        self.holds.iter().try_for_each(|hold| hold.before_deletion(end))
+    }
+
+    /// Returns true if a hold has moved records.
+    fn vacate(&self, request: VacateRequest) -> bool {
+        self.holds.iter().any(|hold| hold.vacate(request))
+    }
+
+    /// Returns the request to move records out of the segments that only they keep. A caller has
+    /// asked for those that have expired before `manual_end`, if it is set.
+    fn vacate_request(
+        &self,
+        options: &Options,
+        now_ms: i64,
+        manual_end: Option<Position>,
+        holders: &[Holder],
+    ) -> VacateRequest {
+        let start = self.engine.log.start();
+        let manual = manual_end.is_some();
+        let plan = |trim| self.plan_for(options, now_ms, manual, trim, &|| fixed(holders));
+        let now = plan(Position::ZERO);
+        let end = now.start.unwrap_or(start);
+        let expired = now.deleted().iter().take_while(|decision| !is_forced(decision));
+        let expired_end = expired.last().map_or(start, end_of);
+        let limit = if expired_end < end { plan(Position::MAX_STORED).start } else { None };
+        VacateRequest {
+            end,
+            required: manual_end.map_or(start, |manual_end| manual_end.min(expired_end)),
+            limit: limit.unwrap_or(end),
+            is_urgent: self.engine.directories.is_full(),
+        }
+    }
+
+    /// Returns a plan, and the holders if they were needed for it.
+    fn plan_with_holds(
+        &self,
+        options: &Options,
+        now_ms: i64,
+        manual: bool,
+        trim: Position,
+    ) -> (CleanPlan, Vec<Holder>) {
+        let found = OnceCell::new();
+        let find = || found.get_or_init(|| self.holders()).clone();
+        let plan = self.plan_for(options, now_ms, manual, trim, &find);
+        (plan, found.into_inner().unwrap_or_default())
+    }
+
+    /// Returns everything that keeps segments from being deleted. A plan names the first holder
+    /// that applies. The last hold comes first, because records end up there.
+    fn holders(&self) -> Vec<Holder> {
+        // First, because the holds do not see later records.
+        let acknowledged = self.engine.log.acks.acknowledged();
+        let unseen = acknowledged.map(|from| Holder::new(Reason::KeptUnacknowledged, from));
+        let lists: Vec<_> = self.holds.iter().map(|hold| hold.holders()).collect();
+        lists.into_iter().rev().flatten().chain(unseen).collect()
+    }
+
+    /// Returns a plan. Calls `holders` only if there is something to delete, because cursors flush
+    /// their progress for it.
+    fn plan_for(
+        &self,
+        options: &Options,
+        now_ms: i64,
+        manual: bool,
+        trim: Position,
+        holders: &dyn Fn() -> Vec<Holder>,
+    ) -> CleanPlan {
+        let engine = &self.engine;
+        // Time that was skipped must never cost data.
+        let now_ms = now_ms - engine.clock.skipped_ms();
+        // The clock may have been set back since the caller has read it.
+        let now_ms = now_ms.min(self.note_clock_step());
+        let snapshot = engine.log.snapshot();
+        let mut directories = engine.directories.all();
+        let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
+        let can_wait = !engine.directories.is_full();
+        for segment in self.in_use.lock().iter().filter(|_| can_wait) {
+            // This space becomes free once readers release it, so no further segments have to be
+            // deleted for it, unless a writer needs the space now.
+            let index = directory_index(&directories, segment);
+            if let Some(disk) = directories.get_mut(index) {
+                disk.usage = disk.usage.map(|usage| usage.freed(segment.len_bytes()));
+            }
+        }
+        let local_hour = engine.clock.local_hour(now_ms);
+        let jump = self.clock_jump(options, &infos, now_ms);
+        let grant = self.check_leading().is_err().then(|| self.grants.granted());
+        let unforced = self.can_hand_over(options).then(|| options.clone().forced_clean(false));
+        let options = unforced.as_ref().unwrap_or(options);
+        let round = Round {
+            now_ms,
+            jump,
+            local_hour,
+            manual,
+            trim: grant.map_or(trim, |grant| grant.released.max(trim)),
+            leader_start: grant.map(|grant| grant.start),
+            options,
+            directories,
+            holders: &[],
+        };
+        let plan = round.clone().decide(&infos);
+        if plan.delete_count == 0 {
+            return plan;
+        }
+        Round { holders: &holders(), ..round }.decide(&infos)
+    }
+
+    fn segment_infos(
+        &self,
+        options: &Options,
+        snapshot: &SegmentList,
+        directories: &[Directory],
+        now_ms: i64,
+    ) -> Vec<SegmentInfo> {
+        let Engine { queues, indexer, .. } = &*self.engine;
+        let segments = snapshot.segments();
+        let retention_ms = millis(options.retention);
+        let times = queues.times().saved();
+        let (indexed, last_record) = indexer.progress();
+        // One round may delete a limited number of young segments. The store times of later
+        // segments do not matter then, and reading each one costs a mapping.
+        let mut young = 0;
+        let mut infos = Vec::with_capacity(segments.len());
+        for (at, segment) in segments.iter().enumerate() {
+            let matters = young <= options.max_forced_per_round;
+            let last_store_ms = if matters { last_store_ms(snapshot, at, indexed) } else { None };
+            let last_record = last_record.filter(|(position, _)| segment.covers(*position));
+            let last_store_ms = last_store_ms.or(last_record.map(|(_, store_ms)| store_ms));
+            // Even if the clock was set back, no segment is older than the records before it.
+            let before = times.high_before(segment.base()..segment.end(), now_ms);
+            // After a jump back, it may be much younger than they are. Later segments date it.
+            let applies = |&high_ms: &i64| {
+                last_store_ms.is_some_and(|last_ms| !is_jump(last_ms, high_ms, options))
+            };
+            let last_store_ms = last_store_ms.max(before.filter(applies));
+            let last_store_ms =
+                last_store_ms.map(|last_ms| times.clock_steps.correct(segment.base(), last_ms));
+            let is_young = |time| time <= now_ms && now_ms.abs_diff(time) < retention_ms;
+            young += u32::from(last_store_ms.is_some_and(is_young));
+            infos.push(SegmentInfo {
+                base: segment.base(),
+                len: segment.len_bytes(),
+                directory: directory_index(directories, segment),
+                last_store_ms,
+                held: segment.is_held(),
+            });
+        }
+        infos
+    }
+
+    /// Returns the last jump of the clock, and remembers a new one. The next checkpoint saves it.
+    fn clock_jump(
+        &self,
+        options: &Options,
+        segments: &[SegmentInfo],
+        now_ms: i64,
+    ) -> Option<ClockJump> {
+        let Engine { queues, log, .. } = &*self.engine;
+        // After a correction of the clock, this time would make segments old at the next jump.
+        queues.times().jump.take_if(|jump| jump.time_ms > now_ms);
+        let known = queues.times().jump;
+        if !dates(segments, now_ms, known, options).has_new_jump {
+            return known;
+        }
+        log::warn!(
+            "the clock has jumped ahead, or the store was not used for more than a year: the \
+             retention time of earlier messages starts again"
+        );
+        let jump = Some(ClockJump { position: log.appended(), time_ms: now_ms });
+        queues.times().jump = jump;
+        jump
+    }
+
+    fn remember(
+        &self,
+        segment: &Arc<Segment>,
+        decision: &SegmentDecision,
+        now_ms: i64,
+    ) -> DeletedSegment {
+        let mut deleted = self.deleted.lock();
+        if deleted.len() == MAX_REMEMBERED {
+            deleted.remove(0);
+        }
+        let report = DeletedSegment {
+            base: segment.base(),
+            path: segment.path().to_owned(),
+            at_ms: now_ms,
+            is_forced: matches!(decision.reason, Reason::Forced { .. }),
+            reason: decision.text.clone(),
+        };
+        deleted.push(report.clone());
+        if segment.is_held() {
+            self.in_use.lock().push(Arc::clone(segment));
+        }
+        report
+    }
+
+    /// Deletes the first segment. The start of the log moves first: a crash may leave queue entries
+    /// and files below it, and readers ignore those.
+    fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<Vec<DeletedSegment>> {
+        let engine = &self.engine;
+        let directories = &engine.directories;
+        let start = end_of(decision);
+        if start > engine.log.acknowledged_end() {
+            return Ok(Vec::new());
+        }
+        let persisted = engine.persist_below(start);
+        let is_persisted = persisted.is_ok();
+        self.before_deletion(start)?;
+        let deleted = match persisted {
+            Ok(()) => engine.log.remove_before(start),
+            // The disk of the root is so full that the queue offsets cannot be saved as usual.
+            Err(error)
+                if error.kind() == ErrorKind::Full
+                    && !is_out_of_resources(&error)
+                    && self.is_on_root_disk(decision.base) =>
+            {
+                engine.remove_without_checkpoint(start)?
+            }
+            Err(error) => return Err(error),
+        };
+        let mut reports = Vec::new();
+        for segment in deleted {
+            assert!(segment.end() <= engine.log.start(), "a deleted segment is below the start");
+            log::info!("deleted segment {}: {}", segment.path().display(), decision.text);
+            reports.push(self.remember(&segment, decision, now_ms));
+        }
+        // Saved before any file is removed: a reader in another process learns from the watermarks
+        // that a missing segment was deleted.
+        let saved = engine.log.save_watermarks(false);
+        if saved.is_ok() && engine.queues.is_deferred() {
+            // Trimming may have to open all queues. Writers must not wait that long for space.
+            directories.remove_expired(directories.expired_files());
+        }
+        let trimmed = match &saved {
+            Ok(()) => trim_derived(engine),
+            Err(_) => engine.queues.raise_min(engine.log.start()),
+        };
+        saved?;
+        directories.remove_expired(directories.expired_files());
+        if is_persisted {
+            return trimmed.map(|()| reports);
+        }
+        // There may be room now for the queue entries of the deleted records. If another process
+        // has taken it, deleting the next segment frees some more.
+        let persisted = engine.persist_below(start);
+        match trim_derived(engine).and(persisted) {
+            Err(error) if error.kind() != ErrorKind::Full => Err(error),
+            _ => Ok(reports),
+        }
+    }
+
+    fn is_on_root_disk(&self, base: Position) -> bool {
+        let snapshot = self.engine.log.snapshot();
+        let segment = snapshot.find(base);
+        segment.is_some_and(|segment| self.engine.directories.shares_root(segment.directory()))
+    }
+}
+
+/// Makes an empty log begin at its second segment.
+///
+/// # Errors
+/// See [`Log::end_segment`](crate::log::Log::end_segment).
+pub fn skip_first_segment(engine: &Engine) -> Result<()> {
+    let start = engine.log.end_segment(Purpose::Padding)?;
+    engine.persist_below(start)?;
+    engine.log.remove_before(start);
+    engine.log.remove_expired_files()
+}
+
+/// Returns the holders whose records cannot be moved.
+fn fixed(holders: &[Holder]) -> Vec<Holder> {
+    holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
+}
+
+fn is_forced(decision: &SegmentDecision) -> bool {
+    matches!(decision.reason, Reason::Forced { .. })
+}
+
+fn end_of(decision: &SegmentDecision) -> Position {
+    decision.base + decision.len_bytes
+}
+
+/// Removes queue entries and index files below the start of the log.
+fn trim_derived(engine: &Engine) -> Result<()> {
+    let start = engine.log.start();
+    engine.queues.remove_before(start)?;
+    engine.keys.remove_before(start).map(drop)
+}
+
+fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
+    let has_segment = |directory: &Directory| directory.id == segment.directory();
+    directories.iter().position(has_segment).unwrap_or(usize::MAX)
+}
+
+/// Returns the store time of a segment's last record. If that record was not read yet, uses the
+/// first record of the next segment instead, which costs only one page.
+pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
+    let segments = snapshot.segments();
+    // Until a segment is indexed to its end, it has the time of an earlier record.
+    let is_current = segments[at].end() <= indexed || at + 1 == segments.len();
+    if let Some(time) = segments[at].last_store_ms().filter(|_| is_current) {
+        return Some(time);
+    }
+    let next = segments.get(at + 1)?;
+    let time = first_store_ms(next).unwrap_or_default()?;
+    segments[at].set_last_store_ms(time);
+    Some(time)
+}
+
+fn first_store_ms(segment: &Arc<Segment>) -> Result<Option<i64>> {
+    let map = segment.map()?;
+    let first = MessageView::parse(resident_from(&map, 0)?);
+    Ok(first.ok().map(|view| view.store_ms()))
+}

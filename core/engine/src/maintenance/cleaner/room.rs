@@ -1,0 +1,103 @@
+//! Makes room for writes that find none.
+
+use std::time::Duration;
+
+use crate::directory::retention::Directory;
+use crate::disk::is_out_of_resources;
+use crate::error::{Error, ErrorKind, Result};
+use crate::maintenance::cleaner::Cleaner;
+use crate::maintenance::cleaner::state::Counts;
+
+/// How often a waiting writer checks whether it has to give up.
+const SLICE: Duration = Duration::from_millis(100);
+
+/// Slices that a writer waits for one step of cleaning, which may have to flush the log first.
+const MAX_SLICES: u32 = 300;
+
+/// Slices that it waits while a directory is offline, on whose disk cleaning may hang.
+const MAX_SLICES_OFFLINE: u32 = 9;
+
+fn lacks_space(error: &Error) -> bool {
+    error.kind() == ErrorKind::Full && !is_out_of_resources(error)
+}
+
+impl Cleaner {
+    /// Calls `write`. While it fails for lack of space, lets cleaning free some and calls it again.
+    /// Requires: it can be repeated after an error, and the caller holds no lock of the engine or
+    /// of a [`Hold`](crate::maintenance::cleaner::Hold).
+    ///
+    /// # Errors
+    /// Those of `write`. It only fails with `Full` if a round of cleaning that began after the call
+    /// has found nothing to delete, or if cleaning fails or hangs. The message names the reason.
+    #[inline]
+    pub fn with_room<T>(&self, mut write: impl FnMut() -> Result<T>) -> Result<T> {
+        match write() {
+            Err(error) if error.kind() == ErrorKind::Full => self.make_room(error, &mut write),
+            outcome => outcome,
+        }
+    }
+
+    #[cold]
+    fn make_room<T>(&self, error: Error, write: &mut dyn FnMut() -> Result<T>) -> Result<T> {
+        let shortage = &self.engine.directories.shortage;
+        if lacks_space(&error) {
+            self.engine.probe();
+        }
+        // Another program may have freed space since the thresholds were exceeded. If the system
+        // has refused a write although space is not short, as for a quota, nothing can help.
+        let mut can_free = error.raw_os_error().is_none() || shortage.is_short();
+        let mut outcome = if can_free && lacks_space(&error) { write() } else { Err(error) };
+        while can_free && outcome.as_ref().is_err_and(lacks_space) {
+            can_free = self.clean_once();
+            self.engine.probe();
+            outcome = write();
+        }
+        outcome.map_err(|error| {
+            self.engine.count_refusal(&error);
+            if lacks_space(&error) { self.explain(error) } else { error }
+        })
+    }
+
+    /// Has cleaning do one step. Returns false if it can free nothing.
+    fn clean_once(&self) -> bool {
+        let shortage = &self.engine.directories.shortage;
+        if !shortage.is_short() {
+            return false;
+        }
+        let before = self.progress.counts();
+        shortage.request_round();
+        if self.engine.options.background {
+            self.wait_for_step(&before);
+        } else if let Err(error) = self.step(self.engine.clock.now_ms()) {
+            log::debug!("cannot free space for a write: {error}");
+        }
+        self.progress.counts().steps > before.steps
+    }
+
+    fn wait_for_step(&self, before: &Counts) {
+        for slice in 1..=MAX_SLICES {
+            if self.progress.wait(before, SLICE) || self.engine.is_closed() {
+                return;
+            }
+            let is_online = self.engine.directories.all().iter().all(Directory::is_online);
+            if !is_online && slice >= MAX_SLICES_OFFLINE {
+                return;
+            }
+        }
+    }
+
+    /// Adds to an error for lack of space why cleaning frees none.
+    #[must_use]
+    pub fn explain(&self, error: Error) -> Error {
+        let Counts { obstacle, failure, .. } = self.progress.counts();
+        if !self.engine.directories.shortage.is_short() {
+            return error;
+        }
+        if let Some(failure) = failure {
+            return error.with_advice(&format!("cleaning fails: {failure}"));
+        }
+        let Some(reason) = obstacle else { return error };
+        let Some(way_out) = reason.way_out() else { return error };
+        error.with_advice(&format!("the oldest segment is {reason}; {way_out}"))
+    }
+}

@@ -1,0 +1,166 @@
+//! When cleaning runs. A round begins every `clean_interval`, and at once when space is short or
+//! the previous round has left work. Each step deletes one segment, or moves records.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::directory::retention::{Reason, SegmentDecision, evaluate};
+use crate::engine::background::{Next, Step};
+use crate::error::Result;
+use crate::maintenance::cleaner::state::Schedule;
+use crate::maintenance::cleaner::{Cleaner, is_forced};
+use crate::options::millis;
+
+/// Pause after each deleted segment while there is enough space, as in RocketMQ: deleting large
+/// files may delay other requests to the disk.
+const DELETE_PAUSE_MS: i64 = 100;
+
+/// Returns the step that deletes the segments of each round.
+pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
+    Box::new(move |now_ms| cleaner.step(now_ms))
+}
+
+impl Cleaner {
+    /// Runs one step, and reports its outcome to the writers that wait for space.
+    pub(super) fn step(&self, now_ms: i64) -> Result<Next> {
+        let mut schedule = self.deleting.lock();
+        // Checked under the lock: `close` waits for it.
+        if self.engine.is_closed() {
+            return Ok(Next::Idle);
+        }
+        self.advance(&mut schedule, now_ms).inspect_err(|error| {
+            // The next round starts with the same segment.
+            schedule.remaining.clear();
+            schedule.continues = true;
+            self.progress.set_failure(error.to_string());
+        })
+    }
+
+    fn advance(&self, schedule: &mut Schedule, now_ms: i64) -> Result<Next> {
+        let shortage = &self.engine.directories.shortage;
+        if shortage.take_stale() {
+            schedule.restart();
+            self.grants.release(Position::ZERO);
+        }
+        if schedule.remaining.is_empty() && self.begin_round(schedule, now_ms) {
+            self.progress.count_step();
+            return Ok(Next::Again);
+        }
+        let Some(decision) = schedule.remaining.pop() else {
+            return Ok(schedule.next_round_ms.map_or(Next::Idle, Next::At));
+        };
+        let start = self.engine.log.start();
+        if is_forced(&decision) {
+            self.delete_if_needed(schedule, &decision, now_ms)?;
+        } else {
+            self.delete_first(&decision, now_ms)?;
+            if shortage.is_short() || self.engine.directories.space.needed().is_some() {
+                self.engine.probe();
+            }
+        }
+        if self.engine.log.start() == start {
+            schedule.remaining.clear();
+            schedule.continues = false;
+            self.progress.set_idle(None);
+            return Ok(Next::Soon);
+        }
+        self.progress.count_step();
+        Ok(if shortage.is_short() { Next::Again } else { Next::At(now_ms + DELETE_PAUSE_MS) })
+    }
+
+    /// Begins a round if there is a reason. Returns true if it has moved records instead of
+    /// selecting segments.
+    fn begin_round(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
+        let shortage = &self.engine.directories.shortage;
+        let interval = millis(self.engine.policy().clean_interval);
+        let latest_ms = now_ms.saturating_add_unsigned(interval);
+        // A clock that was set back must not delay cleaning.
+        let is_due = schedule.next_round_ms.is_none_or(|ms| now_ms >= ms || ms > latest_ms);
+        let continues = std::mem::take(&mut schedule.continues);
+        if !(shortage.take_request() || continues || is_due) {
+            return false;
+        }
+        if is_due {
+            schedule.next_round_ms = Some(latest_ms);
+            schedule.awaited_room = None;
+            self.holds.iter().for_each(|hold| hold.catch_up());
+        }
+        if let Err(error) = self.engine.log.remove_expired_files() {
+            log::warn!("cannot remove the files of deleted segments: {error}");
+        }
+        self.unmap_released();
+        if shortage.is_short() {
+            self.engine.probe();
+            // This round answers the request of that probe.
+            shortage.take_request();
+        }
+        schedule.awaited_room.take_if(|awaited| self.room() >= *awaited);
+        self.progress.begin_round();
+        self.negotiate(now_ms);
+        self.select(schedule, now_ms)
+    }
+
+    /// Selects the segments of a round. If only records that can be moved keep the oldest one,
+    /// moves some, and returns true.
+    fn select(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
+        let policy = self.engine.policy();
+        let (plan, holders) = self.plan_with_holds(&policy, now_ms, false, Position::ZERO);
+        let is_allowed =
+            |decision: &&SegmentDecision| schedule.awaited_room.is_none() || !is_forced(decision);
+        schedule.remaining = plan.deleted().iter().take_while(is_allowed).cloned().collect();
+        schedule.remaining.reverse();
+        let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
+        if !schedule.remaining.is_empty() {
+            // Holds may end while the segments are deleted.
+            schedule.continues = is_parked || self.engine.directories.shortage.is_short();
+            return false;
+        }
+        let request = || self.vacate_request(&policy, now_ms, None, &holders);
+        schedule.continues = plan.awaits_moves() && self.vacate(request());
+        if !schedule.continues {
+            self.progress.set_idle(plan.decisions.first().map(|first| first.reason.clone()));
+        }
+        schedule.continues
+    }
+
+    /// Deletes a segment that has not expired, unless there is enough space by now.
+    ///
+    /// Some file systems give back the space of a file seconds later, or keep it for a snapshot,
+    /// and a usage that the caller has set never changes. Further rounds would then delete the
+    /// whole log, so they wait until the space appears, at most for `clean_interval`.
+    fn delete_if_needed(
+        &self,
+        schedule: &mut Schedule,
+        decision: &SegmentDecision,
+        now_ms: i64,
+    ) -> Result<()> {
+        let engine = &self.engine;
+        let end = engine.segments_end();
+        engine.probe();
+        let before = engine.directories.available_bytes().saturating_add(end.get());
+        let policy = engine.policy();
+        let directories = engine.directories.all();
+        if !evaluate(&directories, &policy).force {
+            return Ok(());
+        }
+        let frees_space = engine.log.snapshot().find(decision.base).is_some_and(|segment| {
+            let mut online = directories.iter().filter(|directory| directory.is_online());
+            !segment.is_held() && online.any(|directory| directory.id == segment.directory())
+        });
+        self.delete_first(decision, now_ms)?;
+        engine.probe();
+        if frees_space && policy.capacity == 0 {
+            // Half of it, because other files grow meanwhile.
+            let awaited = schedule.awaited_room.unwrap_or(before);
+            let awaited = awaited.saturating_add(decision.len_bytes / 2);
+            schedule.awaited_room = Some(awaited).filter(|&awaited| self.room() < awaited);
+        }
+        Ok(())
+    }
+
+    /// Returns the position that the log would reach if it took all free space, as of the last
+    /// probe. Deleting a segment raises it, and creating one leaves it unchanged.
+    fn room(&self) -> u64 {
+        self.engine.directories.available_bytes().saturating_add(self.engine.segments_end().get())
+    }
+}

@@ -1,0 +1,257 @@
+//! A backup, as a source of records: another store, or copies of this store's segment files.
+
+use std::collections::{BTreeMap, HashSet};
+use std::hash::BuildHasher;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::base::offsets::{Position, QueueOffset};
+use crate::directory::{default_directory, parse_label, read_registry};
+use crate::disk::{Access, EntryKind, is_inaccessible};
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::parse_segment_name;
+use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation, resident_from};
+use crate::files::{KEYS, QUEUES, private_dir};
+use crate::index::checkpoint::MissingRange;
+use crate::index::consume_queue::ConsumeQueue;
+use crate::options::{OnDamage, Options};
+use crate::record::MessageView;
+use crate::recovery;
+
+/// Number of levels below a backup's path in which segment files are looked for.
+const MAX_DEPTH: usize = 4;
+
+/// Number of messages in common that prove that a backup belongs to the store.
+const ENOUGH_MESSAGES: usize = 32;
+
+/// What tells a record from all others, at whatever position it is stored.
+type Identity = (i64, i64, u32, u32, Option<String>);
+
+/// The records of a backup.
+#[derive(Debug)]
+pub(super) struct Backup {
+    pub(super) path: PathBuf,
+    pub(super) segments: SegmentList,
+    /// The backup, opened read-only. `None` for copies of segment files.
+    store: Option<Arc<Engine>>,
+    /// True if it is known to have the store's messages.
+    pub(super) is_proven: bool,
+}
+
+/// The records without an index entry that were seen in a backup, as hashes.
+///
+/// An update of a backup continues after its last message, and so copies such records again if they
+/// follow it. The log had each of them once, and has no room for more.
+#[derive(Debug, Default)]
+pub(super) struct Unindexed(HashSet<u64>);
+
+impl Unindexed {
+    /// Returns true if `view` is such a record, and was seen before.
+    pub(super) fn is_repeated(&mut self, view: &MessageView<'_>) -> bool {
+        if view.has_index_entry() {
+            return false;
+        }
+        let record = (identity(view), view.sys_flag(), view.topic(), view.queue());
+        !self.0.insert(self.0.hasher().hash_one(record))
+    }
+}
+
+impl Backup {
+    /// Opens the backup at `path`, and compares it with `engine`, which lacks the `lost` messages.
+    ///
+    /// # Errors
+    /// `Invalid` if there is no backup, `Foreign` if it belongs to another store.
+    pub(super) fn open(engine: &Engine, path: &Path, lost: &[MissingRange]) -> Result<Self> {
+        let disk = engine.disk.as_ref();
+        let invalid = |text| Error::new(ErrorKind::Invalid, text).at(path);
+        let stat = disk.stat(path)?.filter(|stat| stat.kind == EntryKind::Directory);
+        let path = stat.ok_or_else(|| invalid("no backup found: not a directory"))?.canonical;
+        if path == engine.root {
+            return Err(invalid("the backup is the store itself"));
+        }
+        let registry = read_registry(disk, &path)?;
+        let id = engine.directories.registry().store;
+        let is_store = match &registry {
+            Some(registry) => registry.store != id,
+            None => disk.stat(&default_directory(&path))?.is_some(),
+        };
+        if !is_store {
+            let listed = registry.into_iter().flat_map(|registry| registry.directories);
+            return Self::of_files(engine, path, listed.map(|directory| directory.path).collect());
+        }
+        let options = Options::default().read_only(true).create(false).allow_offline(true);
+        let options = options.on_damage(OnDamage::Skip);
+        let store = recovery::open(&engine.disk, &engine.clock, &path, &options, None, &|_| Ok(()));
+        let store = store?.engine;
+        let segments = store.log.snapshot();
+        let mut backup = Self { path, segments, store: Some(Arc::clone(&store)), is_proven: false };
+        backup.is_proven = backup.compare_messages(engine, &store, lost)?;
+        Ok(backup)
+    }
+
+    /// Returns the segment files below `path` and in `dirs`, except for those that the store uses.
+    fn of_files(engine: &Engine, path: PathBuf, dirs: Vec<PathBuf>) -> Result<Self> {
+        let registry = engine.directories.registry();
+        let budget = Budget::new(engine.options.max_maps);
+        let mut found = BTreeMap::new();
+        let mut dirs: Vec<_> = dirs.into_iter().map(|dir| (dir, 0)).collect();
+        dirs.push((path.clone(), MAX_DEPTH));
+        while let Some((dir, depth)) = dirs.pop() {
+            let is_used = registry.directories.iter().any(|used| used.path == dir);
+            if is_used || engine.disk.stat(&dir)?.is_none() {
+                continue;
+            }
+            let entries = match engine.disk.list(&dir) {
+                Err(error) if is_inaccessible(&error) && dir != path => continue,
+                entries => entries?,
+            };
+            for entry in entries {
+                let path = dir.join(&entry.name);
+                let base = parse_segment_name(&entry.name).filter(|base| {
+                    entry.len == registry.segment_len && base.get().is_multiple_of(entry.len)
+                });
+                let is_derived = [QUEUES, KEYS].contains(&entry.name.as_str());
+                if let Some(base) = base.filter(|_| entry.kind == EntryKind::File) {
+                    let location = SegmentLocation { base, len: entry.len, path, directory: 0 };
+                    let segment = Segment::existing(&engine.disk, &budget, location, Access::Read);
+                    found.entry(base).or_insert_with(|| Arc::new(segment));
+                } else if entry.kind == EntryKind::Directory && depth > 0 {
+                    let is_skipped = is_derived || path == private_dir(&dir);
+                    dirs.extend((!is_skipped).then_some((path, depth - 1)));
+                }
+            }
+        }
+        let segments = SegmentList::new(found.into_values().collect());
+        let mut backup = Self { path, segments, store: None, is_proven: false };
+        backup.is_proven = backup.compare_files(engine)?;
+        Ok(backup)
+    }
+
+    /// Returns true if a label or a common segment shows that the files belong to the store.
+    fn compare_files(&self, engine: &Engine) -> Result<bool> {
+        let Some(first) = self.segments.segments().first() else {
+            let text = "no backup found: expected the root of a store, or a directory that \
+                        contains copies of this store's segment files";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&self.path));
+        };
+        for segment in self.segments.segments() {
+            let original = identity_at(engine, segment.base());
+            if let Some((original, copy)) = original.zip(self.first_record(segment.base())) {
+                return if original == copy { Ok(true) } else { Err(self.foreign()) };
+            }
+        }
+        let dir = first.path().parent().expect("a segment file is in a directory");
+        match engine.disk.label(dir)?.as_deref().and_then(parse_label) {
+            Some((id, _)) if id != engine.directories.registry().store => Err(self.foreign()),
+            label => Ok(label.is_some()),
+        }
+    }
+
+    /// Compares messages that both stores have, above all those next to the lost ones. Returns true
+    /// if there are any.
+    fn compare_messages(
+        &self,
+        engine: &Engine,
+        copy: &Engine,
+        lost: &[MissingRange],
+    ) -> Result<bool> {
+        let runs = lost.iter().flat_map(|range| &range.runs);
+        let neighbors = runs.flat_map(|(name, offsets)| {
+            let queue = engine.queues.find(&name.0, name.1).cloned();
+            [offsets.start.saturating_sub(1), offsets.end].map(|offset| (queue.clone(), offset))
+        });
+        let firsts = engine.queues.all().into_iter().map(|queue| (Some(queue), 0));
+        let mut same = 0;
+        for (queue, offset) in neighbors.chain(firsts) {
+            let Some(queue) = queue else { continue };
+            let Some(other) = copy.queues.find(queue.topic(), queue.id()) else { continue };
+            let offset = offset.max(queue.bounds().min.get()).max(other.bounds().min.get());
+            let original = message_at(engine, &queue, offset);
+            match original.zip(message_at(copy, other, offset)) {
+                Some((original, copied)) if original != copied => return Err(self.foreign()),
+                pair => same += usize::from(pair.is_some()),
+            }
+            if same == ENOUGH_MESSAGES {
+                break;
+            }
+        }
+        Ok(same > 0)
+    }
+
+    /// Returns the error for a backup of another store.
+    pub(super) fn foreign(&self) -> Error {
+        let text = "the backup belongs to another store: it has other messages";
+        Error::new(ErrorKind::Foreign, text).at(&self.path)
+    }
+
+    fn first_record(&self, base: Position) -> Option<Identity> {
+        let map = self.segments.find(base).filter(|found| found.base() == base)?.map().ok()?;
+        MessageView::parse(resident_from(&map, 0).ok()?).ok().map(|view| identity(&view))
+    }
+
+    /// Returns true if the records of `range` can keep the positions that they have in the backup.
+    ///
+    /// They fit if the record after the range has the same position in both. They must also agree
+    /// with the index entries that are left: a backup may be ahead at first and catch up later, and
+    /// a record without an entry would then take the place of one that has an entry.
+    pub(super) fn has_same_positions(&self, engine: &Engine, range: &MissingRange) -> Result<bool> {
+        let Some(store) = &self.store else { return Ok(true) };
+        let original = identity_at(engine, range.positions.end);
+        let fits = store.options.segment_size == engine.options.segment_size
+            && original.is_some()
+            && original == self.first_record(range.positions.end);
+        Ok(fits && entries_agree(engine, store, range)?)
+    }
+
+    /// Returns the positions between which the backup has the messages of `range`, if it has any.
+    pub(super) fn positions_of(&self, range: &MissingRange) -> Result<Option<Range<Position>>> {
+        let mut found: Option<Range<Position>> = None;
+        for (name, offsets) in &range.runs {
+            let queue = self.store.as_ref().and_then(|store| store.queues.find(&name.0, name.1));
+            let Some(queue) = queue else { continue };
+            let from = QueueOffset::new(offsets.start.max(queue.entry_bounds().min.get()));
+            queue.visit(from, QueueOffset::new(offsets.end).max(from), &mut |_, entry| {
+                let Some(entry) = entry.filter(|entry| !entry.is_filler()) else { return };
+                let known = found.get_or_insert(entry.position..entry.end());
+                *known = known.start.min(entry.position)..known.end.max(entry.end());
+            })?;
+        }
+        Ok(found)
+    }
+}
+
+/// Returns false if both stores have an entry for a message of `range`, with different positions.
+fn entries_agree(engine: &Engine, copy: &Engine, range: &MissingRange) -> Result<bool> {
+    for (name, offsets) in &range.runs {
+        let Some(queue) = engine.queues.find(&name.0, name.1) else { continue };
+        let Some(other) = copy.queues.find(&name.0, name.1) else { continue };
+        let mut from = offsets.start.max(other.entry_bounds().min.get());
+        while let Some((offset, entry)) = queue.next_entry(from, offsets.end)? {
+            from = offset + 1;
+            let copied = other.next_entry(offset, from)?;
+            if copied.is_some_and(|(_, copied)| copied.position != entry.position) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn identity(view: &MessageView<'_>) -> Identity {
+    let id = view.unique_id().map(str::to_owned);
+    (view.store_ms(), view.born_ms(), view.size(), view.body_checksum(), id)
+}
+
+/// Returns the identity of the record at `position`, if it is intact.
+fn identity_at(engine: &Engine, position: Position) -> Option<Identity> {
+    let mut reader = engine.log.reader();
+    let span = reader.record(position).ok()??;
+    let view = MessageView::parse(reader.bytes(span)).ok()?;
+    view.verify().ok().map(|()| identity(&view))
+}
+
+fn message_at(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> Option<Identity> {
+    identity_at(engine, queue.next_entry(offset, offset + 1).ok()??.1.position)
+}

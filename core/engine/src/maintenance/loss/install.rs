@@ -1,0 +1,175 @@
+//! Makes a restored segment a part of the log.
+//!
+//! The indexes are changed first, while the segment is still lost: entries may point into a lost
+//! range. A crash therefore leaves either a lost segment or a restored one.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Segment;
+use crate::index::checkpoint::QueueName;
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
+use crate::maintenance::loss::draft::Draft;
+
+/// The offsets of messages that get new index entries, in order, with these entries.
+pub(super) type NewEntries = Vec<(u64, IndexEntry)>;
+
+/// A draft of a lost segment, and how it differs from what the indexes say.
+#[derive(Debug)]
+pub(super) struct Restored {
+    pub(super) draft: Draft,
+    /// The queues that may have had messages in it. Their new entries replace fillers.
+    pub(super) queues: BTreeMap<QueueName, NewEntries>,
+    /// The ranges in which no record is at the position of an old entry, in order.
+    pub(super) changed: Vec<Range<Position>>,
+    /// The position and a key's hash of the first and of the last record with keys.
+    pub(super) keys: Option<[(Position, u32); 2]>,
+    /// Number of messages that were lost.
+    pub(super) messages: u64,
+}
+
+/// The entries of a queue from offset `first` on, as they have to be. `None` stands for a filler.
+#[derive(Debug)]
+struct Change<'a> {
+    queue: &'a ConsumeQueue,
+    first: u64,
+    entries: Vec<Option<IndexEntry>>,
+    /// An entry pointed to a record that the segment lacks.
+    has_orphans: bool,
+    is_changed: bool,
+}
+
+impl Restored {
+    /// Notes that the old entries in `range` are wrong.
+    pub(super) fn add_changed(&mut self, range: Range<Position>) {
+        match self.changed.last_mut() {
+            Some(last) if last.end == range.start => last.end = range.end,
+            _ if range.is_empty() => {}
+            _ => self.changed.push(range),
+        }
+    }
+
+    fn change<'a>(&self, queue: &'a ConsumeQueue, new: &NewEntries) -> Result<Change<'a>> {
+        let offsets = new.first().zip(new.last()).map(|(first, last)| first.0..last.0 + 1);
+        let (first, mut entries) = queue.entries_for(&self.draft.positions(), offsets)?;
+        let mut has_orphans = false;
+        for entry in &mut entries {
+            let is_orphan = |entry: &mut IndexEntry| {
+                let at = self.changed.partition_point(|range| range.end <= entry.position);
+                self.changed.get(at).is_some_and(|range| range.start <= entry.position)
+            };
+            has_orphans |= entry.take_if(is_orphan).is_some();
+        }
+        for &(offset, entry) in new {
+            entries[(offset - first) as usize] = Some(entry);
+        }
+        let is_changed = has_orphans || !new.is_empty();
+        Ok(Change { queue, first, entries, has_orphans, is_changed })
+    }
+}
+
+impl Engine {
+    /// Adds a restored segment to the log, and returns true. It replaces one that was restored in
+    /// part only if it has all of its messages, and more. Sets `lacks_keys` if the key index has to
+    /// be rebuilt afterwards.
+    pub(super) fn install(&self, mut restored: Restored, lacks_keys: &mut bool) -> Result<bool> {
+        let positions = restored.draft.positions();
+        restored.add_changed(restored.draft.end..positions.end);
+        let mut changes = Vec::new();
+        for (name, new) in &restored.queues {
+            let queue = self.queues.find(&name.0, name.1);
+            changes.extend(queue.map(|queue| restored.change(queue, new)).transpose()?);
+        }
+        let old = self.log.snapshot().find(positions.start).cloned();
+        let has_orphans = changes.iter().any(|change| change.has_orphans);
+        if old.is_some() && (has_orphans || restored.messages == 0) {
+            return Ok(false);
+        }
+        let is_indexed = |&(position, hash): &(Position, u32)| {
+            self.keys.contains(hash, position).unwrap_or(false)
+        };
+        // The key index may also have entries for messages of deleted topics, which do not return.
+        let has_keys = changes.iter().all(|change| !change.is_changed)
+            && self.queues.deletions().is_empty()
+            && restored.keys.iter().flatten().all(is_indexed);
+        let last = restored.draft.last;
+        let segment = restored.draft.finish()?;
+        self.directories.exclusively(|| {
+            let registry = self.directories.registry();
+            if !registry.find(segment.directory()).is_some_and(|target| target.is_online()) {
+                let text = "the directory of the restored segment was removed or is offline";
+                return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
+            }
+            self.check_no_other_file(positions.start, old.as_deref())?;
+            if !has_keys && self.keys.is_writable() && !std::mem::replace(lacks_keys, true) {
+                self.keys.set_stale(true);
+                self.rebuild_keys()?;
+            }
+            let _reporting = self.losses.report.lock();
+            let outcome = self.switch_to_restored(&segment, old.as_ref(), &changes, last);
+            self.losses.count_change();
+            outcome
+        })
+    }
+
+    /// Fails if a directory has a file of the segment at `base`, other than `old`. It may have more
+    /// messages than the backup, and the next opening could not choose between the two.
+    fn check_no_other_file(&self, base: Position, old: Option<&Segment>) -> Result<()> {
+        let mut files = self.directories.files_of(base)?.into_iter();
+        let other = files.find(|found| old.is_none_or(|old| old.path() != found.path));
+        let Some(other) = other else { return Ok(()) };
+        let text = "a directory of the store has a file of a lost segment: reopen the store to \
+                    use that file, or move it away, and restore again";
+        Err(Error::new(ErrorKind::Invalid, text).at(&other.path))
+    }
+
+    /// Replaces `old` by `segment`, whose `last` record has this position and store time.
+    fn switch_to_restored(
+        &self,
+        segment: &Arc<Segment>,
+        old: Option<&Arc<Segment>>,
+        changes: &[Change<'_>],
+        last: Option<(Position, i64)>,
+    ) -> Result<bool> {
+        let positions = segment.base()..segment.end();
+        if let Some(old) = old {
+            // It is lost again for a moment. The backup has all of its messages.
+            let lost = positions.start.get()..positions.end.get();
+            let lost = std::slice::from_ref(&lost);
+            self.directories.change_lost(|registry| registry.add_lost(lost))?;
+            let Some(old) = self.log.snapshot().find(old.base()).cloned() else { return Ok(false) };
+            old.remove_durably()?;
+            self.log.remove_lost(|other| other.base() == old.base());
+        }
+        let mut starts_earlier = false;
+        let indexing = self.indexer.lock();
+        for Change { queue, first, entries, is_changed, .. } in changes {
+            if *is_changed {
+                queue.replace_entries(*first, entries, &positions)?;
+            }
+            if let Some(at) = entries.iter().position(Option::is_some) {
+                starts_earlier |= queue.lower_min(first + at as u64);
+            }
+        }
+        drop(indexing);
+        if starts_earlier {
+            self.queues.raise_min(self.log.start())?;
+        }
+        let has_other_last =
+            last.is_some_and(|last| self.indexer.restore_last(positions.end, last));
+        if starts_earlier || has_other_last {
+            self.write_checkpoint(false)?;
+        }
+        self.directories.link_durably(segment)?;
+        let is_inserted = self.log.install(segment, None);
+        if !is_inserted {
+            // Retention has passed it.
+            segment.remove_durably()?;
+        }
+        Ok(is_inserted)
+    }
+}

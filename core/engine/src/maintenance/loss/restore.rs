@@ -1,0 +1,407 @@
+//! Puts the records of a backup back into the lost ranges of the log.
+//!
+//! Every backup has the records in the order of the log. Each one returns to the position in its
+//! index entry. If a rebuild of the queues has forgotten that, it directly follows the record
+//! before it. It then is never later than it was, so that all of them fit.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::SegmentList;
+use crate::index::checkpoint::{MissingRange, QueueName};
+use crate::index::consume_queue::IndexEntry;
+use crate::index::key_index::hash_record;
+use crate::index::missing::{Loss, Restoration};
+use crate::log::{MIN_FILLER_BYTES, Scan};
+use crate::maintenance::loss::backup::{Backup, Unindexed};
+use crate::maintenance::loss::draft::Draft;
+use crate::maintenance::loss::install::Restored;
+use crate::maintenance::loss::ranges::{OffsetSet, without};
+use crate::record::{MessageView, PADDING_BYTES};
+
+impl Engine {
+    /// Restores the lost messages that the backup at `path` has.
+    ///
+    /// # Errors
+    /// `Invalid` if there is no backup, `Foreign` if it belongs to another store, `Full` if no
+    /// directory has room, or an error of a disk. The segments restored so far remain.
+    pub fn restore(&self, path: &Path) -> Result<Restoration> {
+        let Some(_restoring) = self.losses.restoring.try_lock() else {
+            return Err(Error::new(ErrorKind::Locked, "another restore is running").at(&self.root));
+        };
+        if let Some(why) = self.log.status.missing_end() {
+            let error = Error::new(ErrorKind::Offline, why);
+            return Err(error.with_advice("remove the directory before restoring its segments"));
+        }
+        self.flush_and_index_to(self.log.appended())?;
+        let before = self.losses()?;
+        let mut restore = Restore::new(self)?;
+        let backup = Backup::open(self, path, &restore.ranges)?;
+        if restore.slots.is_empty() {
+            return Ok(Restoration { missing: before, ..Restoration::default() });
+        }
+        self.directories.exclusively(|| {
+            self.fill_lost_offsets();
+            self.write_checkpoint(false)
+        })?;
+        let outcome = restore.run(&backup, &before);
+        let finished = self.directories.exclusively(|| self.finish_restore(restore.lacks_keys));
+        outcome.and(finished)?;
+        let missing = self.losses()?;
+        Ok(Restoration { missing, ..restore.result })
+    }
+
+    /// Saves what is still lost.
+    fn finish_restore(&self, lacks_keys: bool) -> Result<()> {
+        if lacks_keys {
+            self.rebuild_keys()?;
+            self.keys.set_stale(false);
+            self.notifiers.index.notify_always();
+        }
+        let _reporting = self.losses.report.lock();
+        self.record_losses()?;
+        let snapshot = self.log.snapshot();
+        let segments = snapshot.segments().iter();
+        let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
+        self.directories.change_lost(|registry| {
+            let lost = without(&registry.lost_positions(), &present).into_iter();
+            registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
+        })?;
+        self.write_checkpoint(false)
+    }
+}
+
+/// A restore in progress.
+#[derive(Debug)]
+struct Restore<'a> {
+    engine: &'a Engine,
+    /// The segments that are lost or lack messages, in order. No two ranges touch.
+    slots: Vec<Range<Position>>,
+    /// The messages in each of the slots.
+    ranges: Vec<MissingRange>,
+    /// The offsets of all of them.
+    wanted: OffsetSet,
+    /// No record is put before this position.
+    end: Position,
+    /// Where the backup has the records without an index entry that follow the last one written.
+    /// Only the next message shows how much room they have.
+    waiting: Vec<Range<Position>>,
+    current: Option<Restored>,
+    hashes: Vec<u32>,
+    lacks_keys: bool,
+    result: Restoration,
+}
+
+impl<'a> Restore<'a> {
+    fn new(engine: &'a Engine) -> Result<Self> {
+        let reporting = engine.losses.report.lock();
+        let snapshot = engine.log.snapshot();
+        let gaps = engine.lost_gaps();
+        let lost = engine.lost_ranges(&gaps)?;
+        drop(reporting);
+        let registry = engine.directories.registry();
+        let mut complete = snapshot.segments().to_vec();
+        let partial: Vec<_> = lost.iter().filter(|range| range.is_partial()).collect();
+        complete.retain(|segment| {
+            let overlaps = |range: &&MissingRange| {
+                range.positions.start < segment.end() && segment.base() < range.positions.end
+            };
+            let is_online = registry.find(segment.directory()).is_some_and(|one| one.is_online());
+            let is_finished = segment.end() <= engine.log.flushed();
+            !(partial.iter().any(overlaps) && is_online && is_finished && segment.is_writable())
+        });
+        let all = engine.log.start()..engine.log.appended();
+        let offline = without(&snapshot.gaps_in(all.clone()), &gaps);
+        let slots = without(&SegmentList::new(complete).gaps_in(all), &offline);
+        let mut ranges = engine.describe(&slots)?;
+        for range in lost.iter() {
+            let at = slots.partition_point(|slot| slot.end <= range.positions.start);
+            ranges.get_mut(at).into_iter().for_each(|slot| slot.runs.extend(range.runs.clone()));
+        }
+        let mut wanted = OffsetSet::default();
+        for range in &mut ranges {
+            OffsetSet::default().claim(range);
+            wanted.claim(&mut range.clone());
+        }
+        Ok(Self {
+            engine,
+            slots,
+            ranges,
+            wanted,
+            end: Position::ZERO,
+            waiting: Vec::new(),
+            current: None,
+            hashes: Vec::new(),
+            lacks_keys: false,
+            result: Restoration::default(),
+        })
+    }
+
+    /// Restores all slots. `losses` are those before the restore.
+    fn run(&mut self, backup: &Backup, losses: &[Loss]) -> Result<()> {
+        let mut scanned = Position::ZERO;
+        let mut is_proven = backup.is_proven;
+        let mut unindexed = Unindexed::default();
+        for range in self.ranges.clone() {
+            let keeps_positions = backup.has_same_positions(self.engine, &range)?;
+            let same = keeps_positions.then(|| range.positions.clone());
+            let parts = backup.positions_of(&range)?.into_iter().chain(same);
+            let Some(part) = parts.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)) else {
+                continue;
+            };
+            self.end = self.end.max(range.positions.start);
+            let engine = self.engine;
+            scan(engine, &backup.segments, part.start.max(scanned)..part.end, &mut |view| {
+                // Without a message in common, only the time can tell.
+                let is_first = !std::mem::replace(&mut is_proven, true);
+                if is_first && !is_timely(engine, view, &range, losses) {
+                    return Err(backup.foreign());
+                }
+                if unindexed.is_repeated(view) {
+                    return Ok(());
+                }
+                self.add(view, keeps_positions, backup)
+            })?;
+            self.put_waiting(None, backup)?;
+            scanned = scanned.max(part.end);
+        }
+        self.install()?;
+        // Gaps without messages need nothing from the backup.
+        if !is_proven && losses.iter().any(|loss| loss.messages > 0) {
+            let text = "the backup has no message in common with the store";
+            return Err(Error::new(ErrorKind::Foreign, text).at(&backup.path));
+        }
+        self.close_empty_gaps()
+    }
+
+    /// Adds a record of the backup if it is lost.
+    fn add(&mut self, view: &MessageView<'_>, keeps_position: bool, backup: &Backup) -> Result<()> {
+        let offset = view.queue_offset().get();
+        let queue = self.engine.queues.find(view.topic(), view.queue());
+        let queue = queue.filter(|_| view.has_index_entry());
+        let entry = queue.map(|queue| queue.next_entry(offset, offset + 1)).transpose()?.flatten();
+        let stored = Some(view.position()).filter(|_| keeps_position);
+        let stored = stored.filter(|&at| at >= self.end && self.slot_at(at).is_some());
+        let is_wanted = match queue {
+            Some(queue) if stored.is_some() => offset < queue.bounds().max.get(),
+            Some(queue) => self.wanted.contains(queue.topic(), queue.id(), offset),
+            None => !view.has_index_entry() && stored.or(self.slot_at(self.end)).is_some(),
+        };
+        let entry = entry.map(|(_, entry)| entry);
+        if entry.is_some_and(|entry| entry.size != view.size()) {
+            return Err(backup.foreign());
+        }
+        if entry.is_none() && !is_wanted {
+            return Ok(());
+        }
+        if !view.has_index_entry() && stored.is_none() {
+            self.waiting.push(view.position()..view.position() + u64::from(view.size()));
+            return Ok(());
+        }
+        let known = entry.map(|entry| entry.position).or(stored);
+        self.put_waiting(known, backup)?;
+        if let Some(entry) = entry
+            && self.slot_at(entry.position).is_none()
+        {
+            self.end = self.end.max(entry.end());
+            return Ok(());
+        }
+        match known.or_else(|| self.next_position(view.size())) {
+            Some(position) if position >= self.end => self.put(view, position, entry),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes those of the waiting records that leave room for a record at `next`. The others are
+    /// repetitions: a backup may have such a record again, far from where the log had it.
+    fn put_waiting(&mut self, next: Option<Position>, backup: &Backup) -> Result<()> {
+        let engine = self.engine;
+        let len = engine.options.segment_size;
+        let mut later_bytes: u64 = self.waiting.iter().map(|bytes| bytes.end - bytes.start).sum();
+        for record in std::mem::take(&mut self.waiting) {
+            later_bytes -= record.end - record.start;
+            scan(engine, &backup.segments, record, &mut |view| {
+                let Some(position) = self.next_position(view.size()) else { return Ok(()) };
+                let end = position + u64::from(view.size());
+                let segment_end = position + (len - position.get() % len);
+                // A hole before the next record needs a filler, unless a padding ends the segment.
+                let leaves_room = next.is_none_or(|next| {
+                    next == end
+                        || next == end + later_bytes
+                        || next >= segment_end.min(end + MIN_FILLER_BYTES)
+                });
+                if leaves_room { self.put(view, position, None) } else { Ok(()) }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns `position` if it is in a slot.
+    fn slot_at(&self, position: Position) -> Option<Position> {
+        let slot = self.slots.get(self.slots.partition_point(|slot| slot.end <= position))?;
+        slot.contains(&position).then_some(position)
+    }
+
+    /// Returns the first free position for a record.
+    fn next_position(&self, size: u32) -> Option<Position> {
+        let len = self.engine.options.segment_size;
+        let first_from = |from: Position| {
+            let slot = self.slots.get(self.slots.partition_point(|slot| slot.end <= from))?;
+            Some(from.max(slot.start))
+        };
+        let position = first_from(self.end)?;
+        let left = len - position.get() % len;
+        if u64::from(size) + PADDING_BYTES <= left {
+            Some(position)
+        } else {
+            first_from(position + left)
+        }
+    }
+
+    /// Writes a record, whose queue has the entry `old`.
+    fn put(
+        &mut self,
+        view: &MessageView<'_>,
+        position: Position,
+        old: Option<IndexEntry>,
+    ) -> Result<()> {
+        if !self.current.as_ref().is_some_and(|current| current.draft.segment.covers(position)) {
+            self.install()?;
+            self.begin(position)?;
+        }
+        let current = self.current.as_mut().expect("a draft was begun above");
+        if !current.draft.has_room(position, view.size()) {
+            return Ok(());
+        }
+        let entry =
+            IndexEntry { position, ..IndexEntry::of(view, &self.engine.options.delay_levels) };
+        let unchanged = if old.is_some() { position } else { entry.end() };
+        current.add_changed(current.draft.end..unchanged);
+        current.draft.add(view, position)?;
+        self.end = entry.end();
+        if view.has_index_entry() {
+            let was_lost = old.is_none() || self.engine.log.snapshot().find(position).is_none();
+            current.messages += u64::from(was_lost);
+        }
+        if view.has_index_entry() && old.is_none() {
+            let name = Arc::new((view.topic().to_owned(), view.queue()));
+            current.queues.entry(name).or_default().push((view.queue_offset().get(), entry));
+        }
+        self.hashes.clear();
+        hash_record(view, &mut self.hashes);
+        if let Some(&hash) = self.hashes.first() {
+            current.keys.get_or_insert([(position, hash); 2])[1] = (position, hash);
+        }
+        Ok(())
+    }
+
+    /// Begins the segment that contains `position`.
+    fn begin(&mut self, position: Position) -> Result<()> {
+        let len = self.engine.options.segment_size;
+        let base = Position::new(position.get() / len * len);
+        let at = self.slots.partition_point(|slot| slot.end <= position);
+        let names = self.ranges[at].runs.iter().map(|(name, _)| (Arc::clone(name), Vec::new()));
+        let queues: BTreeMap<QueueName, _> = names.collect();
+        let draft =
+            Draft::new(&self.engine.directories, base).map_err(|error| match error.kind() {
+                ErrorKind::Full => error.with_advice("add a directory, and restore again"),
+                _ => error,
+            })?;
+        let directories = &self.engine.directories;
+        let capacity = directories.all().iter().find_map(|directory| directory.capacity);
+        if capacity.is_some_and(|used| !used.has_room(&directories.policy())) {
+            let text = "another segment would force a deletion: raise the capacity of the store, \
+                        and restore again";
+            return Err(Error::new(ErrorKind::Full, text).at(&self.engine.root));
+        }
+        self.current =
+            Some(Restored { draft, queues, changed: Vec::new(), keys: None, messages: 0 });
+        Ok(())
+    }
+
+    /// Adds the current segment to the log.
+    fn install(&mut self) -> Result<()> {
+        let Some(restored) = self.current.take() else { return Ok(()) };
+        let messages = restored.messages;
+        let positions = restored.draft.positions();
+        if self.engine.install(restored, &mut self.lacks_keys)? {
+            log::info!("restored {messages} messages in the segment at {}", positions.start);
+            self.result.segments += 1;
+            self.result.bytes += positions.end - positions.start;
+            self.result.messages += messages;
+        }
+        Ok(())
+    }
+
+    /// Once no message is lost, creates the segments that had none: followers and RocketMQ need a
+    /// log without gaps.
+    fn close_empty_gaps(&mut self) -> Result<()> {
+        let engine = self.engine;
+        let losses = engine.losses()?;
+        if losses.iter().any(|loss| loss.messages > 0) {
+            return Ok(());
+        }
+        let len = engine.options.segment_size;
+        for gap in engine.lost_gaps() {
+            let loss = losses.iter().find(|loss| loss.positions.contains(&gap.start));
+            let time_ms = loss.and_then(|loss| loss.from_ms.or(loss.to_ms));
+            for base in (gap.start.get()..gap.end.get()).step_by(len as usize).map(Position::new) {
+                self.begin(base)?;
+                let current = self.current.as_mut().expect("begun above");
+                // Retention dates a segment by its records.
+                let time_ms = time_ms.unwrap_or_else(|| engine.clock.now_ms());
+                if len >= MIN_FILLER_BYTES + PADDING_BYTES {
+                    current.draft.fill_to(base + MIN_FILLER_BYTES, time_ms)?;
+                }
+                current.add_changed(base..current.draft.end);
+                self.install()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if a record was stored at a time when the log was in `range`.
+fn is_timely(
+    engine: &Engine,
+    view: &MessageView<'_>,
+    range: &MissingRange,
+    losses: &[Loss],
+) -> bool {
+    // If the clock was set back, the times around the range are no limits.
+    if engine.queues.times().saved().high_before(range.positions.clone(), i64::MAX).is_some() {
+        return true;
+    }
+    let loss = losses.iter().find(|loss| range.positions.start < loss.positions.end);
+    loss.is_none_or(|loss| {
+        loss.from_ms.is_none_or(|from_ms| from_ms <= view.store_ms())
+            && loss.to_ms.is_none_or(|to_ms| view.store_ms() <= to_ms)
+    })
+}
+
+/// Visits the valid records that begin in `range`, and skips everything else.
+fn scan(
+    engine: &Engine,
+    segments: &SegmentList,
+    range: Range<Position>,
+    visit: &mut dyn FnMut(&MessageView<'_>) -> Result<()>,
+) -> Result<()> {
+    let mut scan = Scan::new(segments.clone(), range.start);
+    while scan.position() < range.end {
+        engine.check_open()?;
+        let bytes = engine.disk.limits().step_bytes.min(range.end - scan.position());
+        let mut within = |view: MessageView<'_>| {
+            if view.position() < range.end { visit(&view) } else { Ok(()) }
+        };
+        if scan.step(bytes, &mut within)?.is_some() {
+            let Some(next) = scan.next_record()? else { break };
+            scan.continue_at(next);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,561 @@
+//! Moving segments between directories: for draining, for cold directories and for rebalancing.
+//!
+//! `retention/moves.rs` selects the segments, and `log/relocate.rs` moves one. This file decides
+//! when. What the roles demand is derived from the current state, so it continues after a restart
+//! without having been saved. A rebalancing is a list of moves that ends with the process.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::notifier::Notifier;
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::directory::retention::{Directory, Move, MovePlanner};
+use crate::engine::Engine;
+use crate::engine::background::{Next, Step, sleep};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::is_moving;
+use crate::files::segment::{Segment, SegmentList};
+use crate::log::{CopyError, Relocation, finish_move};
+use crate::maintenance::cleaner::last_store_ms;
+use crate::options::{Role, millis};
+
+/// The fewest bytes that one step copies, however low the rate is.
+const MIN_STEP_BYTES: u64 = 4096;
+
+/// Time between two plans while there is nothing to move, in milliseconds.
+const PLAN_MS: u64 = 1000;
+
+/// Time after which a plan is out of date and failed moves are tried again, in milliseconds.
+const RETRY_MS: u64 = 10_000;
+
+/// How often a caller that waits checks the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The progress of the moves of segments between directories.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MoveReport {
+    /// The segment that is being copied, if any.
+    pub current: Option<Move>,
+    /// Number of its bytes that are copied.
+    pub copied_bytes: u64,
+    /// Number of segments that are planned to move, including the current one.
+    pub remaining_segments: usize,
+    /// Number of their bytes that are not copied yet.
+    pub remaining_bytes: u64,
+    /// Number of segments that were moved since the store was opened.
+    pub moved_segments: u64,
+    /// Their total length in bytes.
+    pub moved_bytes: u64,
+    /// Why segments that should move cannot, if that is the case. The store keeps trying.
+    pub blocked: Option<String>,
+}
+
+/// Moves segments between the directories of an open store. Thread-safe.
+#[derive(Debug)]
+pub struct Mover {
+    engine: Arc<Engine>,
+    /// Wakes the step.
+    pub notifier: Arc<Notifier>,
+    /// Held during a step, and so while it waits for disks. Taken before `schedule`, and before all
+    /// locks of the engine.
+    work: Mutex<Work>,
+    /// Held only briefly, so that reports answer while a disk does not.
+    schedule: Mutex<Schedule>,
+}
+
+/// What only the step uses.
+#[derive(Debug, Default)]
+struct Work {
+    relocation: Option<Relocation>,
+    /// When the last plan was made, in milliseconds since 1970.
+    planned_ms: i64,
+    /// When the two following sets were last emptied.
+    retried_ms: i64,
+    /// Segments that could not be read.
+    failed_segments: BTreeSet<Position>,
+    /// Directories that could not take a copy.
+    failed_targets: BTreeSet<u64>,
+    /// The last of these failures.
+    failure: Option<Error>,
+}
+
+/// What the step shares with callers.
+#[derive(Debug, Default)]
+struct Schedule {
+    /// The moves that the roles demand.
+    required: VecDeque<Move>,
+    /// The moves of a rebalancing. They come after the others.
+    rebalancing: VecDeque<Move>,
+    current: Option<Move>,
+    copied_bytes: u64,
+    moved_segments: u64,
+    /// The directories have changed since the last plan.
+    is_outdated: bool,
+    /// The last failure of a move since a rebalancing began.
+    failure: Option<Error>,
+    /// Why nothing moves although something should.
+    blocked: Option<Error>,
+}
+
+impl Mover {
+    /// Creates the mover of an open store.
+    #[must_use]
+    pub fn new(engine: &Arc<Engine>) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            notifier: Arc::default(),
+            work: Mutex::default(),
+            schedule: Mutex::new(Schedule { is_outdated: true, ..Schedule::default() }),
+        }
+    }
+
+    /// Makes the step plan again, after a change of the directories.
+    pub fn replan(&self) {
+        let mut schedule = self.schedule.lock();
+        schedule.is_outdated = true;
+        schedule.blocked = None;
+        self.notifier.notify_always();
+    }
+
+    /// Returns the progress.
+    #[must_use]
+    pub fn report(&self) -> MoveReport {
+        let segment_len = self.engine.directories.segment_len();
+        let schedule = self.schedule.lock();
+        let planned = schedule.required.len() + schedule.rebalancing.len();
+        let remaining_segments = planned + usize::from(schedule.current.is_some());
+        MoveReport {
+            current: schedule.current.clone(),
+            copied_bytes: schedule.copied_bytes,
+            remaining_segments,
+            remaining_bytes: remaining_segments as u64 * segment_len - schedule.copied_bytes,
+            moved_segments: schedule.moved_segments,
+            moved_bytes: schedule.moved_segments * segment_len,
+            blocked: schedule.blocked.as_ref().map(ToString::to_string),
+        }
+    }
+
+    /// Checks that the other directories have room for all segments of `directory`. If they have
+    /// not, draining it would make retention delete segments early.
+    ///
+    /// # Errors
+    /// `Full`, with the number of bytes that do not fit, or `Offline` if a directory that might
+    /// take them is offline.
+    pub fn check_drainable(&self, directory: &Directory) -> Result<()> {
+        let mut directories = self.engine.directories.all();
+        for other in directories.iter_mut().filter(|other| other.id == directory.id) {
+            other.role = Role::Draining;
+        }
+        if !directories.iter().any(Directory::is_writer) {
+            if let Some(offline) = offline_target(&directories, directory) {
+                return Err(offline);
+            }
+            let text = "no other directory can take segments: add one first";
+            return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
+        }
+        let snapshot = self.engine.log.snapshot();
+        let moves = self.planner(directories, snapshot.segments()).by_roles(Position::ZERO);
+        let placed = moves.iter().filter(|planned| planned.from == directory.path).count();
+        match count_in(&snapshot, directory.id) - placed {
+            0 => Ok(()),
+            count => Err(self.no_room(directory, count)),
+        }
+    }
+
+    /// Returns the moves that would even out the usage of the disks.
+    #[must_use]
+    pub fn plan_rebalance(&self) -> Vec<Move> {
+        let snapshot = self.engine.log.snapshot();
+        self.planner(self.engine.directories.all(), self.finished(&snapshot)).rebalance()
+    }
+
+    /// Schedules the moves of [`Mover::plan_rebalance`], unless a rebalancing is running.
+    pub fn start_rebalancing(&self) {
+        let moves = self.plan_rebalance();
+        let mut schedule = self.schedule.lock();
+        if schedule.rebalancing.is_empty() {
+            schedule.rebalancing = moves.into();
+            schedule.failure = None;
+        }
+        drop(schedule);
+        self.replan();
+    }
+
+    /// Returns true if no move of a rebalancing is left.
+    ///
+    /// # Errors
+    /// The failure of a move, if the disks are still uneven.
+    pub fn is_rebalanced(&self) -> Result<bool> {
+        let schedule = self.schedule.lock();
+        if schedule.is_outdated || schedule.current.is_some() || !schedule.rebalancing.is_empty() {
+            return Ok(false);
+        }
+        let failure = schedule.failure.as_ref().map(Error::duplicate);
+        drop(schedule);
+        failure.filter(|_| !self.plan_rebalance().is_empty()).map_or(Ok(true), Err)
+    }
+
+    /// Returns true if the log no longer uses the directory at `path`.
+    ///
+    /// # Errors
+    /// The reason why its segments cannot move, or `Invalid` if it is no longer draining.
+    pub fn is_drained(&self, id: u64, path: &Path) -> Result<bool> {
+        // Read first: a move that has replaced the last segment still has to delete its file.
+        let is_empty = self.stays_empty(id);
+        let role = self.engine.directories.registry().find(id).map(|directory| directory.role);
+        let schedule = self.schedule.lock();
+        if is_empty {
+            let is_used = |current: &Move| current.from == path || current.to == path;
+            return Ok(!schedule.current.as_ref().is_some_and(is_used));
+        }
+        if role != Some(Role::Draining) {
+            return Err(
+                Error::new(ErrorKind::Invalid, "the role of the directory changed").at(path)
+            );
+        }
+        schedule.blocked.as_ref().map_or(Ok(false), |error| Err(error.duplicate()))
+    }
+
+    /// Returns true if the directory `id` has no segment, and gets none that was placed there
+    /// before its role changed.
+    fn stays_empty(&self, id: u64) -> bool {
+        let log = &self.engine.log;
+        if count_in(&log.snapshot(), id) > 0 {
+            return false;
+        }
+        log.wait_for_running_flush();
+        log.wait_for_appends();
+        count_in(&log.snapshot(), id) == 0
+    }
+
+    /// Lets moves progress for a moment. Without background threads, this runs the step.
+    pub fn wait(&self) {
+        if self.engine.options.background {
+            return sleep(POLL_INTERVAL);
+        }
+        let now_ms = self.engine.clock.now_ms();
+        if let Next::At(time_ms) = self.step(now_ms)
+            && self.report().remaining_segments > 0
+        {
+            let pause_ms = time_ms.saturating_sub(self.engine.clock.now_ms()).max(0);
+            sleep(Duration::from_millis(pause_ms.unsigned_abs()));
+        }
+    }
+
+    /// Gives moved segments their final names, as far as that is possible.
+    pub fn finish_moves_now(&self) {
+        let _work = self.work.lock();
+        if !self.engine.is_closed() {
+            self.finish_moves();
+        }
+    }
+
+    /// Waits for a running step, and discards its copy. Requires: the engine is closed.
+    pub fn close(&self) {
+        assert!(self.engine.is_closed(), "only a closed store begins no further move");
+        self.work.lock().relocation = None;
+    }
+
+    fn step(&self, now_ms: i64) -> Next {
+        let work = &mut *self.work.lock();
+        if self.engine.is_closed() {
+            return Next::Idle;
+        }
+        self.plan_if_due(work, now_ms);
+        let has_planned_moves = !self.schedule.lock().required.is_empty();
+        if work.relocation.is_none() && !self.begin_move(work) {
+            if has_planned_moves {
+                // They were out of date. The next plan may have other targets.
+                return Next::Soon;
+            }
+            self.note_if_blocked(work);
+            return Next::At(now_ms.saturating_add_unsigned(PLAN_MS));
+        }
+        let rate = self.engine.policy().move_rate;
+        // A flush of the log may have to wait for the bytes of a step.
+        let most = self.engine.disk.limits().step_bytes;
+        let step_bytes = if rate == 0 { most } else { most.min(rate / 10) };
+        let written = self.continue_move(work, step_bytes.max(MIN_STEP_BYTES));
+        let mut schedule = self.schedule.lock();
+        schedule.copied_bytes = work.relocation.as_ref().map_or(0, Relocation::copied_bytes);
+        schedule.current.take_if(|_| work.relocation.is_none());
+        if let Some(error) = &work.failure {
+            schedule.failure = Some(error.duplicate());
+        }
+        if rate == 0 || written == 0 {
+            return Next::Again;
+        }
+        Next::At(now_ms.saturating_add_unsigned((written * 1000).div_ceil(rate)))
+    }
+
+    /// Replaces the moves that the roles demand.
+    fn plan_if_due(&self, work: &mut Work, now_ms: i64) {
+        let mut schedule = self.schedule.lock();
+        let is_outdated = std::mem::take(&mut schedule.is_outdated);
+        let is_idle = schedule.required.is_empty();
+        drop(schedule);
+        // The difference is absolute, so that a clock that was set back delays nothing.
+        let is_due = is_idle || now_ms.abs_diff(work.planned_ms) >= RETRY_MS;
+        if !is_outdated && (work.relocation.is_some() || !is_due) {
+            return;
+        }
+        if is_outdated || now_ms.abs_diff(work.retried_ms) >= RETRY_MS {
+            work.retried_ms = now_ms;
+            work.failed_segments.clear();
+            work.failed_targets.clear();
+            work.failure = None;
+            self.finish_moves();
+        }
+        work.planned_ms = now_ms;
+        let mut moves = self.required_moves(work, now_ms);
+        let mut schedule = self.schedule.lock();
+        if let Some(current) = &schedule.current {
+            moves.retain(|planned| planned.base != current.base);
+        }
+        schedule.required = moves.into();
+    }
+
+    fn required_moves(&self, work: &mut Work, now_ms: i64) -> Vec<Move> {
+        let engine = &self.engine;
+        let has_role = |role| engine.directories.all().iter().any(|other| other.role == role);
+        let has_cold = has_role(Role::Cold);
+        if !has_cold && !has_role(Role::Draining) {
+            return Vec::new();
+        }
+        if let Err(error) = self.leave_draining_directories() {
+            work.failure = Some(error);
+        }
+        let mut directories = engine.directories.all();
+        directories.retain(|directory| {
+            directory.role == Role::Draining || !work.failed_targets.contains(&directory.id)
+        });
+        let snapshot = engine.log.snapshot();
+        let mut segments = self.finished(&snapshot).to_vec();
+        segments.retain(|segment| !work.failed_segments.contains(&segment.base()));
+        let cold_end = if has_cold { self.cold_end(&snapshot, now_ms) } else { Position::ZERO };
+        self.planner(directories, &segments).by_roles(cold_end)
+    }
+
+    /// Finishes the segments in draining directories: only those can move.
+    fn leave_draining_directories(&self) -> Result<()> {
+        let Engine { log, directories, .. } = &*self.engine;
+        let all = directories.all();
+        let is_draining = |segment: &&Arc<Segment>| {
+            all.iter().any(|other| other.id == segment.directory() && other.role == Role::Draining)
+        };
+        let has_room = |other: &Directory| other.takes_segments && other.has_room(0);
+        if let Some(last) = log.snapshot().last().filter(is_draining)
+            && all.iter().any(has_room)
+        {
+            log.leave_directory(last.directory())?;
+        }
+        let snapshot = log.snapshot();
+        let earlier = snapshot.segments().split_last().map_or(&[][..], |(_, earlier)| earlier);
+        let newest = earlier.iter().rfind(is_draining);
+        newest.map_or(Ok(()), |segment| log.flush_to(segment.end()))
+    }
+
+    /// Returns the segments that no append or flush changes any more.
+    fn finished<'a>(&self, snapshot: &'a SegmentList) -> &'a [Arc<Segment>] {
+        let last = snapshot.last().map_or(Position::ZERO, |last| last.base());
+        // Records that are not acknowledged may still be truncated.
+        let log = &self.engine.log;
+        let end = log.acks.acknowledged().unwrap_or(log.flushed()).min(last);
+        let segments = snapshot.segments();
+        &segments[..segments.partition_point(|segment| segment.end() <= end)]
+    }
+
+    /// Returns the end of the segments that are older than `cold_after`.
+    fn cold_end(&self, snapshot: &SegmentList, now_ms: i64) -> Position {
+        let cold_ms = now_ms.saturating_sub_unsigned(millis(self.engine.policy().cold_after));
+        let indexed = self.engine.indexed();
+        let segments = snapshot.segments();
+        // A binary search, because each time that is not known yet costs a read.
+        let count = segments.partition_point(|segment| {
+            let at = segments.partition_point(|earlier| earlier.base() < segment.base());
+            last_store_ms(snapshot, at, indexed).is_some_and(|time_ms| time_ms <= cold_ms)
+        });
+        segments[..count].last().map_or(Position::ZERO, |segment| segment.end())
+    }
+
+    fn planner(&self, directories: Vec<Directory>, segments: &[Arc<Segment>]) -> MovePlanner {
+        let places = segments.iter().map(|segment| (segment.base(), segment.directory()));
+        MovePlanner::new(directories, places, self.engine.directories.segment_len())
+    }
+
+    /// Takes the next move that is still possible from the schedule, and creates the file of its
+    /// copy. Returns false if there is none.
+    fn begin_move(&self, work: &mut Work) -> bool {
+        loop {
+            let mut schedule = self.schedule.lock();
+            let next = schedule.required.pop_front().or_else(|| schedule.rebalancing.pop_front());
+            schedule.current.clone_from(&next);
+            drop(schedule);
+            let Some(planned) = next else { return false };
+            let Some((source, target)) = self.resolve(&planned) else { continue };
+            let id = target.id;
+            if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
+                continue;
+            }
+            if !self.engine.directories.becomes_ready(id) {
+                let text = "the directory cannot take a segment now";
+                work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
+                return true;
+            }
+            match Relocation::new(&self.engine.directories, source, &target) {
+                Ok(relocation) => work.relocation = Some(relocation),
+                Err(error) => work.fail_target(id, error),
+            }
+            return true;
+        }
+    }
+
+    /// Returns the segment and the target of a move, unless they have changed since it was planned.
+    fn resolve(&self, planned: &Move) -> Option<(Arc<Segment>, Directory)> {
+        let directories = self.engine.directories.registry().directories;
+        let find = |path: &Path| directories.iter().find(|directory| directory.path == path);
+        let from = find(&planned.from).filter(|from| from.role != Role::ReadOnly)?;
+        let to = find(&planned.to).filter(|to| to.is_writer())?;
+        let snapshot = self.engine.log.snapshot();
+        let segment =
+            snapshot.find(planned.base).filter(|segment| segment.directory() == from.id)?;
+        Some((Arc::clone(segment), to.clone()))
+    }
+
+    /// Copies the next bytes, and replaces the segment after the last ones. Returns the number of
+    /// bytes that were written.
+    fn continue_move(&self, work: &mut Work, max_bytes: u64) -> u64 {
+        let Some(mut relocation) = work.relocation.take() else { return 0 };
+        let planned = self.schedule.lock().current.clone().expect("each copy is of a move");
+        if self.resolve(&planned).is_none() {
+            return 0;
+        }
+        let id = relocation.copy.target.directory();
+        let written = match relocation.step(max_bytes) {
+            Ok(written) => written,
+            Err(CopyError::Source(error)) if error.kind() == ErrorKind::Gone => return 0,
+            Err(CopyError::Source(error)) => {
+                work.fail_segment(planned.base, error);
+                return 0;
+            }
+            Err(CopyError::Target(error)) => {
+                work.fail_target(id, error);
+                return 0;
+            }
+        };
+        if !relocation.is_complete() {
+            work.relocation = Some(relocation);
+        } else if let Err(error) = self.complete_move(relocation, &planned) {
+            work.fail_target(id, error);
+            return 0;
+        }
+        written
+    }
+
+    fn complete_move(&self, relocation: Relocation, planned: &Move) -> Result<()> {
+        let engine = &self.engine;
+        let copy = &relocation.copy;
+        // The target must not be removed from the store between the check and the switch.
+        let is_moved = engine.directories.exclusively(|| match self.resolve(planned) {
+            Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
+            _ => Ok(false),
+        })?;
+        if is_moved {
+            let from = copy.source.path().display();
+            log::info!("moved segment {from} to {}", planned.to.display());
+            let mut schedule = self.schedule.lock();
+            schedule.moved_segments += 1;
+            schedule.blocked = None;
+        }
+        drop(relocation);
+        engine.probe();
+        Ok(())
+    }
+
+    /// Tries again to complete the moves whose old file could not be deleted. Requires: the lock of
+    /// `work` is held.
+    fn finish_moves(&self) {
+        let snapshot = self.engine.log.snapshot();
+        for segment in self.finished(&snapshot).iter().filter(|segment| is_moving(segment.path())) {
+            if let Err(error) = finish_move(&self.engine.log, segment, None) {
+                log::debug!("cannot complete the move of a segment yet: {error}");
+            }
+        }
+    }
+
+    /// Records why draining directories still have segments. Requires: no move is planned.
+    fn note_if_blocked(&self, work: &mut Work) {
+        let snapshot = self.engine.log.snapshot();
+        let directories = self.engine.directories.registry().directories;
+        let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
+        let stuck = draining.find(|directory| count_in(&snapshot, directory.id) > 0);
+        let failure = work.failure.as_ref().map(Error::duplicate);
+        let blocked = failure
+            .or_else(|| stuck.map(|stuck| self.no_room(stuck, count_in(&snapshot, stuck.id))));
+        let mut schedule = self.schedule.lock();
+        if schedule.is_outdated {
+            return;
+        }
+        if let Some(error) = blocked.as_ref().filter(|_| schedule.blocked.is_none()) {
+            log::warn!("segments cannot be moved: {error}");
+        }
+        schedule.blocked = blocked;
+    }
+
+    /// Returns the error for `count` segments of `source` that no directory can take.
+    fn no_room(&self, source: &Directory, count: usize) -> Error {
+        if let Some(offline) = offline_target(&self.engine.directories.all(), source) {
+            return offline;
+        }
+        let bytes = count as u64 * self.engine.directories.segment_len();
+        let text = format!(
+            "the other directories have no room below the threshold force for {bytes} bytes of \
+             this one: add a directory, or delete segments with clean or trim"
+        );
+        Error::new(ErrorKind::Full, text).at(&source.path)
+    }
+}
+
+/// Returns an error if a directory could take the segments of `source`, were it not offline.
+fn offline_target(directories: &[Directory], source: &Directory) -> Option<Error> {
+    for other in directories {
+        if let Some(why) = &other.offline
+            && other.id != source.id
+            && other.has_writing_role()
+        {
+            let text = format!("the directory is offline, so it cannot take segments: {why}");
+            return Some(Error::new(ErrorKind::Offline, text).at(&other.path));
+        }
+    }
+    None
+}
+
+impl Work {
+    fn fail_segment(&mut self, base: Position, error: Error) {
+        log::warn!("cannot read a segment to move it: {error}");
+        self.failed_segments.insert(base);
+        self.failure = Some(error);
+    }
+
+    fn fail_target(&mut self, id: u64, error: Error) {
+        log::warn!("a directory cannot take a moved segment: {error}");
+        self.failed_targets.insert(id);
+        self.failure = Some(error);
+    }
+}
+
+/// Returns the number of segments in the directory `id`.
+fn count_in(snapshot: &SegmentList, id: u64) -> usize {
+    snapshot.segments().iter().filter(|segment| segment.directory() == id).count()
+}
+
+/// Returns the step that copies a part of a segment, and then pauses to keep to `move_rate`.
+pub fn move_step(mover: Arc<Mover>) -> Step {
+    Box::new(move |now_ms| Ok(mover.step(now_ms)))
+}

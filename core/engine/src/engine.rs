@@ -6,6 +6,7 @@ pub mod changes;
 mod close;
 mod configure;
 pub mod deletions;
+pub mod losses;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -34,8 +35,8 @@ use crate::record::{Encoding, UniqueIds};
 /// The parts of one open store, shared by callers and background steps.
 ///
 /// [`recovery::open`](crate::recovery::open()) creates it. Its methods are grouped by subject, in
-/// `append.rs`, `deletions.rs`, `close.rs` and the files of [`background`](crate::engine::background). The
-/// parts themselves do not know the engine.
+/// `append.rs`, `deletions.rs`, `close.rs` and the files of [`background`]. The parts themselves do
+/// not know the engine.
 ///
 /// # Lock order
 ///

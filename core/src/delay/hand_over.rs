@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use spanlog_engine::disk::{Disk, store_dir_exists};
+use spanlog_engine::engine::background::fill_reserved_offsets;
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::name::parse_segment_name;
 use spanlog_engine::log::LogState;
@@ -24,7 +25,7 @@ impl ParkingState {
         let topics = self.engine.root().join("config/topics.json");
         let has_broker = (is_parking || is_leading) && self.engine.disk().stat(&topics)?.is_some();
         if has_broker && is_leading {
-            self.engine.fill_reserved_offsets()?;
+            fill_reserved_offsets(&self.engine)?;
         }
         if !is_parking {
             return Ok(());
@@ -43,7 +44,7 @@ impl ParkingState {
     /// See [`Store::hand_over`](crate::Store::hand_over).
     pub fn hand_over(&mut self) -> Result<()> {
         self.engine.check_writable()?;
-        self.engine.fill_reserved_offsets()?;
+        fill_reserved_offsets(&self.engine)?;
         self.write_broker_files()?;
         self.stop_delivering();
         Ok(())

@@ -8,6 +8,7 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::log::Purpose;
+use spanlog_engine::maintenance::replica::{set_replicated, truncate};
 use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
 
@@ -149,7 +150,7 @@ impl Upstream<'_> {
         let is_behind = common.min(log.appended()) < self.status.start;
         let end = if is_behind { acknowledged } else { common };
         if end < log.appended() {
-            engine.truncate(end)?;
+            truncate(engine, end)?;
         }
         log.flush_to(log.appended())?;
         node.journal.start_following()?;
@@ -253,7 +254,7 @@ impl Upstream<'_> {
             let is_stopped = !store(engine, fetch.position, &records)?;
             node.cleaner.grants().follow(records.grant);
             fetch.position = log.flushed();
-            engine.set_replicated(records.acknowledged.min(fetch.position));
+            set_replicated(engine, records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
             drop(changing);
             let following =

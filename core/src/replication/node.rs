@@ -13,6 +13,7 @@ use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::Log;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::Cleaner;
+use spanlog_engine::maintenance::replica::{set_full_followers, set_replicated};
 use spanlog_engine::options::millis;
 
 use crate::journal::Journal;
@@ -214,7 +215,7 @@ impl Node {
         let mut state = self.state.lock();
         // This ends the waits of callers that hold the locks which `set_fenced` takes.
         log.acks().end_term();
-        self.engine.set_full_followers(false);
+        set_full_followers(&self.engine, false);
         let old = std::mem::replace(&mut state.role, CurrentRole::Waiting);
         state.turn += 1;
         state.report = waiting(reason);
@@ -278,12 +279,12 @@ impl Node {
         let CurrentRole::Leader { followers, takeover } = &state.role else { return };
         let is_short = followers.count(|_| true) < followers.min_followers;
         let lacks_room = followers.count(|one| !one.is_full) < followers.min_followers;
-        self.engine.set_full_followers(lacks_room && !is_short);
+        set_full_followers(&self.engine, lacks_room && !is_short);
         let led_ms = self.engine.clock().steady_ms().abs_diff(followers.began_ms);
         let is_new_leader = led_ms < millis(state.options.peer_timeout);
         self.cleaner.grants().set_spare_followers(followers.spare(is_new_leader));
         self.engine.log().acks().set_lacks_followers(is_short || takeover.is_some());
-        self.engine.set_replicated(followers.replicated());
+        set_replicated(&self.engine, followers.replicated());
     }
 
     /// Returns true if [`Node::take_over`] has something to do.

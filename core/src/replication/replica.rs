@@ -10,6 +10,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Cleaner;
+use spanlog_engine::maintenance::replica::{require_acks, set_replicated};
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
@@ -111,7 +112,7 @@ impl Replica {
             self.become_member(&changing, &options)?;
         } else if let Some(address) = source.filter(|_| is_superseded || !was_promoted) {
             node.save(&changing, |member| member.is_leader = false)?;
-            node.engine.require_acks(options.leader.is_some())?;
+            require_acks(&node.engine, options.leader.is_some())?;
             self.follow(&changing, &address, &address, None)?;
         } else if member.is_leader && member.min_followers > options.min_followers {
             // Otherwise a forgotten option would acknowledge messages that no follower has.
@@ -151,7 +152,7 @@ impl Replica {
             // Its epochs are no longer those of a group.
             member.group_id = 0;
         })?;
-        node.engine.require_acks(min_followers > 0)?;
+        require_acks(&node.engine, min_followers > 0)?;
         node.lead(changing, None)
     }
 
@@ -171,7 +172,7 @@ impl Replica {
             member.is_leader = false;
             member.group.clone_from(&options.group);
         })?;
-        node.engine.require_acks(true)
+        require_acks(&node.engine, true)
     }
 
     /// Starts to follow. `group` is the id of the group and its epoch.
@@ -320,7 +321,7 @@ impl Replica {
         let log = node.engine.log();
         log.flush_to(log.appended())?;
         // The old leader may have acknowledged all of it.
-        node.engine.set_replicated(log.appended());
+        set_replicated(&node.engine, log.appended());
         let number = (last_number(&node.member().epochs) + 1).min(MAX_NUMBER);
         self.lead_alone(&changing, number, options.source())
     }

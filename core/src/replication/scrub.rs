@@ -9,6 +9,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::{Suspect, Suspects};
+use spanlog_engine::maintenance::replica::repair_entries;
 use spanlog_engine::read::{ReadLimits, read_queue};
 
 use crate::replication::incoming::{end_after, left_in_segment};
@@ -163,7 +164,7 @@ impl Scrubber<'_> {
         let known = std::mem::take(&mut self.unreadable);
         for suspect in reported {
             let Suspect::Entry(topic, id, offset) = &suspect else { continue };
-            if let Err(error) = engine.repair_entries(topic, *id, *offset) {
+            if let Err(error) = repair_entries(engine, topic, *id, *offset) {
                 log::debug!("cannot repair an index entry of {topic}/{id}: {error}");
             }
             if !self.unrepaired.is_empty() || !self.node.can_give_up() {

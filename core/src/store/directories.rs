@@ -7,6 +7,7 @@ use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::loss::{abandon_missing, remove_directory, restore_backup};
 use spanlog_engine::options::{DirectoryOptions, Role};
 
 use crate::store::LocalStore;
@@ -39,7 +40,8 @@ impl LocalStore {
         let resume = || self.journal.abandon_end().and_then(|()| self.cursors.truncate());
         // A follower with a gap would acknowledge records that it lacks.
         let may_lose = !self.replica.forbids_gaps();
-        let outcome = self.engine.remove_directory(path, self.recovery.was_clean, may_lose, resume);
+        let outcome =
+            remove_directory(&self.engine, path, self.recovery.was_clean, may_lose, resume);
         if was_waiting && !self.engine.log().status().is(LogState::EndMissing) {
             self.parking.restart();
         }
@@ -52,13 +54,13 @@ impl LocalStore {
     /// Abandons all missing segments. The next open continues without them.
     pub(crate) fn abandon_missing(&self) -> Result<()> {
         self.engine.check_writable()?;
-        self.engine.abandon_missing(self.recovery.was_clean)
+        abandon_missing(&self.engine, self.recovery.was_clean)
     }
 
     pub(crate) fn restore(&self, backup: &Path) -> Result<Restoration> {
         self.engine.check_writable()?;
         let before = self.losses()?;
-        let outcome = self.engine.restore(backup);
+        let outcome = restore_backup(&self.engine, backup);
         // Also after an error, which may follow some restored segments.
         self.cursors.wake_all();
         let restored = outcome?;

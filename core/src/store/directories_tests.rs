@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use spanlog_engine::directory::retention::{Pressure, Usage};
 use spanlog_engine::disk::{Clock, Disk, MemDisk, OsDisk};
+use spanlog_engine::engine::background::Checkpointer;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::record::Message;
@@ -83,7 +84,7 @@ fn checkpoints_are_written_one_at_a_time() {
         for _ in 0..2 {
             scope.spawn(|| {
                 for _ in 0..100 {
-                    store.local().unwrap().engine.write_checkpoint(false).unwrap();
+                    Checkpointer::new(&store.local().unwrap().engine).write(false).unwrap();
                 }
             });
         }

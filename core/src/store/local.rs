@@ -14,6 +14,7 @@ use spanlog_engine::engine::background::{
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
+use spanlog_engine::maintenance::loss::announce_losses;
 use spanlog_engine::maintenance::mover::{Mover, move_step};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
@@ -114,7 +115,7 @@ impl LocalStore {
             store.engine.log().save_watermarks(false)?;
             store.engine.directories().refill_reserve();
         }
-        store.engine.announce_losses();
+        announce_losses(&store.engine);
         Ok(store)
     }
 

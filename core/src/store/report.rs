@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::directory::retention::{Directory, Usage};
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::losses::assigned_end;
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
+use spanlog_engine::maintenance::loss::{offline_positions, report_losses};
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::record::is_system_topic;
 
@@ -86,7 +88,7 @@ impl LocalStore {
 
     /// Returns the losses as of the last probe. Retention may delete files of the queues meanwhile.
     pub(super) fn known_losses(&self) -> Result<Vec<Loss>> {
-        retry_reading(|| self.engine.losses())
+        retry_reading(|| report_losses(&self.engine))
     }
 
     pub(crate) fn inspect(&self) -> Result<Inspection> {
@@ -106,7 +108,7 @@ impl LocalStore {
             directories,
             segments: self.segments()?,
             queues: self.readable_queues(),
-            offline: self.engine.offline_positions(),
+            offline: offline_positions(&self.engine),
             losses: self.known_losses()?,
             maps: self.engine.budget().in_use(),
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
@@ -180,7 +182,7 @@ impl LocalStore {
     pub(crate) fn queue_ends(&self) -> Result<NextOffsets> {
         let mut ends = NextOffsets::new();
         for queue in self.engine.queues().all() {
-            let end = self.engine.assigned_end(&queue)?;
+            let end = assigned_end(&self.engine, &queue)?;
             ends.insert((queue.topic().to_owned(), queue.id()), end);
         }
         Ok(ends)

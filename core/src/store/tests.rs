@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::engine::background::Checkpointer;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::{ReadLimits, ReadStatus};
@@ -170,7 +171,8 @@ fn closed_store_keeps_its_key_index() {
     store.close().unwrap();
     let catalogue = Path::new(ROOT).join(".spanlog/keys");
     assert!(disk.stat(&catalogue).unwrap().is_some());
-    assert_eq!(store.local().unwrap().engine.rebuild_keys().unwrap_err().kind(), ErrorKind::Closed);
+    let error = Checkpointer::new(&store.local().unwrap().engine).rebuild_keys().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Closed);
     assert!(disk.stat(&catalogue).unwrap().is_some());
 }
 

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
+use spanlog_engine::engine::background::Checkpointer;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{FileKind, StoreFile};
 use spanlog_engine::index::missing::{Loss, LostMessages};
 use spanlog_engine::log::{Scan, StopReason};
+use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::options::{OnDamage, OptionScope, Origin, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::MessageView;
@@ -208,7 +210,7 @@ impl<'a> StoreCopy<'a> {
         assert!(!self.is_done, "a copy is finished once");
         self.target.wait_indexed()?;
         self.target.flush()?;
-        self.target.local()?.engine.reserve_offsets(&self.queue_ends)?;
+        Checkpointer::new(&self.target.local()?.engine).reserve_offsets(&self.queue_ends)?;
         // Before the journal, which marks the first copy as finished.
         self.copy_options()?;
         let skips = self.source.options().on_damage == OnDamage::Skip;
@@ -292,7 +294,7 @@ fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
 /// Fails if an update would skip messages from `start` on that are only offline. No later update
 /// could add them.
 fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<()> {
-    let offline = source.local()?.engine.offline_positions();
+    let offline = offline_positions(&source.local()?.engine);
     let skipped = offline.into_iter().find(|range| start < range.end);
     let Some(range) = skipped.filter(|_| target.queues().is_ok_and(|all| !all.is_empty())) else {
         return Ok(());

@@ -4,6 +4,7 @@
 //! [`Engine::shut_down`] makes everything durable and closes the files.
 
 use crate::engine::Engine;
+use crate::engine::background::{Checkpointer, sync_last_name};
 use crate::error::Result;
 use crate::files::ABORT;
 use crate::index::condition::WaitCondition;
@@ -34,12 +35,7 @@ impl Engine {
     pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
         assert!(self.is_closed(), "an engine is closed before it is shut down");
         self.log.stop_appends();
-        let persist = || {
-            self.finish_log()?;
-            save()?;
-            self.mark_clean(was_clean)
-        };
-        let outcome = if self.options.read_only { Ok(()) } else { persist() };
+        let outcome = if self.options.read_only { Ok(()) } else { persist(self, was_clean, save) };
         if outcome.is_err() {
             // They show the next open which offsets were assigned, even if the disk is lost.
             self.write_entries(false);
@@ -50,41 +46,47 @@ impl Engine {
         self.budget.close();
         outcome
     }
+}
 
-    /// Makes the log durable and indexes it. Requires: appends have stopped.
-    fn finish_log(&self) -> Result<()> {
-        let end = self.log.appended();
-        self.log.flush_to(end)?;
-        self.index_to(end)?;
-        self.queues.raise_min(self.log.start())?;
-        if let Err(error) = self.wait_keys_indexed() {
-            log::warn!("the key index is incomplete: {error}");
-        }
-        // An empty last segment was not flushed, so make its file name durable here.
-        self.sync_last_name()
-    }
+fn persist(engine: &Engine, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
+    finish_log(engine)?;
+    save()?;
+    mark_clean(engine, was_clean)
+}
 
-    /// Writes the last checkpoint, and marks the store as closed cleanly unless it needs recovery.
-    /// `was_clean` is true if it needed none when it was opened. Requires: the log is finished.
-    fn mark_clean(&self, was_clean: bool) -> Result<()> {
-        debug_assert_eq!(self.log.flushed(), self.log.appended(), "a finished log is durable");
-        self.write_checkpoint(true)?;
-        if self.log.status.is(LogState::EndMissing) && !was_clean {
-            // The log must be recovered once its end is back online.
-            return Ok(());
-        }
-        if self.log.has_torn_write() {
-            // Recovery has to erase it. After later records, it would look like corruption.
-            return Ok(());
-        }
-        if self.queues.has_failures() || self.queues.has_lost_file() {
-            // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
-            return Ok(());
-        }
-        self.disk.remove(&self.root.join(ABORT))?;
-        self.disk.sync_dir(&self.root)?;
-        // Refill the reserve: the next open needs an inode.
-        self.directories.refill_reserve();
-        Ok(())
+/// Makes the log durable and indexes it. Requires: appends have stopped.
+fn finish_log(engine: &Engine) -> Result<()> {
+    let end = engine.log.appended();
+    engine.log.flush_to(end)?;
+    engine.index_to(end)?;
+    engine.queues.raise_min(engine.log.start())?;
+    if let Err(error) = engine.wait_keys_indexed() {
+        log::warn!("the key index is incomplete: {error}");
     }
+    // An empty last segment was not flushed, so make its file name durable here.
+    sync_last_name(&engine.log)
+}
+
+/// Writes the last checkpoint, and marks the store as closed cleanly unless it needs recovery.
+/// `was_clean` is true if it needed none when it was opened. Requires: the log is finished.
+fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
+    debug_assert_eq!(engine.log.flushed(), engine.log.appended(), "a finished log is durable");
+    Checkpointer::new(engine).write(true)?;
+    if engine.log.status.is(LogState::EndMissing) && !was_clean {
+        // The log must be recovered once its end is back online.
+        return Ok(());
+    }
+    if engine.log.has_torn_write() {
+        // Recovery has to erase it. After later records, it would look like corruption.
+        return Ok(());
+    }
+    if engine.queues.has_failures() || engine.queues.has_lost_file() {
+        // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
+        return Ok(());
+    }
+    engine.disk.remove(&engine.root.join(ABORT))?;
+    engine.disk.sync_dir(&engine.root)?;
+    // Refill the reserve: the next open needs an inode.
+    engine.directories.refill_reserve();
+    Ok(())
 }

@@ -1,5 +1,5 @@
-//! Reports on missing messages, and what an open store remembers about them. [`loss`](crate::maintenance::loss)
-//! has the code that uses it.
+//! Reports on missing messages, and what an open store remembers about them.
+//! [`losses`](crate::engine::losses) and [`loss`](crate::maintenance::loss) use it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -138,14 +138,21 @@ impl fmt::Display for Loss {
 /// What an open store remembers about its losses.
 #[derive(Debug, Default)]
 pub struct Losses {
-    /// The lost ranges. `None` until they are needed.
-    pub(crate) ranges: Mutex<Option<Arc<Vec<MissingRange>>>>,
-    /// The last report, and what it was computed from.
-    pub(crate) report: Mutex<Option<(ReportKey, Vec<Loss>)>>,
+    /// Also held while messages are lost or restored, so that no report sees half of a change.
+    pub(crate) known: Mutex<KnownLosses>,
     /// Counts the times that messages were lost or restored.
     pub(crate) changes: AtomicU64,
     /// Held during a restore. No thread waits for it.
     pub(crate) restoring: Mutex<()>,
+}
+
+/// What was last computed about the losses.
+#[derive(Debug, Default)]
+pub(crate) struct KnownLosses {
+    /// The lost ranges. `None` until they are needed.
+    pub(crate) ranges: Option<Arc<Vec<MissingRange>>>,
+    /// The last report, and what it was computed from.
+    pub(crate) report: Option<(ReportKey, Vec<Loss>)>,
 }
 
 /// Everything on which a report depends.

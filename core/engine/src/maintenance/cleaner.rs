@@ -1,8 +1,8 @@
 //! Cleaning: deletes segments from the front of the log, one at a time and off the append path.
 //!
-//! The probe step measures the disks, and [`retention`](crate::directory::retention) decides which segments to
-//! delete. For each of them, the clean step flushes and indexes its records, advances `start`,
-//! saves the watermarks, and only then removes the file.
+//! The probe step measures the disks, and [`retention`](crate::directory::retention) decides which
+//! segments to delete. For each of them, the clean step flushes and indexes its records, advances
+//! `start`, saves the watermarks, and only then removes the file.
 //!
 //! **What frees space never waits for space or for a timer.** `rounds` starts cleaning when it can
 //! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
@@ -15,15 +15,11 @@ mod state;
 
 use std::cell::OnceCell;
 use std::fmt::Debug;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{NextOffsets, Position};
-use crate::base::report::path_text;
 use crate::base::sync::Mutex;
 use crate::directory::retention::{
     CleanPlan, ClockJump, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo, dates,
@@ -31,6 +27,7 @@ use crate::directory::retention::{
 };
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
+use crate::engine::background::{Checkpointer, persist_below};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, resident_from};
 use crate::log::{Grants, Purpose};
@@ -39,32 +36,13 @@ use crate::options::{Options, millis};
 use crate::record::MessageView;
 
 pub use rounds::clean_step;
-
-/// Deleted segments that are kept for reports.
-const MAX_REMEMBERED: usize = 1000;
+pub use state::DeletedSegment;
 
 /// A smaller change of the clock is not a step yet, in milliseconds.
 const MIN_STEP_MS: u64 = 100;
 
 /// A smaller step is not logged, in milliseconds.
 const LOGGED_STEP_MS: u64 = 60_000;
-
-/// A segment that cleaning deleted.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct DeletedSegment {
-    /// Position of its first byte.
-    pub base: Position,
-    /// Path of its file.
-    #[serde(serialize_with = "path_text")]
-    pub path: PathBuf,
-    /// When it was deleted, in milliseconds since 1970.
-    pub at_ms: i64,
-    /// True if it was deleted before it expired, because the store was full.
-    pub is_forced: bool,
-    /// Why it was deleted, for people.
-    pub reason: String,
-}
 
 /// Something above the engine that needs records, and so keeps their segments from being deleted.
 pub trait Hold: Debug + Send + Sync {
@@ -114,16 +92,9 @@ pub struct Cleaner {
     holds: Vec<Arc<dyn Hold>>,
     /// Held while a segment is deleted: callers that trim the log do so in their own threads.
     deleting: Mutex<Schedule>,
-    /// What writers that need space wait for.
+    /// What other threads see of cleaning. Writers that need space wait for it.
     progress: Progress,
-    /// Deleted segments that were still mapped by readers. Their space is free once the readers
-    /// release them.
-    in_use: Mutex<Vec<Arc<Segment>>>,
-    /// The deleted segments, newest last. Limited in number.
-    deleted: Mutex<Vec<DeletedSegment>>,
     grants: Grants,
-    /// When the machine has started, by the clock as it was set at the last step.
-    boot_ms: Mutex<i64>,
 }
 
 impl Cleaner {
@@ -135,11 +106,8 @@ impl Cleaner {
             engine: Arc::clone(engine),
             holds,
             deleting: Mutex::default(),
-            progress: Progress::default(),
-            in_use: Mutex::default(),
-            deleted: Mutex::default(),
+            progress: Progress::new(engine.clock.now_and_boot_ms().1),
             grants: Grants::new(&engine.directories),
-            boot_ms: Mutex::new(engine.clock.now_and_boot_ms().1),
         }
     }
 
@@ -158,11 +126,11 @@ impl Cleaner {
     /// Returns the time of day, without skipped time.
     pub fn note_clock_step(&self) -> i64 {
         let engine = &self.engine;
-        let mut known_ms = self.boot_ms.lock();
+        let mut state = self.progress.state.lock();
         let (now_ms, boot_ms) = engine.clock.now_and_boot_ms();
-        let size_ms = boot_ms.abs_diff(*known_ms);
+        let size_ms = boot_ms.abs_diff(state.boot_ms);
         if size_ms >= MIN_STEP_MS {
-            if boot_ms < *known_ms {
+            if boot_ms < state.boot_ms {
                 engine.queues.times().clock_steps.undo(size_ms);
             } else {
                 if size_ms >= LOGGED_STEP_MS {
@@ -174,7 +142,7 @@ impl Cleaner {
                 let step = ClockStep { position, before_ms, time_ms: now_ms, size_ms };
                 engine.queues.times().clock_steps.add(step);
             }
-            *known_ms = boot_ms;
+            state.boot_ms = boot_ms;
         }
         engine.queues.times().clock_steps.limit_to(now_ms);
         now_ms
@@ -183,13 +151,15 @@ impl Cleaner {
     /// Returns the segments that were deleted, oldest first. Only the last ones are kept.
     #[must_use]
     pub fn deleted_segments(&self) -> Vec<DeletedSegment> {
-        self.deleted.lock().clone()
+        self.progress.state.lock().deleted.clone()
     }
 
     /// Returns the deleted segments that readers still use.
     #[must_use]
     pub fn segments_in_use(&self) -> Vec<Arc<Segment>> {
-        self.in_use.lock().iter().filter(|segment| segment.is_held()).cloned().collect()
+        let mut segments = self.progress.in_use();
+        segments.retain(|segment| segment.is_held());
+        segments
     }
 
     /// Returns the decision that a round would make about each segment now. `manual` is true if a
@@ -235,18 +205,19 @@ impl Cleaner {
         let policy = engine.policy();
         let retention = retention.unwrap_or(policy.retention);
         let options = Options::clone(&policy).retention(retention).forced_clean(policy.may_force());
-        let plan = || self.plan_with_holds(&options, now_ms, true, Position::ZERO);
         if max_segments == 0 {
-            return Ok((plan().0, Vec::new()));
+            let (plan, _) = self.plan_with_holds(&options, now_ms, true, Position::ZERO);
+            return Ok((plan, Vec::new()));
         }
         self.check_leading()?;
         self.engine.log.remove_expired_files()?;
         schedule.restart();
         let end = Some(engine.log.appended());
         let plan = loop {
-            let (plan, holders) = plan();
-            let vacate = || self.vacate(self.vacate_request(&options, now_ms, end, &holders));
-            if !plan.awaits_moves() || !vacate() {
+            let (plan, holders) = self.plan_with_holds(&options, now_ms, true, Position::ZERO);
+            if !plan.awaits_moves()
+                || !self.vacate(self.vacate_request(&options, now_ms, end, &holders))
+            {
                 break plan;
             }
         };
@@ -269,17 +240,17 @@ impl Cleaner {
         self.engine.log.remove_expired_files()?;
         schedule.restart();
         let options = &self.engine.policy();
-        let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
         let request =
             VacateRequest { end: before, required: before, limit: before, is_urgent: false };
         loop {
             let (plan, holders) = self.plan_with_holds(options, now_ms, false, before);
-            for decision in plan.deleted().iter().take_while(is_trimmed) {
+            for decision in trimmed(&plan) {
                 self.delete_first(decision, now_ms)?;
             }
             let start = self.engine.log.start();
             let plan = self.plan_for(options, now_ms, false, before, &|| fixed(&holders));
-            let end = plan.deleted().iter().take_while(is_trimmed).last().map_or(start, end_of);
+            let Some(last) = trimmed(&plan).last() else { break };
+            let end = end_of(last);
             if end <= start || !self.vacate(VacateRequest { end, required: end, ..request }) {
                 break;
             }
@@ -297,7 +268,7 @@ impl Cleaner {
         engine.check_writable()?;
         engine.index_to(base)?;
         // First, because no record shows the offsets of queues whose messages have all expired.
-        engine.reserve_offsets(offsets)?;
+        Checkpointer::new(engine).reserve_offsets(offsets)?;
         let indexing = engine.indexer.lock();
         engine.log.raw().restart_at(base)?;
         drop(indexing);
@@ -313,7 +284,7 @@ impl Cleaner {
             queue.reserve_below(offset);
         }
         engine.probe();
-        engine.write_checkpoint(false)
+        Checkpointer::new(engine).write(false)
     }
 
     /// Blocks until a deletion that began before the call has ended.
@@ -321,9 +292,13 @@ impl Cleaner {
         drop(self.deleting.lock());
     }
 
-    /// Frees the space of deleted segments that readers no longer use.
+    /// Frees the space of deleted segments that readers no longer use. Requires: the lock
+    /// `deleting` is held, so that no segment is added meanwhile.
     fn unmap_released(&self) {
-        self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
+        // This may wait for a disk, so the lock of the progress is not held.
+        let mut segments = self.progress.in_use();
+        segments.retain(|segment| !segment.unmap_if_unused());
+        std::mem::swap(&mut self.progress.state.lock().in_use, &mut segments);
     }
 
     /// See [`Hold::before_deletion`].
@@ -347,18 +322,23 @@ impl Cleaner {
     ) -> VacateRequest {
         let start = self.engine.log.start();
         let manual = manual_end.is_some();
-        let plan = |trim| self.plan_for(options, now_ms, manual, trim, &|| fixed(holders));
-        let now = plan(Position::ZERO);
+        let now = self.plan_for(options, now_ms, manual, Position::ZERO, &|| fixed(holders));
         let end = now.start.unwrap_or(start);
-        let expired = now.deleted().iter().take_while(|decision| !is_forced(decision));
-        let expired_end = expired.last().map_or(start, end_of);
-        let limit = if expired_end < end { plan(Position::MAX_STORED).start } else { None };
-        VacateRequest {
-            end,
-            required: manual_end.map_or(start, |manual_end| manual_end.min(expired_end)),
-            limit: limit.unwrap_or(end),
-            is_urgent: self.engine.directories.is_full(),
+        let mut expired_end = start;
+        for decision in now.deleted().iter().take_while(|decision| !is_forced(decision)) {
+            expired_end = end_of(decision);
         }
+        let mut limit = end;
+        if expired_end < end {
+            let all =
+                self.plan_for(options, now_ms, manual, Position::MAX_STORED, &|| fixed(holders));
+            limit = all.start.unwrap_or(end);
+        }
+        let required = match manual_end {
+            Some(manual_end) => manual_end.min(expired_end),
+            None => start,
+        };
+        VacateRequest { end, required, limit, is_urgent: self.engine.directories.is_full() }
     }
 
     /// Returns a plan, and the holders if they were needed for it.
@@ -370,8 +350,9 @@ impl Cleaner {
         trim: Position,
     ) -> (CleanPlan, Vec<Holder>) {
         let found = OnceCell::new();
-        let find = || found.get_or_init(|| self.holders()).clone();
-        let plan = self.plan_for(options, now_ms, manual, trim, &find);
+        let plan = self.plan_for(options, now_ms, manual, trim, &|| {
+            found.get_or_init(|| self.holders()).clone()
+        });
         (plan, found.into_inner().unwrap_or_default())
     }
 
@@ -403,27 +384,37 @@ impl Cleaner {
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
         let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
-        let can_wait = !engine.directories.is_full();
-        for segment in self.in_use.lock().iter().filter(|_| can_wait) {
-            // This space becomes free once readers release it, so no further segments have to be
-            // deleted for it, unless a writer needs the space now.
-            let index = directory_index(&directories, segment);
-            if let Some(disk) = directories.get_mut(index) {
-                disk.usage = disk.usage.map(|usage| usage.freed(segment.len_bytes()));
+        // The space of deleted segments becomes free once readers release them, so no further
+        // segments have to be deleted for it, unless a writer needs the space now.
+        if !engine.directories.is_full() {
+            for segment in self.progress.in_use() {
+                let index = directory_index(&directories, &segment);
+                if let Some(disk) = directories.get_mut(index) {
+                    disk.usage = disk.usage.map(|usage| usage.freed(segment.len_bytes()));
+                }
             }
         }
         let local_hour = engine.clock.local_hour(now_ms);
         let jump = self.clock_jump(options, &infos, now_ms);
-        let grant = self.check_leading().is_err().then(|| self.grants.granted());
-        let unforced = self.can_hand_over(options).then(|| options.clone().forced_clean(false));
-        let options = unforced.as_ref().unwrap_or(options);
+        let mut trim = trim;
+        let mut leader_start = None;
+        if self.check_leading().is_err() {
+            let grant = self.grants.granted();
+            trim = trim.max(grant.released);
+            leader_start = Some(grant.start);
+        }
+        let options = if self.can_hand_over(options) {
+            &options.clone().forced_clean(false)
+        } else {
+            options
+        };
         let round = Round {
             now_ms,
             jump,
             local_hour,
             manual,
-            trim: grant.map_or(trim, |grant| grant.released.max(trim)),
-            leader_start: grant.map(|grant| grant.start),
+            trim,
+            leader_start,
             options,
             directories,
             holders: &[],
@@ -452,26 +443,35 @@ impl Cleaner {
         let mut young = 0;
         let mut infos = Vec::with_capacity(segments.len());
         for (at, segment) in segments.iter().enumerate() {
-            let matters = young <= options.max_forced_per_round;
-            let last_store_ms = if matters { last_store_ms(snapshot, at, indexed) } else { None };
-            let last_record = last_record.filter(|(position, _)| segment.covers(*position));
-            let last_store_ms = last_store_ms.or(last_record.map(|(_, store_ms)| store_ms));
-            // Even if the clock was set back, no segment is older than the records before it.
-            let before = times.high_before(segment.base()..segment.end(), now_ms);
-            // After a jump back, it may be much younger than they are. Later segments date it.
-            let applies = |&high_ms: &i64| {
-                last_store_ms.is_some_and(|last_ms| !is_jump(last_ms, high_ms, options))
-            };
-            let last_store_ms = last_store_ms.max(before.filter(applies));
-            let last_store_ms =
-                last_store_ms.map(|last_ms| times.clock_steps.correct(segment.base(), last_ms));
-            let is_young = |time| time <= now_ms && now_ms.abs_diff(time) < retention_ms;
-            young += u32::from(last_store_ms.is_some_and(is_young));
+            let mut time_ms = None;
+            if young <= options.max_forced_per_round {
+                time_ms = last_store_ms(snapshot, at, indexed);
+            }
+            if time_ms.is_none()
+                && let Some((position, store_ms)) = last_record
+                && segment.covers(position)
+            {
+                time_ms = Some(store_ms);
+            }
+            if let Some(mut last_ms) = time_ms {
+                // Even if the clock was set back, no segment is older than the records before it.
+                // After a jump back, it may be much younger than they are. Later segments date it.
+                if let Some(high_ms) = times.high_before(segment.base()..segment.end(), now_ms)
+                    && !is_jump(last_ms, high_ms, options)
+                {
+                    last_ms = last_ms.max(high_ms);
+                }
+                last_ms = times.clock_steps.correct(segment.base(), last_ms);
+                if last_ms <= now_ms && now_ms.abs_diff(last_ms) < retention_ms {
+                    young += 1;
+                }
+                time_ms = Some(last_ms);
+            }
             infos.push(SegmentInfo {
                 base: segment.base(),
                 len: segment.len_bytes(),
                 directory: directory_index(directories, segment),
-                last_store_ms,
+                last_store_ms: time_ms,
                 held: segment.is_held(),
             });
         }
@@ -487,8 +487,14 @@ impl Cleaner {
     ) -> Option<ClockJump> {
         let Engine { queues, log, .. } = &*self.engine;
         // After a correction of the clock, this time would make segments old at the next jump.
-        queues.times().jump.take_if(|jump| jump.time_ms > now_ms);
-        let known = queues.times().jump;
+        let mut times = queues.times();
+        if let Some(jump) = times.jump
+            && jump.time_ms > now_ms
+        {
+            times.jump = None;
+        }
+        let known = times.jump;
+        drop(times);
         if !dates(segments, now_ms, known, options).has_new_jump {
             return known;
         }
@@ -507,21 +513,14 @@ impl Cleaner {
         decision: &SegmentDecision,
         now_ms: i64,
     ) -> DeletedSegment {
-        let mut deleted = self.deleted.lock();
-        if deleted.len() == MAX_REMEMBERED {
-            deleted.remove(0);
-        }
         let report = DeletedSegment {
             base: segment.base(),
             path: segment.path().to_owned(),
             at_ms: now_ms,
-            is_forced: matches!(decision.reason, Reason::Forced { .. }),
+            is_forced: is_forced(decision),
             reason: decision.text.clone(),
         };
-        deleted.push(report.clone());
-        if segment.is_held() {
-            self.in_use.lock().push(Arc::clone(segment));
-        }
+        self.progress.add_deleted(segment, report.clone());
         report
     }
 
@@ -534,7 +533,7 @@ impl Cleaner {
         if start > engine.log.acknowledged_end() {
             return Ok(Vec::new());
         }
-        let persisted = engine.persist_below(start);
+        let persisted = persist_below(engine, start);
         let is_persisted = persisted.is_ok();
         self.before_deletion(start)?;
         let deleted = match persisted {
@@ -545,7 +544,7 @@ impl Cleaner {
                     && !is_out_of_resources(&error)
                     && self.is_on_root_disk(decision.base) =>
             {
-                engine.remove_without_checkpoint(start)?
+                Checkpointer::new(engine).remove_segments(start)?
             }
             Err(error) => return Err(error),
         };
@@ -573,7 +572,7 @@ impl Cleaner {
         }
         // There may be room now for the queue entries of the deleted records. If another process
         // has taken it, deleting the next segment frees some more.
-        let persisted = engine.persist_below(start);
+        let persisted = persist_below(engine, start);
         match trim_derived(engine).and(persisted) {
             Err(error) if error.kind() != ErrorKind::Full => Err(error),
             _ => Ok(reports),
@@ -593,7 +592,7 @@ impl Cleaner {
 /// See [`Log::end_segment`](crate::log::Log::end_segment).
 pub fn skip_first_segment(engine: &Engine) -> Result<()> {
     let start = engine.log.end_segment(Purpose::Padding)?;
-    engine.persist_below(start)?;
+    persist_below(engine, start)?;
     engine.log.remove_before(start);
     engine.log.remove_expired_files()
 }
@@ -601,6 +600,11 @@ pub fn skip_first_segment(engine: &Engine) -> Result<()> {
 /// Returns the holders whose records cannot be moved.
 fn fixed(holders: &[Holder]) -> Vec<Holder> {
     holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
+}
+
+/// Returns the first segments of a plan, as far as a trim deletes them.
+fn trimmed(plan: &CleanPlan) -> impl Iterator<Item = &SegmentDecision> {
+    plan.deleted().iter().take_while(|decision| decision.reason == Reason::Trimmed)
 }
 
 fn is_forced(decision: &SegmentDecision) -> bool {
@@ -619,8 +623,8 @@ fn trim_derived(engine: &Engine) -> Result<()> {
 }
 
 fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
-    let has_segment = |directory: &Directory| directory.id == segment.directory();
-    directories.iter().position(has_segment).unwrap_or(usize::MAX)
+    let id = segment.directory();
+    directories.iter().position(|directory| directory.id == id).unwrap_or(usize::MAX)
 }
 
 /// Returns the store time of a segment's last record. If that record was not read yet, uses the
@@ -629,7 +633,7 @@ pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position
     let segments = snapshot.segments();
     // Until a segment is indexed to its end, it has the time of an earlier record.
     let is_current = segments[at].end() <= indexed || at + 1 == segments.len();
-    if let Some(time) = segments[at].last_store_ms().filter(|_| is_current) {
+    if is_current && let Some(time) = segments[at].last_store_ms() {
         return Some(time);
     }
     let next = segments.get(at + 1)?;

@@ -198,7 +198,10 @@ impl Mover {
         }
         let failure = schedule.failure.as_ref().map(Error::duplicate);
         drop(schedule);
-        failure.filter(|_| !self.plan_rebalance().is_empty()).map_or(Ok(true), Err)
+        match failure {
+            Some(error) if !self.plan_rebalance().is_empty() => Err(error),
+            _ => Ok(true),
+        }
     }
 
     /// Returns true if the log no longer uses the directory at `path`.
@@ -211,15 +214,18 @@ impl Mover {
         let role = self.engine.directories.registry().find(id).map(|directory| directory.role);
         let schedule = self.schedule.lock();
         if is_empty {
-            let is_used = |current: &Move| current.from == path || current.to == path;
-            return Ok(!schedule.current.as_ref().is_some_and(is_used));
+            let Some(current) = &schedule.current else { return Ok(true) };
+            return Ok(current.from != path && current.to != path);
         }
         if role != Some(Role::Draining) {
             return Err(
                 Error::new(ErrorKind::Invalid, "the role of the directory changed").at(path)
             );
         }
-        schedule.blocked.as_ref().map_or(Ok(false), |error| Err(error.duplicate()))
+        match &schedule.blocked {
+            Some(error) => Err(error.duplicate()),
+            None => Ok(false),
+        }
     }
 
     /// Returns true if the directory `id` has no segment, and gets none that was placed there
@@ -283,8 +289,12 @@ impl Mover {
         let step_bytes = if rate == 0 { most } else { most.min(rate / 10) };
         let written = self.continue_move(work, step_bytes.max(MIN_STEP_BYTES));
         let mut schedule = self.schedule.lock();
-        schedule.copied_bytes = work.relocation.as_ref().map_or(0, Relocation::copied_bytes);
-        schedule.current.take_if(|_| work.relocation.is_none());
+        if let Some(relocation) = &work.relocation {
+            schedule.copied_bytes = relocation.copied_bytes();
+        } else {
+            schedule.copied_bytes = 0;
+            schedule.current = None;
+        }
         if let Some(error) = &work.failure {
             schedule.failure = Some(error.duplicate());
         }
@@ -323,9 +333,8 @@ impl Mover {
 
     fn required_moves(&self, work: &mut Work, now_ms: i64) -> Vec<Move> {
         let engine = &self.engine;
-        let has_role = |role| engine.directories.all().iter().any(|other| other.role == role);
-        let has_cold = has_role(Role::Cold);
-        if !has_cold && !has_role(Role::Draining) {
+        let has_cold = self.has_role(Role::Cold);
+        if !has_cold && !self.has_role(Role::Draining) {
             return Vec::new();
         }
         if let Err(error) = self.leave_draining_directories() {
@@ -342,31 +351,36 @@ impl Mover {
         self.planner(directories, &segments).by_roles(cold_end)
     }
 
+    fn has_role(&self, role: Role) -> bool {
+        self.engine.directories.all().iter().any(|directory| directory.role == role)
+    }
+
     /// Finishes the segments in draining directories: only those can move.
     fn leave_draining_directories(&self) -> Result<()> {
         let Engine { log, directories, .. } = &*self.engine;
         let all = directories.all();
-        let is_draining = |segment: &&Arc<Segment>| {
-            all.iter().any(|other| other.id == segment.directory() && other.role == Role::Draining)
-        };
-        let has_room = |other: &Directory| other.takes_segments && other.has_room(0);
-        if let Some(last) = log.snapshot().last().filter(is_draining)
-            && all.iter().any(has_room)
+        let draining = all.iter().filter(|directory| directory.role == Role::Draining);
+        let draining: Vec<_> = draining.map(|directory| directory.id).collect();
+        if let Some(last) = log.snapshot().last()
+            && draining.contains(&last.directory())
+            && all.iter().any(|other| other.takes_segments && other.has_room(0))
         {
             log.leave_directory(last.directory())?;
         }
         let snapshot = log.snapshot();
-        let earlier = snapshot.segments().split_last().map_or(&[][..], |(_, earlier)| earlier);
-        let newest = earlier.iter().rfind(is_draining);
-        newest.map_or(Ok(()), |segment| log.flush_to(segment.end()))
+        let Some((_, earlier)) = snapshot.segments().split_last() else { return Ok(()) };
+        match earlier.iter().rfind(|segment| draining.contains(&segment.directory())) {
+            Some(newest) => log.flush_to(newest.end()),
+            None => Ok(()),
+        }
     }
 
     /// Returns the segments that no append or flush changes any more.
     fn finished<'a>(&self, snapshot: &'a SegmentList) -> &'a [Arc<Segment>] {
-        let last = snapshot.last().map_or(Position::ZERO, |last| last.base());
+        let Some(last) = snapshot.last() else { return &[] };
         // Records that are not acknowledged may still be truncated.
         let log = &self.engine.log;
-        let end = log.acks.acknowledged().unwrap_or(log.flushed()).min(last);
+        let end = log.acks.acknowledged().unwrap_or(log.flushed()).min(last.base());
         let segments = snapshot.segments();
         &segments[..segments.partition_point(|segment| segment.end() <= end)]
     }
@@ -381,7 +395,7 @@ impl Mover {
             let at = segments.partition_point(|earlier| earlier.base() < segment.base());
             last_store_ms(snapshot, at, indexed).is_some_and(|time_ms| time_ms <= cold_ms)
         });
-        segments[..count].last().map_or(Position::ZERO, |segment| segment.end())
+        if count == 0 { Position::ZERO } else { segments[count - 1].end() }
     }
 
     fn planner(&self, directories: Vec<Directory>, segments: &[Arc<Segment>]) -> MovePlanner {
@@ -394,7 +408,11 @@ impl Mover {
     fn begin_move(&self, work: &mut Work) -> bool {
         loop {
             let mut schedule = self.schedule.lock();
-            let next = schedule.required.pop_front().or_else(|| schedule.rebalancing.pop_front());
+            let next = if schedule.required.is_empty() {
+                schedule.rebalancing.pop_front()
+            } else {
+                schedule.required.pop_front()
+            };
             schedule.current.clone_from(&next);
             drop(schedule);
             let Some(planned) = next else { return false };
@@ -419,12 +437,16 @@ impl Mover {
     /// Returns the segment and the target of a move, unless they have changed since it was planned.
     fn resolve(&self, planned: &Move) -> Option<(Arc<Segment>, Directory)> {
         let directories = self.engine.directories.registry().directories;
-        let find = |path: &Path| directories.iter().find(|directory| directory.path == path);
-        let from = find(&planned.from).filter(|from| from.role != Role::ReadOnly)?;
-        let to = find(&planned.to).filter(|to| to.is_writer())?;
+        let from = directories.iter().find(|directory| directory.path == planned.from)?;
+        let to = directories.iter().find(|directory| directory.path == planned.to)?;
+        if from.role == Role::ReadOnly || !to.is_writer() {
+            return None;
+        }
         let snapshot = self.engine.log.snapshot();
-        let segment =
-            snapshot.find(planned.base).filter(|segment| segment.directory() == from.id)?;
+        let segment = snapshot.find(planned.base)?;
+        if segment.directory() != from.id {
+            return None;
+        }
         Some((Arc::clone(segment), to.clone()))
     }
 
@@ -495,14 +517,17 @@ impl Mover {
         let directories = self.engine.directories.registry().directories;
         let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
         let stuck = draining.find(|directory| count_in(&snapshot, directory.id) > 0);
-        let failure = work.failure.as_ref().map(Error::duplicate);
-        let blocked = failure
-            .or_else(|| stuck.map(|stuck| self.no_room(stuck, count_in(&snapshot, stuck.id))));
+        let blocked = match &work.failure {
+            Some(failure) => Some(failure.duplicate()),
+            None => stuck.map(|stuck| self.no_room(stuck, count_in(&snapshot, stuck.id))),
+        };
         let mut schedule = self.schedule.lock();
         if schedule.is_outdated {
             return;
         }
-        if let Some(error) = blocked.as_ref().filter(|_| schedule.blocked.is_none()) {
+        if schedule.blocked.is_none()
+            && let Some(error) = &blocked
+        {
             log::warn!("segments cannot be moved: {error}");
         }
         schedule.blocked = blocked;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
+use crate::engine::background::Checkpointer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
@@ -104,7 +105,7 @@ pub fn query_in(
     match finder.find(&range) {
         Err(error) if finder.is_index_damaged => {
             log::warn!("rebuilding the key index: {error}");
-            engine.rebuild_keys()?;
+            Checkpointer::new(engine).rebuild_keys()?;
             finder = Finder::new(engine, topic, key, *query);
             finder.find(&range)?;
         }

@@ -17,9 +17,11 @@ use crate::directory::{Directories, SavedWatermarks, read_registry, registry_pat
 use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
+use crate::engine::deletions::load_deletions;
+use crate::engine::losses::{load_losses, losses_path};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
-use crate::files::{WATERMARKS, private_dir};
+use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
 use crate::log::{Scan, StopReason, read_acknowledged};
 use crate::record::MessageView;
 
@@ -91,7 +93,7 @@ impl ReadOnlyView {
     pub fn refresh(&self) -> Result<bool> {
         let mut scan = self.scan.lock();
         let before = self.extent();
-        let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
+        let has_deletions = load_deletions(&self.engine, &mut self.deletions.lock())?;
         retry_reading(|| self.follow_losses(&mut scan))?;
         retry_reading(|| self.catch_up(&mut scan))?;
         retry_reading(|| self.follow_directories(&mut scan))?;
@@ -139,7 +141,7 @@ impl ReadOnlyView {
     /// Lists all segments again if the writer has abandoned or restored some.
     fn follow_losses(&self, scan: &mut Scan) -> Result<()> {
         let engine = &self.engine;
-        let Some(losses) = stamp(engine, &engine.losses_path())? else { return Ok(()) };
+        let Some(losses) = stamp(engine, &losses_path(engine))? else { return Ok(()) };
         let stamps = [Some(losses), stamp(engine, &registry_path(&engine.root))?];
         if *self.loss_files.lock() == stamps {
             return Ok(());
@@ -161,7 +163,7 @@ impl ReadOnlyView {
         engine.log.set_gaps_are_lost(segments.gaps_in(range).iter().all(is_lost));
         *engine.log.segments.write() = segments.clone();
         *scan = Scan::new(segments, scan.position());
-        engine.load_losses()?;
+        load_losses(engine)?;
         *self.loss_files.lock() = stamps;
         Ok(())
     }
@@ -221,7 +223,8 @@ impl ReadOnlyView {
 
     /// Returns the position after which the writer may still truncate the log.
     fn acknowledged(&self) -> Result<Position> {
-        let saved = read_acknowledged(self.engine.disk.as_ref(), &self.engine.acknowledged_path())?;
+        let path = private_dir(&self.engine.root).join(ACKNOWLEDGED);
+        let saved = read_acknowledged(self.engine.disk.as_ref(), &path)?;
         Ok(saved.unwrap_or(Position::MAX_STORED))
     }
 

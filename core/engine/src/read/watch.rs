@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::base::waiting::Waiter;
 use crate::disk::{Deadline, EventFd};
 use crate::engine::Engine;
+use crate::engine::background::{rearm_waiter, set_event};
 use crate::error::Result;
 use crate::index::condition::WaitCondition;
 use crate::read::ReadOnlyView;
@@ -66,14 +67,14 @@ impl Watcher {
         if let Some(view) = &self.view {
             view.start_polling()?;
         }
-        self.engine.set_event(self.waiter.condition(), event);
+        set_event(&self.engine, self.waiter.condition(), event);
         self.engine.notifiers.index.notify();
         Ok(())
     }
 
     /// Waits from now on for anything newer than what exists.
     pub fn clear(&self) {
-        self.engine.rearm_waiter(&self.waiter);
+        rearm_waiter(&self.engine, &self.waiter);
         // Wake the index step: it sleeps while no caller waits.
         self.engine.notifiers.index.notify();
     }

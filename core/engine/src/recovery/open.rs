@@ -16,6 +16,7 @@ use crate::directory::{Removal, SavedWatermarks, with_reserve};
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::changes::Unlogged;
+use crate::engine::deletions::recover_deletions;
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
@@ -451,7 +452,7 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
     if !engine.options.read_only {
         engine.log.leave_sick_disks(stuck)?;
     }
-    engine.recover_deletions()?;
+    recover_deletions(engine)?;
     // On a full disk this may fail until cleaning frees space; the next append tries again.
     if !engine.options.read_only
         && !engine.log.status.is(LogState::EndMissing)

@@ -32,39 +32,7 @@ impl Engine {
     pub fn flush_behind_appender(&self) -> Result<()> {
         let log = &self.log;
         let end = log.appended();
-        if self.wait_for_next_page(end) { log.flush_only_to(end) } else { log.flush_to(end) }
-    }
-
-    /// Returns true once the appender has left the page of `position`, and false if that is not
-    /// worth waiting for.
-    fn wait_for_next_page(&self, position: Position) -> bool {
-        let log = &self.log;
-        let is_mapped = log.write_path() == WritePath::Mapped && log.gauge.is_fast();
-        // Otherwise followers wait for the flush, and the log may be truncated meanwhile.
-        let is_alone = !log.acks.are_required();
-        if !is_mapped || !is_alone || !self.options.background {
-            return false;
-        }
-        let into_page = position.get() % self.options.segment_size % HUGE_PAGE_BYTES;
-        let next_page = position + (HUGE_PAGE_BYTES - into_page);
-        let (interval_ms, bytes) = self.policy().durability.flush_limits();
-        // The wait must not add much to what a power failure loses.
-        if bytes / 5 < HUGE_PAGE_BYTES {
-            return false;
-        }
-        let mut appended = position;
-        for _ in 0..PAGE_WAIT_MS.min(interval_ms / 5) / PAGE_POLL_MS {
-            // The disk has no time to spare then.
-            if log.is_throttled() {
-                return false;
-            }
-            sleep(Duration::from_millis(PAGE_POLL_MS));
-            let before = std::mem::replace(&mut appended, log.appended());
-            if appended == before || appended >= next_page {
-                break;
-            }
-        }
-        appended >= next_page
+        if wait_for_next_page(self, end) { log.flush_only_to(end) } else { log.flush_to(end) }
     }
 
     /// Delays the caller, which has appended `written`, if the disk is falling behind. Requires:
@@ -72,9 +40,10 @@ impl Engine {
     #[inline]
     pub fn throttle(&self, written: Range<Position>) {
         let log = &self.log;
-        let Some(throttle) = log.throttle.as_ref().filter(|_| !self.is_group_durable()) else {
+        let Some(throttle) = &log.throttle else { return };
+        if self.is_group_durable() {
             return;
-        };
+        }
         let pace =
             throttle.pace(written.start.get()..written.end.get(), || log.throttled_from().get());
         keep_pace(throttle, pace, &self.notifiers.flush, || log.flush_excess(written.end));
@@ -131,4 +100,36 @@ pub fn flush_step(engine: Arc<Engine>) -> Step {
         let next_ms = last_ms.saturating_add_unsigned(interval);
         Ok(Next::At(next_ms.min(now_ms.saturating_add(GAUGE_PERIOD_MS))))
     })
+}
+
+/// Returns true once the appender has left the page of `position`, and false if that is not
+/// worth waiting for.
+fn wait_for_next_page(engine: &Engine, position: Position) -> bool {
+    let log = &engine.log;
+    let is_mapped = log.write_path() == WritePath::Mapped && log.gauge.is_fast();
+    // Otherwise followers wait for the flush, and the log may be truncated meanwhile.
+    let is_alone = !log.acks.are_required();
+    if !is_mapped || !is_alone || !engine.options.background {
+        return false;
+    }
+    let into_page = position.get() % engine.options.segment_size % HUGE_PAGE_BYTES;
+    let next_page = position + (HUGE_PAGE_BYTES - into_page);
+    let (interval_ms, bytes) = engine.policy().durability.flush_limits();
+    // The wait must not add much to what a power failure loses.
+    if bytes / 5 < HUGE_PAGE_BYTES {
+        return false;
+    }
+    let mut appended = position;
+    for _ in 0..PAGE_WAIT_MS.min(interval_ms / 5) / PAGE_POLL_MS {
+        // The disk has no time to spare then.
+        if log.is_throttled() {
+            return false;
+        }
+        sleep(Duration::from_millis(PAGE_POLL_MS));
+        let before = std::mem::replace(&mut appended, log.appended());
+        if appended == before || appended >= next_page {
+            break;
+        }
+    }
+    appended >= next_page
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::base::offsets::Position;
 use crate::engine::Engine;
+use crate::engine::background::notify::notify_indexed;
 use crate::engine::background::{Next, Step};
 use crate::error::Result;
 use crate::index::consume_queue::ConsumeQueue;
@@ -28,7 +29,7 @@ pub fn index_step(engine: Arc<Engine>) -> Step {
     Box::new(move |now_ms| {
         let visible = engine.log.visible().end();
         let has_grown = std::mem::replace(&mut seen, visible) != visible;
-        let next = engine.run_index_step(visible, now_ms)?;
+        let next = run_index_step(&engine, visible, now_ms)?;
         // While the log grows, records gather and share the cost of a step. If the step became
         // idle, each append would have to wake it, even if readers do all the indexing.
         Ok(if has_grown && next == Next::Idle { Next::Soon } else { next })
@@ -52,8 +53,8 @@ impl Engine {
     pub fn index_to(&self, target: Position) -> Result<()> {
         let target = target.min(self.log.visible().end());
         self.indexer.indexed.wait_or_run(target, || {
-            let outcome = self.index_batch();
-            self.notify_indexed();
+            let outcome = index_batch(self);
+            notify_indexed(self);
             self.notifiers.checkpoint.keep_active();
             self.notifiers.probe.keep_active();
             // The batch may have failed after the target.
@@ -153,106 +154,106 @@ impl Engine {
 
     /// Adds the keys that the index step has deferred, so that lookups need not read the log.
     pub(crate) fn add_deferred_keys(&self) {
-        if self.key_lag() > 0
-            && self.defers_keys()
+        if key_lag(self) > 0
+            && defers_keys(self)
             && let Err(error) = self.wait_keys_indexed()
         {
             log::debug!("cannot add the latest keys to the key index: {error}");
         }
     }
+}
 
-    /// Returns the bytes of indexed records whose keys are still to be added.
-    fn key_lag(&self) -> u64 {
-        self.keys.lag(self.log.start()..self.indexed())
+/// Adds some of the records below `visible` to their consume queues and to the key index.
+///
+/// # Errors
+/// Those of [`Engine::index_to`].
+fn run_index_step(engine: &Engine, visible: Position, now_ms: i64) -> Result<Next> {
+    // `index_to` lets only one thread index at a time, so this step never runs beside a caller
+    // that waits for the index.
+    if engine.indexed() < visible {
+        engine.index_to(engine.indexed() + 1)?;
     }
-
-    /// Returns true if new keys can wait for more. Each one changes a random block of the index
-    /// file, so the keys of a slow stream are added only when they can share these blocks.
-    fn defers_keys(&self) -> bool {
-        !self.log.gauge.is_fast() && self.key_lag() < self.keys.shape().dirty_bytes() / 2
+    if engine.indexed() < visible {
+        index_keys(engine, now_ms, engine.indexer.pending.spare_batches());
+        return Ok(Next::Again);
     }
+    Ok(match index_keys(engine, now_ms, STEP_BATCHES) {
+        Next::Again if engine.keys.indexed() >= visible => Next::Soon,
+        other => other,
+    })
+}
 
-    /// Adds some of the records below `visible` to their consume queues and to the key index.
-    ///
-    /// # Errors
-    /// Those of [`Engine::index_to`].
-    fn run_index_step(&self, visible: Position, now_ms: i64) -> Result<Next> {
-        // `index_to` lets only one thread index at a time, so this step never runs beside a caller
-        // that waits for the index.
-        if self.indexed() < visible {
-            self.index_to(self.indexed() + 1)?;
+/// Adds one batch of records to their consume queues.
+///
+/// Requires: called by [`Engine::index_to`], which lets only one thread index at a time.
+fn index_batch(engine: &Engine) -> Result<()> {
+    let mut indexing = engine.indexer.lock();
+    // Created with the index lock held: cleaning holds that lock while it deletes segments that
+    // are not indexed yet.
+    let reader = engine.log.reader();
+    // On a full disk, cleaning may have deleted records that were not indexed yet.
+    let mut position = engine.indexed().max(reader.start());
+    let mut records = 0;
+    let mut last = None;
+    let mut outcome = Ok(());
+    let pending = &engine.indexer.pending;
+    let queues = &engine.queues;
+    let keys = &engine.keys;
+    while records < STEP_RECORDS && position < reader.end() {
+        if let Some(lost) = reader.lost_range(position) {
+            position = lost.end.min(reader.end());
+            continue;
         }
-        if self.indexed() < visible {
-            self.index_keys(now_ms, self.indexer.pending.spare_batches());
-            return Ok(Next::Again);
-        }
-        Ok(match self.index_keys(now_ms, STEP_BATCHES) {
-            Next::Again if self.keys.indexed() >= visible => Next::Soon,
-            other => other,
-        })
+        let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
+            Some(chunk) => chunk,
+            None => match indexing.index_from_log(&engine.log, queues, keys, position) {
+                Ok(chunk) => chunk,
+                Err(error) => {
+                    // The records before it still become readable.
+                    outcome = Err(error);
+                    break;
+                }
+            },
+        };
+        debug_assert!(chunk.end >= position, "the log is indexed in order");
+        position = chunk.end;
+        records += chunk.records;
+        last = chunk.last.or(last);
     }
-
-    /// Adds one batch of records to their consume queues.
-    ///
-    /// Requires: called by [`Engine::index_to`], which lets only one thread index at a time.
-    fn index_batch(&self) -> Result<()> {
-        let mut indexing = self.indexer.lock();
-        // Created with the index lock held: cleaning holds that lock while it deletes segments that
-        // are not indexed yet.
-        let reader = self.log.reader();
-        // On a full disk, cleaning may have deleted records that were not indexed yet.
-        let mut position = self.indexed().max(reader.start());
-        let mut records = 0;
-        let mut last = None;
-        let mut outcome = Ok(());
-        let pending = &self.indexer.pending;
-        let queues = &self.queues;
-        let keys = &self.keys;
-        while records < STEP_RECORDS && position < reader.end() {
-            if let Some(lost) = reader.lost_range(position) {
-                position = lost.end.min(reader.end());
-                continue;
-            }
-            let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
-                Some(chunk) => chunk,
-                None => match indexing.index_from_log(&self.log, queues, keys, position) {
-                    Ok(chunk) => chunk,
-                    Err(error) => {
-                        // The records before it still become readable.
-                        outcome = Err(error);
-                        break;
-                    }
-                },
-            };
-            debug_assert!(chunk.end >= position, "the log is indexed in order");
-            position = chunk.end;
-            records += chunk.records;
-            last = chunk.last.or(last);
-        }
-        queues.publish(self.entry_limit());
-        if self.indexed() < reader.start() {
-            // These entries belong to segments that were deleted in the meantime.
-            queues.raise_min(reader.start())?;
-        }
-        self.indexer.publish(position, last);
-        outcome
+    queues.publish(engine.entry_limit());
+    if engine.indexed() < reader.start() {
+        // These entries belong to segments that were deleted in the meantime.
+        queues.raise_min(reader.start())?;
     }
+    engine.indexer.publish(position, last);
+    outcome
+}
 
-    /// Adds up to `batches` batches of indexed records to the key index.
-    fn index_keys(&self, now_ms: i64, batches: usize) -> Next {
-        if !self.keys.is_writable() || self.keys.indexed() >= self.indexed() {
-            return Next::Idle;
-        }
-        let mut indexing = self.indexer.lock();
-        if !indexing.is_adding_keys && self.defers_keys() {
-            return Next::Idle;
-        }
-        match indexing.add_keys(&self.log, &self.keys, self.indexed(), batches) {
-            Ok(()) => Next::Again,
-            Err(error) => {
-                indexing.log_failure(&error);
-                Next::At(now_ms.saturating_add_unsigned(RETRY_MS))
-            }
+/// Adds up to `batches` batches of indexed records to the key index.
+fn index_keys(engine: &Engine, now_ms: i64, batches: usize) -> Next {
+    if !engine.keys.is_writable() || engine.keys.indexed() >= engine.indexed() {
+        return Next::Idle;
+    }
+    let mut indexing = engine.indexer.lock();
+    if !indexing.is_adding_keys && defers_keys(engine) {
+        return Next::Idle;
+    }
+    match indexing.add_keys(&engine.log, &engine.keys, engine.indexed(), batches) {
+        Ok(()) => Next::Again,
+        Err(error) => {
+            indexing.log_failure(&error);
+            Next::At(now_ms.saturating_add_unsigned(RETRY_MS))
         }
     }
+}
+
+/// Returns the bytes of indexed records whose keys are still to be added.
+fn key_lag(engine: &Engine) -> u64 {
+    engine.keys.lag(engine.log.start()..engine.indexed())
+}
+
+/// Returns true if new keys can wait for more. Each one changes a random block of the index
+/// file, so the keys of a slow stream are added only when they can share these blocks.
+fn defers_keys(engine: &Engine) -> bool {
+    !engine.log.gauge.is_fast() && key_lag(engine) < engine.keys.shape().dirty_bytes() / 2
 }

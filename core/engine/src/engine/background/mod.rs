@@ -22,9 +22,11 @@ mod prepare;
 mod space;
 mod threads;
 
-pub use checkpoint::checkpoint_step;
+pub use checkpoint::{Checkpointer, checkpoint_step, fill_reserved_offsets};
+pub(crate) use checkpoint::{persist_below, sync_last_name, write_metadata};
 pub use flush::{flush_step, keep_pace};
 pub use index::index_step;
+pub(crate) use notify::{rearm_waiter, set_event};
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
 pub use space::probe_step;
 pub use threads::{ROUND_INTERVAL, Workers, spawn};

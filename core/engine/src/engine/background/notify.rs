@@ -30,59 +30,20 @@ impl Engine {
     /// Notifies all waiters whose condition is met.
     pub fn notify_waiters(&self) {
         self.queues.take_grown();
-        self.waiting.notify(|condition| self.raise_if_met(condition));
-    }
-
-    /// Notifies the waiters for the records that were just indexed.
-    pub(crate) fn notify_indexed(&self) {
-        for queue in self.queues.take_grown() {
-            self.notify_group(group_of(queue.topic(), Some(queue.id())));
-            self.notify_group(group_of(queue.topic(), None));
-        }
-        if self.tail_interest.take() {
-            self.notify_group(TAIL_GROUP);
-        }
-    }
-
-    fn notify_group(&self, group: u64) {
-        self.waiting.notify_group(group, |condition| self.raise_if_met(condition));
+        self.waiting.notify(|condition| raise_if_met(self, condition));
     }
 
     /// Wakes the callers that wait for `topic`, so that they check it again.
     pub fn wake_topic(&self, topic: &TopicQueues) {
         topic.count_wake();
-        self.notify_group(topic.group());
+        notify_group(self, topic.group());
     }
 
     /// Registers a waiter for `condition`, and notifies it if the condition is met already.
     pub fn register_waiter(&self, condition: WaitCondition) -> Arc<Waiter<WaitCondition>> {
         let waiter = self.waiting.register_in(condition.group(), condition);
-        self.check_waiter(&waiter);
+        check_waiter(self, &waiter);
         waiter
-    }
-
-    /// Rearms `waiter`, which then waits for anything newer than what exists now.
-    pub(crate) fn rearm_waiter(&self, waiter: &Waiter<WaitCondition>) {
-        self.waiting.rearm(waiter, |condition| condition.mark_seen(&self.log, &self.queues));
-        self.check_waiter(waiter);
-    }
-
-    /// Sets the descriptor of a condition, unless it has one.
-    pub(crate) fn set_event(&self, condition: &WaitCondition, event: &Arc<EventFd>) {
-        if condition.set_event(event) && (self.is_met(condition) || self.is_closed()) {
-            event.raise();
-        }
-    }
-
-    /// Completes the protocol of [`crate::base::waiting`] for a registered waiter: checks the
-    /// condition, takes the append lock once, and wakes the index step for records whose appender
-    /// did not see the mark yet.
-    fn check_waiter(&self, waiter: &Waiter<WaitCondition>) {
-        self.waiting.notify_one(waiter, |condition| self.raise_if_met(condition));
-        self.log.wait_for_appends();
-        if self.indexed() < self.log.visible().end() {
-            self.notifiers.index.notify_always();
-        }
     }
 
     /// Returns true if `condition` is met.
@@ -90,16 +51,55 @@ impl Engine {
     pub fn is_met(&self, condition: &WaitCondition) -> bool {
         condition.is_met(&self.log, &self.queues)
     }
+}
 
-    fn raise_if_met(&self, condition: &WaitCondition) -> bool {
-        // The second check finds entries that were published before the marks were set.
-        let is_met = self.is_met(condition) || {
-            condition.mark_awaited(&self.queues, &self.tail_interest);
-            self.is_met(condition)
-        };
-        if is_met {
-            condition.raise();
-        }
-        is_met
+/// Notifies the waiters for the records that were just indexed.
+pub(super) fn notify_indexed(engine: &Engine) {
+    for queue in engine.queues.take_grown() {
+        notify_group(engine, group_of(queue.topic(), Some(queue.id())));
+        notify_group(engine, group_of(queue.topic(), None));
     }
+    if engine.tail_interest.take() {
+        notify_group(engine, TAIL_GROUP);
+    }
+}
+
+fn notify_group(engine: &Engine, group: u64) {
+    engine.waiting.notify_group(group, |condition| raise_if_met(engine, condition));
+}
+
+/// Rearms `waiter`, which then waits for anything newer than what exists now.
+pub(crate) fn rearm_waiter(engine: &Engine, waiter: &Waiter<WaitCondition>) {
+    engine.waiting.rearm(waiter, |condition| condition.mark_seen(&engine.log, &engine.queues));
+    check_waiter(engine, waiter);
+}
+
+/// Sets the descriptor of a condition, unless it has one.
+pub(crate) fn set_event(engine: &Engine, condition: &WaitCondition, event: &Arc<EventFd>) {
+    if condition.set_event(event) && (engine.is_met(condition) || engine.is_closed()) {
+        event.raise();
+    }
+}
+
+/// Completes the protocol of [`crate::base::waiting`] for a registered waiter: checks the
+/// condition, takes the append lock once, and wakes the index step for records whose appender
+/// did not see the mark yet.
+fn check_waiter(engine: &Engine, waiter: &Waiter<WaitCondition>) {
+    engine.waiting.notify_one(waiter, |condition| raise_if_met(engine, condition));
+    engine.log.wait_for_appends();
+    if engine.indexed() < engine.log.visible().end() {
+        engine.notifiers.index.notify_always();
+    }
+}
+
+fn raise_if_met(engine: &Engine, condition: &WaitCondition) -> bool {
+    if !engine.is_met(condition) {
+        condition.mark_awaited(&engine.queues, &engine.tail_interest);
+        // The second check finds entries that were published before the marks were set.
+        if !engine.is_met(condition) {
+            return false;
+        }
+    }
+    condition.raise();
+    true
 }

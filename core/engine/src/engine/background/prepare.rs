@@ -56,9 +56,10 @@ impl Preparation {
         let before = std::mem::replace(&mut self.appended, self.engine.log.appended());
         let prefault = self.prefault_bytes(now_ms);
         let snapshot = self.engine.log.snapshot();
-        let Some(segment) = snapshot.last().filter(|last| self.appended < last.end()) else {
+        let Some(segment) = snapshot.last() else { return Ok(Next::Idle) };
+        if self.appended >= segment.end() {
             return Ok(Next::Idle);
-        };
+        }
         if self.engine.log.gauge.is_fast() {
             // The appender would wait for this if it filled the segment before the next flush. The
             // flush reports a failure.
@@ -127,19 +128,21 @@ impl Preparation {
             return Ok(());
         }
         active.sync_name()?;
-        let directories = &self.engine.directories;
-        let base = active.end();
-        let prepared = directories.preallocate(base).and_then(|is_new| {
-            if target > base && (is_new || self.next_populated <= base) {
-                directories.populate_preallocated(STEP_BYTES, active.directory())?;
-                self.next_populated = base + STEP_BYTES;
-            }
-            Ok(())
-        });
         // This is not an error yet: the append that needs the segment reports it.
-        if let Err(error) = prepared {
+        if let Err(error) = self.preallocate(active, target) {
             log::debug!("cannot prepare the next segment yet: {error}");
             self.retry_ms = now_ms.saturating_add(RETRY_MS);
+        }
+        Ok(())
+    }
+
+    fn preallocate(&mut self, active: &Segment, target: Position) -> Result<()> {
+        let directories = &self.engine.directories;
+        let base = active.end();
+        let is_new = directories.preallocate(base)?;
+        if target > base && (is_new || self.next_populated <= base) {
+            directories.populate_preallocated(STEP_BYTES, active.directory())?;
+            self.next_populated = base + STEP_BYTES;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::base::counters::count;
 use crate::base::offsets::Position;
 use crate::directory::Meter;
-use crate::directory::retention::{Directory, Pressure};
+use crate::directory::retention::Pressure;
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
@@ -92,10 +92,12 @@ impl Engine {
     /// threshold.
     #[must_use]
     pub fn has_calm_disks(&self) -> bool {
-        let is_calm = |row: &Directory| row.is_online() && row.pressure < Pressure::Force;
-        self.policy().probe_interval >= ROUND_INTERVAL
-            && self.directories.space.needed().is_none()
-            && self.directories.all().iter().all(is_calm)
+        if self.policy().probe_interval < ROUND_INTERVAL
+            || self.directories.space.needed().is_some()
+        {
+            return false;
+        }
+        self.directories.all().iter().all(|row| row.is_online() && row.pressure < Pressure::Force)
     }
 
     /// Accepts directories that have returned under another identity, if they match the log.
@@ -105,7 +107,9 @@ impl Engine {
 
     /// Returns the end of the last segment.
     pub(crate) fn segments_end(&self) -> Position {
-        let end = self.log.snapshot().last().map_or(Position::ZERO, |last| last.end());
-        end.max(self.log.appended())
+        match self.log.snapshot().last() {
+            Some(last) => last.end().max(self.log.appended()),
+            None => self.log.appended(),
+        }
     }
 }

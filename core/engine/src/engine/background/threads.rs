@@ -178,18 +178,23 @@ impl Shared {
 
 /// Runs each resting step once. If one of them hangs, the next round leaves it out.
 fn start_round(workers: &[Arc<Worker>]) -> Option<JoinHandle<()>> {
-    let workers = workers.to_vec();
-    let round = move || {
-        for worker in &workers {
-            if let Some(mut state) = worker.state.try_lock() {
-                worker.run(&mut state);
-                if worker.needs_thread() {
-                    worker.shared.timer.notify_always();
-                }
+    let moved = workers.to_vec();
+    let thread = start_thread("round", move || run_round(&moved));
+    if thread.is_err() {
+        run_round(workers);
+    }
+    thread.ok()
+}
+
+fn run_round(workers: &[Arc<Worker>]) {
+    for worker in workers {
+        if let Some(mut state) = worker.state.try_lock() {
+            worker.run(&mut state);
+            if worker.needs_thread() {
+                worker.shared.timer.notify_always();
             }
         }
-    };
-    start_thread("round", round.clone()).inspect_err(|_| round()).ok()
+    }
 }
 
 impl Worker {
@@ -270,10 +275,10 @@ impl Worker {
             Err(Error::new(ErrorKind::Poisoned, text))
         });
         let failure = outcome.as_ref().err().map(Error::to_string);
-        if let Some(text) = failure.as_ref().filter(|_| failure != state.failure) {
-            log::warn!("background step {}: {text}", self.name);
-        }
-        if failure.is_some() {
+        if let Some(text) = &failure {
+            if failure != state.failure {
+                log::warn!("background step {}: {text}", self.name);
+            }
             state.retry = Deadline::after(RETRY_DELAY);
         }
         state.failure = failure;

@@ -47,7 +47,10 @@ impl Cleaner {
         // has refused a write although space is not short, as for a quota, nothing can help.
         let mut can_free = error.raw_os_error().is_none() || shortage.is_short();
         let mut outcome = if can_free && lacks_space(&error) { write() } else { Err(error) };
-        while can_free && outcome.as_ref().is_err_and(lacks_space) {
+        while can_free
+            && let Err(error) = &outcome
+            && lacks_space(error)
+        {
             can_free = self.clean_once();
             self.engine.probe();
             outcome = write();

@@ -28,12 +28,14 @@ impl Cleaner {
         if self.engine.is_closed() {
             return Ok(Next::Idle);
         }
-        self.advance(&mut schedule, now_ms).inspect_err(|error| {
+        let outcome = self.advance(&mut schedule, now_ms);
+        if let Err(error) = &outcome {
             // The next round starts with the same segment.
             schedule.remaining.clear();
             schedule.continues = true;
             self.progress.set_failure(error.to_string());
-        })
+        }
+        outcome
     }
 
     fn advance(&self, schedule: &mut Schedule, now_ms: i64) -> Result<Next> {
@@ -47,7 +49,10 @@ impl Cleaner {
             return Ok(Next::Again);
         }
         let Some(decision) = schedule.remaining.pop() else {
-            return Ok(schedule.next_round_ms.map_or(Next::Idle, Next::At));
+            return Ok(match schedule.next_round_ms {
+                Some(ms) => Next::At(ms),
+                None => Next::Idle,
+            });
         };
         let start = self.engine.log.start();
         if is_forced(&decision) {
@@ -75,7 +80,10 @@ impl Cleaner {
         let interval = millis(self.engine.policy().clean_interval);
         let latest_ms = now_ms.saturating_add_unsigned(interval);
         // A clock that was set back must not delay cleaning.
-        let is_due = schedule.next_round_ms.is_none_or(|ms| now_ms >= ms || ms > latest_ms);
+        let is_due = match schedule.next_round_ms {
+            Some(ms) => now_ms >= ms || ms > latest_ms,
+            None => true,
+        };
         let continues = std::mem::take(&mut schedule.continues);
         if !(shortage.take_request() || continues || is_due) {
             return false;
@@ -94,7 +102,11 @@ impl Cleaner {
             // This round answers the request of that probe.
             shortage.take_request();
         }
-        schedule.awaited_room.take_if(|awaited| self.room() >= *awaited);
+        if let Some(awaited) = schedule.awaited_room
+            && self.room() >= awaited
+        {
+            schedule.awaited_room = None;
+        }
         self.progress.begin_round();
         self.negotiate(now_ms);
         self.select(schedule, now_ms)
@@ -105,9 +117,10 @@ impl Cleaner {
     fn select(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
         let policy = self.engine.policy();
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, false, Position::ZERO);
-        let is_allowed =
-            |decision: &&SegmentDecision| schedule.awaited_room.is_none() || !is_forced(decision);
-        schedule.remaining = plan.deleted().iter().take_while(is_allowed).cloned().collect();
+        let may_force = schedule.awaited_room.is_none();
+        let allowed =
+            plan.deleted().iter().take_while(|decision| may_force || !is_forced(decision));
+        schedule.remaining = allowed.cloned().collect();
         schedule.remaining.reverse();
         let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
         if !schedule.remaining.is_empty() {
@@ -115,8 +128,8 @@ impl Cleaner {
             schedule.continues = is_parked || self.engine.directories.shortage.is_short();
             return false;
         }
-        let request = || self.vacate_request(&policy, now_ms, None, &holders);
-        schedule.continues = plan.awaits_moves() && self.vacate(request());
+        schedule.continues = plan.awaits_moves()
+            && self.vacate(self.vacate_request(&policy, now_ms, None, &holders));
         if !schedule.continues {
             self.progress.set_idle(plan.decisions.first().map(|first| first.reason.clone()));
         }
@@ -143,17 +156,20 @@ impl Cleaner {
         if !evaluate(&directories, &policy).force {
             return Ok(());
         }
-        let frees_space = engine.log.snapshot().find(decision.base).is_some_and(|segment| {
-            let mut online = directories.iter().filter(|directory| directory.is_online());
-            !segment.is_held() && online.any(|directory| directory.id == segment.directory())
-        });
+        let frees_space = match engine.log.snapshot().find(decision.base) {
+            Some(segment) => {
+                let mut online = directories.iter().filter(|directory| directory.is_online());
+                !segment.is_held() && online.any(|directory| directory.id == segment.directory())
+            }
+            None => false,
+        };
         self.delete_first(decision, now_ms)?;
         engine.probe();
         if frees_space && policy.capacity == 0 {
             // Half of it, because other files grow meanwhile.
             let awaited = schedule.awaited_room.unwrap_or(before);
             let awaited = awaited.saturating_add(decision.len_bytes / 2);
-            schedule.awaited_room = Some(awaited).filter(|&awaited| self.room() < awaited);
+            schedule.awaited_room = if self.room() < awaited { Some(awaited) } else { None };
         }
         Ok(())
     }

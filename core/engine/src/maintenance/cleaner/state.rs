@@ -1,9 +1,36 @@
-//! The state of cleaning between two steps, and what writers see of it.
+//! The state of cleaning between two steps, and what other threads see of it.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::base::report::path_text;
 use crate::base::sync::{Condvar, Mutex, wait_while};
 use crate::directory::retention::{Reason, SegmentDecision};
+use crate::files::segment::Segment;
+
+/// Deleted segments that are kept for reports.
+const MAX_REMEMBERED: usize = 1000;
+
+/// A segment that cleaning deleted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedSegment {
+    /// Position of its first byte.
+    pub base: Position,
+    /// Path of its file.
+    #[serde(serialize_with = "path_text")]
+    pub path: PathBuf,
+    /// When it was deleted, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// True if it was deleted before it expired, because the store was full.
+    pub is_forced: bool,
+    /// Why it was deleted, for people.
+    pub reason: String,
+}
 
 /// What the clean step does next.
 #[derive(Debug, Default)]
@@ -26,14 +53,29 @@ impl Schedule {
     }
 }
 
-/// The progress of cleaning, for writers that wait for space.
-#[derive(Debug, Default)]
+/// The progress of cleaning, for reports and for writers that wait for space.
+#[derive(Debug)]
 pub(super) struct Progress {
-    state: Mutex<Counts>,
+    /// Held only briefly, so that writers and reports get an answer while a disk does not.
+    pub(super) state: Mutex<State>,
+    /// Notified when the counts change.
     changed: Condvar,
 }
 
-/// A snapshot of [`Progress`].
+/// What cleaning has done and seen so far.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    counts: Counts,
+    /// The deleted segments, newest last. Limited in number.
+    pub(super) deleted: Vec<DeletedSegment>,
+    /// Deleted segments that were still mapped by readers. Their space is free once the readers
+    /// release them.
+    pub(super) in_use: Vec<Arc<Segment>>,
+    /// When the machine has started, by the clock as it was set at the last step.
+    pub(super) boot_ms: i64,
+}
+
+/// The outcome of the rounds and steps so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counts {
     /// Number of rounds that have begun.
@@ -56,13 +98,34 @@ impl Counts {
 }
 
 impl Progress {
+    pub(super) fn new(boot_ms: i64) -> Self {
+        Self { state: Mutex::new(State { boot_ms, ..State::default() }), changed: Condvar::new() }
+    }
+
     pub(super) fn counts(&self) -> Counts {
-        self.state.lock().clone()
+        self.state.lock().counts.clone()
+    }
+
+    pub(super) fn in_use(&self) -> Vec<Arc<Segment>> {
+        self.state.lock().in_use.clone()
+    }
+
+    /// Remembers a deleted segment.
+    pub(super) fn add_deleted(&self, segment: &Arc<Segment>, report: DeletedSegment) {
+        let is_held = segment.is_held();
+        let mut state = self.state.lock();
+        if state.deleted.len() == MAX_REMEMBERED {
+            state.deleted.remove(0);
+        }
+        state.deleted.push(report);
+        if is_held {
+            state.in_use.push(Arc::clone(segment));
+        }
     }
 
     /// Requires: the requests for the round were taken, so that a later one starts another round.
     pub(super) fn begin_round(&self) {
-        self.state.lock().rounds += 1;
+        self.state.lock().counts.rounds += 1;
     }
 
     /// Records that the current round has nothing to do.
@@ -88,13 +151,15 @@ impl Progress {
     }
 
     fn change(&self, apply: impl FnOnce(&mut Counts)) {
-        apply(&mut self.state.lock());
+        apply(&mut self.state.lock().counts);
         self.changed.notify_all();
     }
 
     /// Waits for [`Counts::has_answered`]. Returns false if `timeout` elapsed.
     pub(super) fn wait(&self, earlier: &Counts, timeout: Duration) -> bool {
-        let is_open = |counts: &mut Counts| !counts.has_answered(earlier);
-        wait_while(&self.changed, self.state.lock(), timeout, is_open).has_answered(earlier)
+        let state = wait_while(&self.changed, self.state.lock(), timeout, |state| {
+            !state.counts.has_answered(earlier)
+        });
+        state.counts.has_answered(earlier)
     }
 }

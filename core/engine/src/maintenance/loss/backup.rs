@@ -65,12 +65,13 @@ impl Backup {
     /// `Invalid` if there is no backup, `Foreign` if it belongs to another store.
     pub(super) fn open(engine: &Engine, path: &Path, lost: &[MissingRange]) -> Result<Self> {
         let disk = engine.disk.as_ref();
-        let invalid = |text| Error::new(ErrorKind::Invalid, text).at(path);
-        let stat = disk.stat(path)?.filter(|stat| stat.kind == EntryKind::Directory);
-        let path = stat.ok_or_else(|| invalid("no backup found: not a directory"))?.canonical;
-        if path == engine.root {
-            return Err(invalid("the backup is the store itself"));
+        let Some(stat) = disk.stat(path)?.filter(|stat| stat.kind == EntryKind::Directory) else {
+            return Err(Error::new(ErrorKind::Invalid, "no backup found: not a directory").at(path));
+        };
+        if stat.canonical == engine.root {
+            return Err(Error::new(ErrorKind::Invalid, "the backup is the store itself").at(path));
         }
+        let path = stat.canonical;
         let registry = read_registry(disk, &path)?;
         let id = engine.directories.registry().store;
         let is_store = match &registry {
@@ -109,17 +110,21 @@ impl Backup {
             };
             for entry in entries {
                 let path = dir.join(&entry.name);
-                let base = parse_segment_name(&entry.name).filter(|base| {
-                    entry.len == registry.segment_len && base.get().is_multiple_of(entry.len)
-                });
                 let is_derived = [QUEUES, KEYS].contains(&entry.name.as_str());
-                if let Some(base) = base.filter(|_| entry.kind == EntryKind::File) {
+                if entry.kind == EntryKind::File
+                    && entry.len == registry.segment_len
+                    && let Some(base) = parse_segment_name(&entry.name)
+                    && base.get().is_multiple_of(entry.len)
+                {
                     let location = SegmentLocation { base, len: entry.len, path, directory: 0 };
                     let segment = Segment::existing(&engine.disk, &budget, location, Access::Read);
                     found.entry(base).or_insert_with(|| Arc::new(segment));
-                } else if entry.kind == EntryKind::Directory && depth > 0 {
-                    let is_skipped = is_derived || path == private_dir(&dir);
-                    dirs.extend((!is_skipped).then_some((path, depth - 1)));
+                } else if entry.kind == EntryKind::Directory
+                    && depth > 0
+                    && !is_derived
+                    && path != private_dir(&dir)
+                {
+                    dirs.push((path, depth - 1));
                 }
             }
         }
@@ -143,10 +148,9 @@ impl Backup {
             }
         }
         let dir = first.path().parent().expect("a segment file is in a directory");
-        match engine.disk.label(dir)?.as_deref().and_then(parse_label) {
-            Some((id, _)) if id != engine.directories.registry().store => Err(self.foreign()),
-            label => Ok(label.is_some()),
-        }
+        let Some(label) = engine.disk.label(dir)? else { return Ok(false) };
+        let Some((id, _)) = parse_label(&label) else { return Ok(false) };
+        if id == engine.directories.registry().store { Ok(true) } else { Err(self.foreign()) }
     }
 
     /// Compares messages that both stores have, above all those next to the lost ones. Returns true
@@ -169,10 +173,14 @@ impl Backup {
             let Some(other) = copy.queues.find(queue.topic(), queue.id()) else { continue };
             let offset = offset.max(queue.bounds().min.get()).max(other.bounds().min.get());
             let original = message_at(engine, &queue, offset);
-            match original.zip(message_at(copy, other, offset)) {
-                Some((original, copied)) if original != copied => return Err(self.foreign()),
-                pair => same += usize::from(pair.is_some()),
+            let copied = message_at(copy, other, offset);
+            if original.is_none() || copied.is_none() {
+                continue;
             }
+            if original != copied {
+                return Err(self.foreign());
+            }
+            same += 1;
             if same == ENOUGH_MESSAGES {
                 break;
             }
@@ -207,10 +215,10 @@ impl Backup {
 
     /// Returns the positions between which the backup has the messages of `range`, if it has any.
     pub(super) fn positions_of(&self, range: &MissingRange) -> Result<Option<Range<Position>>> {
+        let Some(store) = &self.store else { return Ok(None) };
         let mut found: Option<Range<Position>> = None;
         for (name, offsets) in &range.runs {
-            let queue = self.store.as_ref().and_then(|store| store.queues.find(&name.0, name.1));
-            let Some(queue) = queue else { continue };
+            let Some(queue) = store.queues.find(&name.0, name.1) else { continue };
             let from = QueueOffset::new(offsets.start.max(queue.entry_bounds().min.get()));
             queue.visit(from, QueueOffset::new(offsets.end).max(from), &mut |_, entry| {
                 let Some(entry) = entry.filter(|entry| !entry.is_filler()) else { return };
@@ -230,8 +238,9 @@ fn entries_agree(engine: &Engine, copy: &Engine, range: &MissingRange) -> Result
         let mut from = offsets.start.max(other.entry_bounds().min.get());
         while let Some((offset, entry)) = queue.next_entry(from, offsets.end)? {
             from = offset + 1;
-            let copied = other.next_entry(offset, from)?;
-            if copied.is_some_and(|(_, copied)| copied.position != entry.position) {
+            if let Some((_, copied)) = other.next_entry(offset, from)?
+                && copied.position != entry.position
+            {
                 return Ok(false);
             }
         }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::engine::Engine;
+use crate::engine::background::Checkpointer;
+use crate::engine::losses::LossList;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::index::checkpoint::QueueName;
@@ -53,16 +55,64 @@ impl Restored {
         }
     }
 
+    /// Adds the segment to the log, and returns true. It replaces one that was restored in
+    /// part only if it has all of its messages, and more. Sets `lacks_keys` if the key index has to
+    /// be rebuilt afterwards.
+    pub(super) fn install(mut self, engine: &Engine, lacks_keys: &mut bool) -> Result<bool> {
+        let positions = self.draft.positions();
+        self.add_changed(self.draft.end..positions.end);
+        let mut changes = Vec::new();
+        for (name, new) in &self.queues {
+            if let Some(queue) = engine.queues.find(&name.0, name.1) {
+                changes.push(self.change(queue, new)?);
+            }
+        }
+        let old = engine.log.snapshot().find(positions.start).cloned();
+        let has_orphans = changes.iter().any(|change| change.has_orphans);
+        if old.is_some() && (has_orphans || self.messages == 0) {
+            return Ok(false);
+        }
+        let mut keys = self.keys.iter().flatten();
+        // The key index may also have entries for messages of deleted topics, which do not return.
+        let has_keys = changes.iter().all(|change| !change.is_changed)
+            && engine.queues.deletions().is_empty()
+            && keys.all(|&(position, hash)| engine.keys.contains(hash, position).unwrap_or(false));
+        let last = self.draft.last;
+        let segment = self.draft.finish()?;
+        engine.directories.exclusively(|| {
+            let registry = engine.directories.registry();
+            if !registry.find(segment.directory()).is_some_and(|target| target.is_online()) {
+                let text = "the directory of the restored segment was removed or is offline";
+                return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
+            }
+            check_no_other_file(engine, positions.start, old.as_deref())?;
+            if !has_keys && engine.keys.is_writable() && !std::mem::replace(lacks_keys, true) {
+                engine.keys.set_stale(true);
+                Checkpointer::new(engine).rebuild_keys()?;
+            }
+            let _list = LossList::lock(engine);
+            let outcome = switch_to_restored(engine, &segment, old.as_ref(), &changes, last);
+            engine.losses.count_change();
+            outcome
+        })
+    }
+
+    fn is_changed_at(&self, position: Position) -> bool {
+        let at = self.changed.partition_point(|range| range.end <= position);
+        at < self.changed.len() && self.changed[at].start <= position
+    }
+
     fn change<'a>(&self, queue: &'a ConsumeQueue, new: &NewEntries) -> Result<Change<'a>> {
         let offsets = new.first().zip(new.last()).map(|(first, last)| first.0..last.0 + 1);
         let (first, mut entries) = queue.entries_for(&self.draft.positions(), offsets)?;
         let mut has_orphans = false;
         for entry in &mut entries {
-            let is_orphan = |entry: &mut IndexEntry| {
-                let at = self.changed.partition_point(|range| range.end <= entry.position);
-                self.changed.get(at).is_some_and(|range| range.start <= entry.position)
-            };
-            has_orphans |= entry.take_if(is_orphan).is_some();
+            if let Some(old) = entry
+                && self.is_changed_at(old.position)
+            {
+                *entry = None;
+                has_orphans = true;
+            }
         }
         for &(offset, entry) in new {
             entries[(offset - first) as usize] = Some(entry);
@@ -72,104 +122,60 @@ impl Restored {
     }
 }
 
-impl Engine {
-    /// Adds a restored segment to the log, and returns true. It replaces one that was restored in
-    /// part only if it has all of its messages, and more. Sets `lacks_keys` if the key index has to
-    /// be rebuilt afterwards.
-    pub(super) fn install(&self, mut restored: Restored, lacks_keys: &mut bool) -> Result<bool> {
-        let positions = restored.draft.positions();
-        restored.add_changed(restored.draft.end..positions.end);
-        let mut changes = Vec::new();
-        for (name, new) in &restored.queues {
-            let queue = self.queues.find(&name.0, name.1);
-            changes.extend(queue.map(|queue| restored.change(queue, new)).transpose()?);
-        }
-        let old = self.log.snapshot().find(positions.start).cloned();
-        let has_orphans = changes.iter().any(|change| change.has_orphans);
-        if old.is_some() && (has_orphans || restored.messages == 0) {
-            return Ok(false);
-        }
-        let is_indexed = |&(position, hash): &(Position, u32)| {
-            self.keys.contains(hash, position).unwrap_or(false)
-        };
-        // The key index may also have entries for messages of deleted topics, which do not return.
-        let has_keys = changes.iter().all(|change| !change.is_changed)
-            && self.queues.deletions().is_empty()
-            && restored.keys.iter().flatten().all(is_indexed);
-        let last = restored.draft.last;
-        let segment = restored.draft.finish()?;
-        self.directories.exclusively(|| {
-            let registry = self.directories.registry();
-            if !registry.find(segment.directory()).is_some_and(|target| target.is_online()) {
-                let text = "the directory of the restored segment was removed or is offline";
-                return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
-            }
-            self.check_no_other_file(positions.start, old.as_deref())?;
-            if !has_keys && self.keys.is_writable() && !std::mem::replace(lacks_keys, true) {
-                self.keys.set_stale(true);
-                self.rebuild_keys()?;
-            }
-            let _reporting = self.losses.report.lock();
-            let outcome = self.switch_to_restored(&segment, old.as_ref(), &changes, last);
-            self.losses.count_change();
-            outcome
-        })
+/// Fails if a directory has a file of the segment at `base`, other than `old`. It may have more
+/// messages than the backup, and the next opening could not choose between the two.
+fn check_no_other_file(engine: &Engine, base: Position, old: Option<&Segment>) -> Result<()> {
+    let mut files = engine.directories.files_of(base)?;
+    if let Some(old) = old {
+        files.retain(|found| found.path != old.path());
     }
+    let Some(other) = files.first() else { return Ok(()) };
+    let text = "a directory of the store has a file of a lost segment: reopen the store to \
+                use that file, or move it away, and restore again";
+    Err(Error::new(ErrorKind::Invalid, text).at(&other.path))
+}
 
-    /// Fails if a directory has a file of the segment at `base`, other than `old`. It may have more
-    /// messages than the backup, and the next opening could not choose between the two.
-    fn check_no_other_file(&self, base: Position, old: Option<&Segment>) -> Result<()> {
-        let mut files = self.directories.files_of(base)?.into_iter();
-        let other = files.find(|found| old.is_none_or(|old| old.path() != found.path));
-        let Some(other) = other else { return Ok(()) };
-        let text = "a directory of the store has a file of a lost segment: reopen the store to \
-                    use that file, or move it away, and restore again";
-        Err(Error::new(ErrorKind::Invalid, text).at(&other.path))
+/// Replaces `old` by `segment`, whose `last` record has this position and store time.
+fn switch_to_restored(
+    engine: &Engine,
+    segment: &Arc<Segment>,
+    old: Option<&Arc<Segment>>,
+    changes: &[Change<'_>],
+    last: Option<(Position, i64)>,
+) -> Result<bool> {
+    let positions = segment.base()..segment.end();
+    if let Some(old) = old {
+        // It is lost again for a moment. The backup has all of its messages.
+        let lost = positions.start.get()..positions.end.get();
+        let lost = std::slice::from_ref(&lost);
+        engine.directories.change_lost(|registry| registry.add_lost(lost))?;
+        let Some(old) = engine.log.snapshot().find(old.base()).cloned() else { return Ok(false) };
+        old.remove_durably()?;
+        engine.log.remove_lost(|other| other.base() == old.base());
     }
-
-    /// Replaces `old` by `segment`, whose `last` record has this position and store time.
-    fn switch_to_restored(
-        &self,
-        segment: &Arc<Segment>,
-        old: Option<&Arc<Segment>>,
-        changes: &[Change<'_>],
-        last: Option<(Position, i64)>,
-    ) -> Result<bool> {
-        let positions = segment.base()..segment.end();
-        if let Some(old) = old {
-            // It is lost again for a moment. The backup has all of its messages.
-            let lost = positions.start.get()..positions.end.get();
-            let lost = std::slice::from_ref(&lost);
-            self.directories.change_lost(|registry| registry.add_lost(lost))?;
-            let Some(old) = self.log.snapshot().find(old.base()).cloned() else { return Ok(false) };
-            old.remove_durably()?;
-            self.log.remove_lost(|other| other.base() == old.base());
+    let mut starts_earlier = false;
+    let indexing = engine.indexer.lock();
+    for Change { queue, first, entries, is_changed, .. } in changes {
+        if *is_changed {
+            queue.replace_entries(*first, entries, &positions)?;
         }
-        let mut starts_earlier = false;
-        let indexing = self.indexer.lock();
-        for Change { queue, first, entries, is_changed, .. } in changes {
-            if *is_changed {
-                queue.replace_entries(*first, entries, &positions)?;
-            }
-            if let Some(at) = entries.iter().position(Option::is_some) {
-                starts_earlier |= queue.lower_min(first + at as u64);
-            }
+        if let Some(at) = entries.iter().position(Option::is_some) {
+            starts_earlier |= queue.lower_min(first + at as u64);
         }
-        drop(indexing);
-        if starts_earlier {
-            self.queues.raise_min(self.log.start())?;
-        }
-        let has_other_last =
-            last.is_some_and(|last| self.indexer.restore_last(positions.end, last));
-        if starts_earlier || has_other_last {
-            self.write_checkpoint(false)?;
-        }
-        self.directories.link_durably(segment)?;
-        let is_inserted = self.log.install(segment, None);
-        if !is_inserted {
-            // Retention has passed it.
-            segment.remove_durably()?;
-        }
-        Ok(is_inserted)
     }
+    drop(indexing);
+    if starts_earlier {
+        engine.queues.raise_min(engine.log.start())?;
+    }
+    let has_other_last = last.is_some_and(|last| engine.indexer.restore_last(positions.end, last));
+    if starts_earlier || has_other_last {
+        Checkpointer::new(engine).write(false)?;
+    }
+    engine.directories.link_durably(segment)?;
+    let is_inserted = engine.log.install(segment, None);
+    if !is_inserted {
+        // Retention has passed it.
+        segment.remove_durably()?;
+    }
+    Ok(is_inserted)
 }

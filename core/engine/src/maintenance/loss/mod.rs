@@ -5,12 +5,16 @@
 //! they are **restored** from a backup. Neither positions nor queue offsets are assigned again.
 //!
 //! The registry says which ranges were abandoned, and the consume queues which messages were in
-//! them. `ranges.rs` saves the latter, because a rebuild of the queues forgets it.
+//! them. [`losses`](crate::engine::losses) saves the latter, because a rebuild of the queues
+//! forgets it.
 
 mod abandon;
 mod backup;
 mod draft;
 mod install;
-mod ranges;
 mod report;
 mod restore;
+
+pub use abandon::{abandon_missing, announce_losses, remove_directory};
+pub use report::{offline_positions, report_losses};
+pub use restore::restore_backup;

@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::engine::Engine;
+use crate::engine::background::Checkpointer;
+use crate::engine::losses::{LossList, OffsetSet, describe, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
 use crate::index::checkpoint::{MissingRange, QueueName};
@@ -18,62 +20,42 @@ use crate::index::consume_queue::IndexEntry;
 use crate::index::key_index::hash_record;
 use crate::index::missing::{Loss, Restoration};
 use crate::log::{MIN_FILLER_BYTES, Scan};
+use crate::maintenance::loss::abandon::fill_lost_offsets;
 use crate::maintenance::loss::backup::{Backup, Unindexed};
 use crate::maintenance::loss::draft::Draft;
 use crate::maintenance::loss::install::Restored;
-use crate::maintenance::loss::ranges::{OffsetSet, without};
+use crate::maintenance::loss::report::report_losses;
 use crate::record::{MessageView, PADDING_BYTES};
 
-impl Engine {
-    /// Restores the lost messages that the backup at `path` has.
-    ///
-    /// # Errors
-    /// `Invalid` if there is no backup, `Foreign` if it belongs to another store, `Full` if no
-    /// directory has room, or an error of a disk. The segments restored so far remain.
-    pub fn restore(&self, path: &Path) -> Result<Restoration> {
-        let Some(_restoring) = self.losses.restoring.try_lock() else {
-            return Err(Error::new(ErrorKind::Locked, "another restore is running").at(&self.root));
-        };
-        if let Some(why) = self.log.status.missing_end() {
-            let error = Error::new(ErrorKind::Offline, why);
-            return Err(error.with_advice("remove the directory before restoring its segments"));
-        }
-        self.flush_and_index_to(self.log.appended())?;
-        let before = self.losses()?;
-        let mut restore = Restore::new(self)?;
-        let backup = Backup::open(self, path, &restore.ranges)?;
-        if restore.slots.is_empty() {
-            return Ok(Restoration { missing: before, ..Restoration::default() });
-        }
-        self.directories.exclusively(|| {
-            self.fill_lost_offsets();
-            self.write_checkpoint(false)
-        })?;
-        let outcome = restore.run(&backup, &before);
-        let finished = self.directories.exclusively(|| self.finish_restore(restore.lacks_keys));
-        outcome.and(finished)?;
-        let missing = self.losses()?;
-        Ok(Restoration { missing, ..restore.result })
+/// Restores the lost messages that the backup at `path` has.
+///
+/// # Errors
+/// `Invalid` if there is no backup, `Foreign` if it belongs to another store, `Full` if no
+/// directory has room, or an error of a disk. The segments restored so far remain.
+pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
+    let Some(_restoring) = engine.losses.restoring.try_lock() else {
+        return Err(Error::new(ErrorKind::Locked, "another restore is running").at(&engine.root));
+    };
+    if let Some(why) = engine.log.status.missing_end() {
+        let error = Error::new(ErrorKind::Offline, why);
+        return Err(error.with_advice("remove the directory before restoring its segments"));
     }
-
-    /// Saves what is still lost.
-    fn finish_restore(&self, lacks_keys: bool) -> Result<()> {
-        if lacks_keys {
-            self.rebuild_keys()?;
-            self.keys.set_stale(false);
-            self.notifiers.index.notify_always();
-        }
-        let _reporting = self.losses.report.lock();
-        self.record_losses()?;
-        let snapshot = self.log.snapshot();
-        let segments = snapshot.segments().iter();
-        let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
-        self.directories.change_lost(|registry| {
-            let lost = without(&registry.lost_positions(), &present).into_iter();
-            registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
-        })?;
-        self.write_checkpoint(false)
+    engine.flush_and_index_to(engine.log.appended())?;
+    let before = report_losses(engine)?;
+    let mut restore = Restore::new(engine)?;
+    let backup = Backup::open(engine, path, &restore.ranges)?;
+    if restore.slots.is_empty() {
+        return Ok(Restoration { missing: before, ..Restoration::default() });
     }
+    engine.directories.exclusively(|| {
+        fill_lost_offsets(engine);
+        Checkpointer::new(engine).write(false)
+    })?;
+    let outcome = restore.run(&backup, &before);
+    let finished = engine.directories.exclusively(|| restore.finish());
+    outcome.and(finished)?;
+    let missing = report_losses(engine)?;
+    Ok(Restoration { missing, ..restore.result })
 }
 
 /// A restore in progress.
@@ -99,29 +81,31 @@ struct Restore<'a> {
 
 impl<'a> Restore<'a> {
     fn new(engine: &'a Engine) -> Result<Self> {
-        let reporting = engine.losses.report.lock();
+        let mut list = LossList::lock(engine);
         let snapshot = engine.log.snapshot();
-        let gaps = engine.lost_gaps();
-        let lost = engine.lost_ranges(&gaps)?;
-        drop(reporting);
+        let gaps = lost_gaps(engine);
+        let lost = list.ranges(&gaps)?;
+        drop(list);
         let registry = engine.directories.registry();
         let mut complete = snapshot.segments().to_vec();
         let partial: Vec<_> = lost.iter().filter(|range| range.is_partial()).collect();
         complete.retain(|segment| {
-            let overlaps = |range: &&MissingRange| {
+            let lacks_messages = partial.iter().any(|range| {
                 range.positions.start < segment.end() && segment.base() < range.positions.end
-            };
+            });
             let is_online = registry.find(segment.directory()).is_some_and(|one| one.is_online());
             let is_finished = segment.end() <= engine.log.flushed();
-            !(partial.iter().any(overlaps) && is_online && is_finished && segment.is_writable())
+            !(lacks_messages && is_online && is_finished && segment.is_writable())
         });
         let all = engine.log.start()..engine.log.appended();
         let offline = without(&snapshot.gaps_in(all.clone()), &gaps);
         let slots = without(&SegmentList::new(complete).gaps_in(all), &offline);
-        let mut ranges = engine.describe(&slots)?;
+        let mut ranges = describe(engine, &slots)?;
         for range in lost.iter() {
             let at = slots.partition_point(|slot| slot.end <= range.positions.start);
-            ranges.get_mut(at).into_iter().for_each(|slot| slot.runs.extend(range.runs.clone()));
+            if let Some(slot) = ranges.get_mut(at) {
+                slot.runs.extend(range.runs.clone());
+            }
         }
         let mut wanted = OffsetSet::default();
         for range in &mut ranges {
@@ -149,10 +133,15 @@ impl<'a> Restore<'a> {
         let mut unindexed = Unindexed::default();
         for range in self.ranges.clone() {
             let keeps_positions = backup.has_same_positions(self.engine, &range)?;
-            let same = keeps_positions.then(|| range.positions.clone());
-            let parts = backup.positions_of(&range)?.into_iter().chain(same);
-            let Some(part) = parts.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)) else {
-                continue;
+            let found = backup.positions_of(&range)?;
+            let same = &range.positions;
+            let part = match found {
+                Some(found) if keeps_positions => {
+                    found.start.min(same.start)..found.end.max(same.end)
+                }
+                Some(found) => found,
+                None if keeps_positions => same.clone(),
+                None => continue,
             };
             self.end = self.end.max(range.positions.start);
             let engine = self.engine;
@@ -179,39 +168,71 @@ impl<'a> Restore<'a> {
         self.close_empty_gaps()
     }
 
+    /// Saves what is still lost.
+    fn finish(&self) -> Result<()> {
+        let engine = self.engine;
+        if self.lacks_keys {
+            Checkpointer::new(engine).rebuild_keys()?;
+            engine.keys.set_stale(false);
+            engine.notifiers.index.notify_always();
+        }
+        let mut list = LossList::lock(engine);
+        list.save()?;
+        let snapshot = engine.log.snapshot();
+        let segments = snapshot.segments().iter();
+        let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
+        engine.directories.change_lost(|registry| {
+            let lost = without(&registry.lost_positions(), &present).into_iter();
+            registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
+        })?;
+        Checkpointer::new(engine).write(false)
+    }
+
     /// Adds a record of the backup if it is lost.
     fn add(&mut self, view: &MessageView<'_>, keeps_position: bool, backup: &Backup) -> Result<()> {
         let offset = view.queue_offset().get();
-        let queue = self.engine.queues.find(view.topic(), view.queue());
-        let queue = queue.filter(|_| view.has_index_entry());
-        let entry = queue.map(|queue| queue.next_entry(offset, offset + 1)).transpose()?.flatten();
-        let stored = Some(view.position()).filter(|_| keeps_position);
-        let stored = stored.filter(|&at| at >= self.end && self.slot_at(at).is_some());
-        let is_wanted = match queue {
-            Some(queue) if stored.is_some() => offset < queue.bounds().max.get(),
-            Some(queue) => self.wanted.contains(queue.topic(), queue.id(), offset),
-            None => !view.has_index_entry() && stored.or(self.slot_at(self.end)).is_some(),
+        let queue = if view.has_index_entry() {
+            self.engine.queues.find(view.topic(), view.queue())
+        } else {
+            None
         };
-        let entry = entry.map(|(_, entry)| entry);
-        if entry.is_some_and(|entry| entry.size != view.size()) {
-            return Err(backup.foreign());
+        let mut entry = None;
+        if let Some(queue) = queue
+            && let Some((_, found)) = queue.next_entry(offset, offset + 1)?
+        {
+            if found.size != view.size() {
+                return Err(backup.foreign());
+            }
+            entry = Some(found);
         }
+        let stays =
+            keeps_position && view.position() >= self.end && self.is_in_slot(view.position());
+        let is_wanted = match queue {
+            Some(queue) if stays => offset < queue.bounds().max.get(),
+            Some(queue) => self.wanted.contains(queue.topic(), queue.id(), offset),
+            None => !view.has_index_entry() && (stays || self.is_in_slot(self.end)),
+        };
         if entry.is_none() && !is_wanted {
             return Ok(());
         }
-        if !view.has_index_entry() && stored.is_none() {
+        if !view.has_index_entry() && !stays {
             self.waiting.push(view.position()..view.position() + u64::from(view.size()));
             return Ok(());
         }
-        let known = entry.map(|entry| entry.position).or(stored);
+        let known = match entry {
+            Some(entry) => Some(entry.position),
+            None if stays => Some(view.position()),
+            None => None,
+        };
         self.put_waiting(known, backup)?;
         if let Some(entry) = entry
-            && self.slot_at(entry.position).is_none()
+            && !self.is_in_slot(entry.position)
         {
             self.end = self.end.max(entry.end());
             return Ok(());
         }
-        match known.or_else(|| self.next_position(view.size())) {
+        let position = if known.is_some() { known } else { self.next_position(view.size()) };
+        match position {
             Some(position) if position >= self.end => self.put(view, position, entry),
             _ => Ok(()),
         }
@@ -230,36 +251,38 @@ impl<'a> Restore<'a> {
                 let end = position + u64::from(view.size());
                 let segment_end = position + (len - position.get() % len);
                 // A hole before the next record needs a filler, unless a padding ends the segment.
-                let leaves_room = next.is_none_or(|next| {
-                    next == end
-                        || next == end + later_bytes
-                        || next >= segment_end.min(end + MIN_FILLER_BYTES)
-                });
-                if leaves_room { self.put(view, position, None) } else { Ok(()) }
+                if let Some(next) = next
+                    && next != end
+                    && next != end + later_bytes
+                    && next < segment_end.min(end + MIN_FILLER_BYTES)
+                {
+                    return Ok(());
+                }
+                self.put(view, position, None)
             })?;
         }
         Ok(())
     }
 
-    /// Returns `position` if it is in a slot.
-    fn slot_at(&self, position: Position) -> Option<Position> {
-        let slot = self.slots.get(self.slots.partition_point(|slot| slot.end <= position))?;
-        slot.contains(&position).then_some(position)
+    /// Returns the first position from `from` on that is in a slot.
+    fn first_in_slot(&self, from: Position) -> Option<Position> {
+        let slot = self.slots.get(self.slots.partition_point(|slot| slot.end <= from))?;
+        Some(from.max(slot.start))
+    }
+
+    fn is_in_slot(&self, position: Position) -> bool {
+        self.first_in_slot(position) == Some(position)
     }
 
     /// Returns the first free position for a record.
     fn next_position(&self, size: u32) -> Option<Position> {
         let len = self.engine.options.segment_size;
-        let first_from = |from: Position| {
-            let slot = self.slots.get(self.slots.partition_point(|slot| slot.end <= from))?;
-            Some(from.max(slot.start))
-        };
-        let position = first_from(self.end)?;
+        let position = self.first_in_slot(self.end)?;
         let left = len - position.get() % len;
         if u64::from(size) + PADDING_BYTES <= left {
             Some(position)
         } else {
-            first_from(position + left)
+            self.first_in_slot(position + left)
         }
     }
 
@@ -329,7 +352,7 @@ impl<'a> Restore<'a> {
         let Some(restored) = self.current.take() else { return Ok(()) };
         let messages = restored.messages;
         let positions = restored.draft.positions();
-        if self.engine.install(restored, &mut self.lacks_keys)? {
+        if restored.install(self.engine, &mut self.lacks_keys)? {
             log::info!("restored {messages} messages in the segment at {}", positions.start);
             self.result.segments += 1;
             self.result.bytes += positions.end - positions.start;
@@ -342,12 +365,12 @@ impl<'a> Restore<'a> {
     /// log without gaps.
     fn close_empty_gaps(&mut self) -> Result<()> {
         let engine = self.engine;
-        let losses = engine.losses()?;
+        let losses = report_losses(engine)?;
         if losses.iter().any(|loss| loss.messages > 0) {
             return Ok(());
         }
         let len = engine.options.segment_size;
-        for gap in engine.lost_gaps() {
+        for gap in lost_gaps(engine) {
             let loss = losses.iter().find(|loss| loss.positions.contains(&gap.start));
             let time_ms = loss.and_then(|loss| loss.from_ms.or(loss.to_ms));
             for base in (gap.start.get()..gap.end.get()).step_by(len as usize).map(Position::new) {
@@ -378,10 +401,8 @@ fn is_timely(
         return true;
     }
     let loss = losses.iter().find(|loss| range.positions.start < loss.positions.end);
-    loss.is_none_or(|loss| {
-        loss.from_ms.is_none_or(|from_ms| from_ms <= view.store_ms())
-            && loss.to_ms.is_none_or(|to_ms| view.store_ms() <= to_ms)
-    })
+    let Some(loss) = loss else { return true };
+    (loss.from_ms.unwrap_or(i64::MIN)..=loss.to_ms.unwrap_or(i64::MAX)).contains(&view.store_ms())
 }
 
 /// Visits the valid records that begin in `range`, and skips everything else.
@@ -395,10 +416,10 @@ fn scan(
     while scan.position() < range.end {
         engine.check_open()?;
         let bytes = engine.disk.limits().step_bytes.min(range.end - scan.position());
-        let mut within = |view: MessageView<'_>| {
+        let stop = scan.step(bytes, &mut |view| {
             if view.position() < range.end { visit(&view) } else { Ok(()) }
-        };
-        if scan.step(bytes, &mut within)?.is_some() {
+        })?;
+        if stop.is_some() {
             let Some(next) = scan.next_record()? else { break };
             scan.continue_at(next);
         }

@@ -1,0 +1,267 @@
+//! Keeps the list of lost ranges and their messages in agreement with the log.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::base::sync::MutexGuard;
+use crate::engine::Engine;
+use crate::engine::background::{Checkpointer, write_metadata};
+use crate::error::Result;
+use crate::files::{LOSSES, is_unreadable, private_dir};
+use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
+use crate::index::consume_queue::ConsumeQueue;
+use crate::index::missing::KnownLosses;
+use crate::log::LogState;
+
+/// A set of offsets of several queues: the end of each run, by queue and start.
+#[derive(Debug, Default)]
+pub(crate) struct OffsetSet(BTreeMap<QueueName, BTreeMap<u64, u64>>);
+
+impl OffsetSet {
+    /// Returns true if the set has this offset of a queue.
+    pub(crate) fn contains(&self, topic: &str, queue: u32, offset: u64) -> bool {
+        let Some(runs) = self.0.get(&(topic.to_owned(), queue)) else { return false };
+        runs.range(..=offset).next_back().is_some_and(|(_, &end)| offset < end)
+    }
+
+    /// Adds the offsets of `range`, and removes those from it that the set had before.
+    pub(crate) fn claim(&mut self, range: &mut MissingRange) {
+        for (name, offsets) in std::mem::take(&mut range.runs) {
+            let claimed = self.0.entry(Arc::clone(&name)).or_default();
+            let mut at = offsets.start;
+            if let Some((_, &end)) = claimed.range(..=offsets.start).next_back() {
+                at = at.max(end);
+            }
+            let within = claimed.range(offsets.start + 1..offsets.end.max(offsets.start + 1));
+            let within: Vec<_> = within.map(|(&start, &end)| start..end).collect();
+            for other in within.into_iter().chain(std::iter::once(offsets.end..offsets.end)) {
+                if at < other.start {
+                    claimed.insert(at, other.start);
+                    range.runs.push((Arc::clone(&name), at..other.start));
+                }
+                at = at.max(other.end);
+            }
+        }
+    }
+}
+
+/// Returns the parts of `ranges` that are not in `others`. Both are in order.
+pub(crate) fn without(
+    ranges: &[Range<Position>],
+    others: &[Range<Position>],
+) -> Vec<Range<Position>> {
+    let mut parts = Vec::new();
+    for range in ranges {
+        let mut at = range.start;
+        let first = others.partition_point(|other| other.end <= range.start);
+        for other in others[first..].iter().take_while(|other| other.start < range.end) {
+            parts.push(at..other.start);
+            at = at.max(other.end);
+        }
+        parts.push(at..range.end);
+    }
+    parts.retain(|part| !part.is_empty());
+    parts
+}
+
+/// The list of lost ranges, locked. No report is computed while it exists.
+#[derive(Debug)]
+pub(crate) struct LossList<'a> {
+    engine: &'a Engine,
+    pub(crate) known: MutexGuard<'a, KnownLosses>,
+}
+
+impl<'a> LossList<'a> {
+    pub(crate) fn lock(engine: &'a Engine) -> Self {
+        Self { engine, known: engine.losses.known.lock() }
+    }
+
+    /// Returns the lost ranges in order, given the ranges without a segment that were abandoned.
+    ///
+    /// The saved list may be missing, or older than the log: a crash may have interrupted a change,
+    /// or files may have been copied back. The consume queues then describe the difference.
+    pub(crate) fn ranges(&mut self, gaps: &[Range<Position>]) -> Result<Arc<Vec<MissingRange>>> {
+        let engine = self.engine;
+        let known = match &self.known.ranges {
+            Some(known) => Arc::clone(known),
+            None => Arc::new(read_losses(engine)?),
+        };
+        let start = engine.log.start();
+        let mut ranges = Vec::new();
+        let mut others = Vec::new();
+        for range in known.iter().filter(|range| start < range.positions.end) {
+            let at = gaps.partition_point(|gap| gap.end < range.positions.end);
+            let is_in_gap = at < gaps.len() && gaps[at].start <= range.positions.start;
+            if is_in_gap && !range.is_partial() {
+                ranges.push(range.clone());
+            } else {
+                others.push(range.clone());
+            }
+        }
+        ranges.sort_by_key(|range| range.positions.start);
+        let described: Vec<_> = ranges.iter().map(|range| range.positions.clone()).collect();
+        let whole = ranges.len();
+        for range in others {
+            ranges.extend(remainder(engine, range)?);
+        }
+        ranges.extend(describe(engine, &without(gaps, &described))?);
+        if whole < ranges.len() {
+            let mut claimed = OffsetSet::default();
+            ranges.iter_mut().for_each(|range| claimed.claim(range));
+            ranges.sort_by_key(|range| range.positions.start);
+        }
+        Ok(Arc::clone(self.known.ranges.insert(Arc::new(ranges))))
+    }
+
+    /// Saves the lost messages durably, and reserves their offsets: a rebuild of the queues finds
+    /// neither.
+    pub(crate) fn save(&mut self) -> Result<()> {
+        let engine = self.engine;
+        let ranges = self.ranges(&lost_gaps(engine))?;
+        extend_queues(engine, &ranges)?;
+        let bytes = encode_losses(&ranges);
+        write_metadata(engine, || engine.disk.replace(&losses_path(engine), &bytes))?;
+        let mut ends = NextOffsets::new();
+        for (name, offsets) in ranges.iter().flat_map(|range| &range.runs) {
+            let end = ends.entry((**name).clone()).or_default();
+            *end = QueueOffset::new(offsets.end).max(*end);
+        }
+        Checkpointer::new(engine).reserve_offsets(&ends)
+    }
+}
+
+/// Reads the lost ranges, and returns true if there are any.
+pub(crate) fn load_losses(engine: &Engine) -> Result<bool> {
+    let mut list = LossList::lock(engine);
+    list.known.ranges = None;
+    let ranges = list.ranges(&lost_gaps(engine))?;
+    extend_queues(engine, &ranges)?;
+    engine.losses.count_change();
+    Ok(!ranges.is_empty())
+}
+
+/// Returns the ranges of the log without a segment that were abandoned.
+pub(crate) fn lost_gaps(engine: &Engine) -> Vec<Range<Position>> {
+    let mut end = engine.log.appended();
+    if needs_reopening(engine) {
+        // The log may end within a lost segment, all of which is lost.
+        end = Position::new(end.get().next_multiple_of(engine.directories.segment_len()));
+    }
+    // After the end was read: an older list would lack a segment that was added since.
+    let gaps = engine.log.snapshot().gaps_in(engine.log.start()..end);
+    if engine.log.gaps_are_lost() {
+        return gaps;
+    }
+    let lost = engine.directories.registry().lost_positions();
+    without(&gaps, &without(&gaps, &lost))
+}
+
+/// Returns the messages that the consume queues have in each of the `gaps`, which are in order.
+pub(crate) fn describe(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<MissingRange>> {
+    let mut ranges = Vec::new();
+    if gaps.is_empty() {
+        return Ok(ranges);
+    }
+    for gap in gaps {
+        let bytes = gap.end - gap.start;
+        ranges.push(MissingRange { positions: gap.clone(), bytes, runs: Vec::new() });
+    }
+    for queue in engine.queues.all() {
+        let name = Arc::new((queue.topic().to_owned(), queue.id()));
+        let end = assigned_end(engine, &queue)?.get();
+        for (at, offsets) in queue.offsets_in(gaps, engine.log.start(), end)? {
+            ranges[at].runs.push((Arc::clone(&name), offsets));
+        }
+    }
+    Ok(ranges)
+}
+
+/// Returns true if the store knows the end of its log, but is poisoned and cannot move it.
+pub(crate) fn needs_reopening(engine: &Engine) -> bool {
+    engine.log.status.is(LogState::Poisoned) && !engine.log.status.is(LogState::EndMissing)
+}
+
+/// Returns the offset after the last one that was indexed in a queue, also if its record is
+/// missing.
+pub fn assigned_end(engine: &Engine, queue: &ConsumeQueue) -> Result<QueueOffset> {
+    let end = queue.reserved_end();
+    if !engine.log.status.is(LogState::EndMissing) {
+        return Ok(end);
+    }
+    Ok(end.max(queue.end_in_files(Position::MAX_STORED)?.unwrap_or(end)))
+}
+
+/// Returns the messages of a range with segments that have no index entry, if there are any.
+/// Those that have one are restored, or are found in the gaps that remain.
+fn remainder(engine: &Engine, range: MissingRange) -> Result<Option<MissingRange>> {
+    let mut runs = Vec::new();
+    let mut positions = range.positions.end..range.positions.start;
+    for (name, offsets) in &range.runs {
+        let mut at = offsets.start;
+        let mut from = range.positions.start;
+        let mut add = |offsets: Range<u64>, between: Range<Position>| {
+            if !offsets.is_empty() {
+                runs.push((Arc::clone(name), offsets));
+                positions = positions.start.min(between.start)..positions.end.max(between.end);
+            }
+        };
+        if let Some(queue) = engine.queues.find(&name.0, name.1) {
+            let end = QueueOffset::new(offsets.end);
+            queue.visit(QueueOffset::new(at), end, &mut |offset, entry| {
+                if let Some(entry) = entry
+                    && !entry.is_filler()
+                {
+                    add(at..offset.get(), from..entry.position);
+                    at = offset.get() + 1;
+                    from = entry.end();
+                }
+            })?;
+        }
+        add(at..offsets.end, from..range.positions.end);
+    }
+    if runs.is_empty() {
+        return Ok(None);
+    }
+    let positions = if positions.is_empty() { range.positions } else { positions };
+    Ok(Some(MissingRange { positions, bytes: 0, runs }))
+}
+
+/// Lets the queues start at their first lost messages, as they do unless they are rebuilt.
+fn extend_queues(engine: &Engine, ranges: &[MissingRange]) -> Result<()> {
+    let mut firsts = BTreeMap::new();
+    for range in ranges {
+        for (name, offsets) in &range.runs {
+            let first = (offsets.start, range.positions.end);
+            let known = firsts.entry((name.0.as_str(), name.1)).or_insert(first);
+            *known = first.min(*known);
+        }
+    }
+    for queue in engine.queues.all() {
+        if let Some(&(offset, end)) = firsts.get(&(queue.topic(), queue.id()))
+            && queue.has_none_before(offset)?
+        {
+            queue.set_first_lost(Some((offset, end)));
+        } else {
+            queue.set_first_lost(None);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the lost ranges in the file, or none if it cannot be used.
+pub(crate) fn read_losses(engine: &Engine) -> Result<Vec<MissingRange>> {
+    let path = losses_path(engine);
+    match engine.disk.read(&path) {
+        Ok(Some(bytes)) => Ok(decode_losses(&bytes).unwrap_or_default()),
+        Ok(None) => Ok(Vec::new()),
+        Err(_) if is_unreadable(engine.disk.as_ref(), &path) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+pub(crate) fn losses_path(engine: &Engine) -> PathBuf {
+    private_dir(&engine.root).join(LOSSES)
+}

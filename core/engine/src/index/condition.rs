@@ -94,21 +94,28 @@ impl TopicQueues {
     /// Returns the ids of the queues that may have grown since the call that set `seen`, and
     /// updates it. Requires: [`TopicQueues::are_many`].
     pub fn grown_since(&self, queues: &Queues, seen: &mut Option<u64>) -> Vec<u32> {
-        let grown = self.any(queues).and_then(|queue| queue.totals.grown_since(seen));
-        grown.unwrap_or_else(|| self.with(queues, |all| all.iter().map(|one| one.id()).collect()))
+        if let Some(queue) = self.any(queues)
+            && let Some(grown) = queue.totals.grown_since(seen)
+        {
+            return grown;
+        }
+        self.with(queues, |all| all.iter().map(|queue| queue.id()).collect())
     }
 
     fn any(&self, queues: &Queues) -> Option<&Arc<ConsumeQueue>> {
-        self.any.get().or_else(|| {
-            let found = queues.any_of_topic(&self.topic)?;
-            Some(self.any.get_or_init(|| found))
-        })
+        if let Some(queue) = self.any.get() {
+            return Some(queue);
+        }
+        let found = queues.any_of_topic(&self.topic)?;
+        Some(self.any.get_or_init(|| found))
     }
 
     /// Calls `visit` with the queues, ordered by number.
     pub fn with<T>(&self, queues: &Queues, visit: impl FnOnce(&[Arc<ConsumeQueue>]) -> T) -> T {
         let mut list = self.list.lock();
-        if self.any(queues).is_some_and(|queue| queue.totals.queues() != list.len()) {
+        if let Some(queue) = self.any(queues)
+            && queue.totals.queues() != list.len()
+        {
             *list = queues.of_topic(&self.topic);
         }
         visit(&list)
@@ -118,9 +125,11 @@ impl TopicQueues {
 impl WaitTarget {
     /// Returns the current total, which never decreases.
     fn total(&self, log: &Log, queues: &Queues) -> u64 {
-        let end = |queue: &Arc<ConsumeQueue>| queue.bounds().max.get();
         match self {
-            Self::Queue(topic, queue) => queues.find(topic, *queue).map_or(0, end),
+            Self::Queue(topic, id) => match queues.find(topic, *id) {
+                Some(queue) => queue.bounds().max.get(),
+                None => 0,
+            },
             Self::Topic(topic) => topic.total(queues),
             Self::Tail => log.visible().end().get(),
         }

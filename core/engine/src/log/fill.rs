@@ -82,33 +82,40 @@ fn store_time_at(segment: &Arc<Segment>, from: u64) -> Result<Option<i64>> {
 /// Builds a record of exactly `len` bytes that appears in no queue and no index.
 pub(crate) fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
     let stamped = Stamp { position: position.get(), queue_offset: 0, store_ms };
-    let build = |topic: &str, record_checksum: bool, body: usize| {
-        let encoding = Encoding {
-            record_checksum,
-            max_body: u32::MAX,
-            max_record: u64::MAX,
-            store_host: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-        };
-        let body = vec![0; body];
-        let message = Message::new(topic, 0, &body)
-            .sys_flag(sys_flag::ROLLBACK)
-            .properties(&[(property::UNIQ_KEY, "0")]);
-        let mut record = Vec::new();
-        // The message has an id, so this one is not used.
-        let host = encoding.store_host.ip();
-        encode(&message, &encoding, &UniqueIds::new(host, 0, 0, 0).next(0), &mut record)?;
-        stamp(&mut record, &stamped);
-        Ok::<_, Error>(record)
-    };
     let len = usize::try_from(len).expect("a segment is shorter than 2 GiB");
     for has_checksum in [true, false] {
-        let min_len = build(TOPIC, has_checksum, 0)?.len();
+        let min_len = rolled_back(TOPIC, has_checksum, 0, &stamped)?.len();
         if min_len <= len {
-            return build(TOPIC, has_checksum, len - min_len);
+            return rolled_back(TOPIC, has_checksum, len - min_len, &stamped);
         }
     }
-    let min_len = build("D", false, 0)?.len();
-    build("D", false, len.saturating_sub(min_len))
+    let min_len = rolled_back("D", false, 0, &stamped)?.len();
+    rolled_back("D", false, len.saturating_sub(min_len), &stamped)
+}
+
+/// Builds the record of a rolled-back message whose body is `body_len` zeros.
+fn rolled_back(
+    topic: &str,
+    record_checksum: bool,
+    body_len: usize,
+    stamped: &Stamp,
+) -> Result<Vec<u8>> {
+    let encoding = Encoding {
+        record_checksum,
+        max_body: u32::MAX,
+        max_record: u64::MAX,
+        store_host: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+    };
+    let body = vec![0; body_len];
+    let message = Message::new(topic, 0, &body)
+        .sys_flag(sys_flag::ROLLBACK)
+        .properties(&[(property::UNIQ_KEY, "0")]);
+    let mut record = Vec::new();
+    // The message has an id, so this one is not used.
+    let host = encoding.store_host.ip();
+    encode(&message, &encoding, &UniqueIds::new(host, 0, 0, 0).next(0), &mut record)?;
+    stamp(&mut record, stamped);
+    Ok(record)
 }
 
 /// Copies the bytes of a range into a new file in `dir`, flushes it and returns its path. Ranges
@@ -122,9 +129,10 @@ pub fn save_bytes(
     disk.make_dir(dir)?;
     let path = unused_path(disk, dir, range.start, "bytes")?;
     let file = disk.create(dir, range.end - range.start)?;
-    let overlaps =
-        |segment: &&Arc<Segment>| range.start < segment.end() && segment.base() < range.end;
-    for segment in snapshot.segments().iter().filter(overlaps) {
+    for segment in snapshot.segments() {
+        if segment.end() <= range.start || range.end <= segment.base() {
+            continue;
+        }
         let map = segment.map()?;
         let base = segment.base();
         let used = used_bytes(segment.file_to_read()?.as_ref())?;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Access, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
+use crate::disk::{Access, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::{Log, LogState, Suspect, Suspects};
@@ -134,7 +134,10 @@ impl LogReader {
     /// Returns the lost range that contains `position`, if there is one.
     #[must_use]
     pub(crate) fn lost_range(&self, position: Position) -> Option<Range<Position>> {
-        self.snapshot.gap_at(position, self.start..self.end()).filter(|_| self.gaps_are_lost)
+        if !self.gaps_are_lost {
+            return None;
+        }
+        self.snapshot.gap_at(position, self.start..self.end())
     }
 
     #[inline]
@@ -161,8 +164,11 @@ impl LogReader {
     /// Returns true if [`LogReader::span`] would wait for the disk.
     #[inline]
     pub(crate) fn is_cold(&mut self, position: Position, len: u32) -> bool {
-        !self.is_known_resident(position, len)
-            && self.find_resident(position, len).is_ok_and(|is_resident| !is_resident)
+        if self.is_known_resident(position, len) {
+            return false;
+        }
+        let Ok(is_resident) = self.find_resident(position, len) else { return false };
+        !is_resident
     }
 
     #[inline]
@@ -194,8 +200,10 @@ impl LogReader {
     fn load(&mut self, position: Position, len: u32) -> Result<()> {
         let Mapped { segment, map } = &self.maps[self.current];
         let at = position - segment.base();
-        let loaded = map.make_resident(at..at + u64::from(len));
-        loaded.map_err(|error| error.at(segment.path())).inspect_err(|_| self.suspect(position))?;
+        if let Err(error) = map.make_resident(at..at + u64::from(len)) {
+            self.suspect(position);
+            return Err(error.at(segment.path()));
+        }
         self.resident = position..position + u64::from(len);
         Ok(())
     }
@@ -228,11 +236,16 @@ impl LogReader {
         let left = self.readable(position)?;
         let head = self.span(position, MIN_RECORD_BYTES.min(left) as u32)?;
         self.prefetch(position, PREFETCH_BYTES);
-        let size = read_i32(self.bytes(head), 0).and_then(|size| u32::try_from(size).ok());
-        let Some(size) = size.filter(|&size| u64::from(size) <= left) else { return Ok(None) };
+        let Some(size) = read_i32(self.bytes(head), 0) else { return Ok(None) };
+        let Ok(size) = u32::try_from(size) else { return Ok(None) };
+        if u64::from(size) > left {
+            return Ok(None);
+        }
         let span = self.span(position, size)?;
-        let is_in_place = |view: MessageView<'_>| view.position() == position;
-        Ok(MessageView::parse(self.bytes(span)).is_ok_and(is_in_place).then_some(span))
+        match MessageView::parse(self.bytes(span)) {
+            Ok(view) if view.position() == position => Ok(Some(span)),
+            _ => Ok(None),
+        }
     }
 
     /// Returns the number of bytes that are readable from `position` to the end of its segment or
@@ -271,20 +284,16 @@ impl LogReader {
     pub(crate) fn unreadable(&self, record: Range<Position>) -> Option<Range<Position>> {
         let segment = self.segment_at(record.start).ok()?;
         let map = segment.map().ok()?;
-        let can_read = |at: Position| {
-            let at = at - segment.base();
-            match map.populate(at..at + 1, Access::Read) {
-                Err(error) if is_out_of_resources(&error) => None,
-                outcome => Some(outcome.is_ok()),
-            }
-        };
         let mut end = record.end;
         let mut step = PAGE_BYTES;
-        while end < segment.end() && !can_read(end)? {
+        while end < segment.end() {
+            if can_read(&map, end - segment.base())? {
+                return Some(record.start..end);
+            }
             end = segment.end().min(end + step);
             step *= 2;
         }
-        (end < segment.end() || can_read(segment.base())?).then_some(record.start..end)
+        if can_read(&map, 0)? { Some(record.start..end) } else { None }
     }
 
     /// Returns the bytes of a span.
@@ -351,6 +360,15 @@ impl LogReader {
                 .with_offset(position.get())
                 .with_limit(self.visible.end().get()),
         })
+    }
+}
+
+/// Returns whether the device can read byte `at`, or `None` if this process lacks the resources to
+/// find out.
+fn can_read(map: &Map, at: u64) -> Option<bool> {
+    match map.populate(at..at + 1, Access::Read) {
+        Err(error) if is_out_of_resources(&error) => None,
+        outcome => Some(outcome.is_ok()),
     }
 }
 

@@ -155,7 +155,9 @@ impl Scan {
                 }
                 Content::Padding => {
                     // Not earlier: retention would take the segment for as old as that record.
-                    if let Some((_, store_ms)) = self.last.filter(|last| segment.covers(last.0)) {
+                    if let Some((last, store_ms)) = self.last
+                        && segment.covers(last)
+                    {
                         segment.set_last_store_ms(store_ms);
                     }
                     self.position = segment.end();
@@ -202,8 +204,9 @@ impl Scan {
 
     /// Moves forward to `position`, but not past the end of the current segment.
     pub fn advance_to(&mut self, position: Position) {
-        let end = self.snapshot.find(self.position).map_or(self.position, |here| here.end());
-        self.position = self.position.max(position.min(end));
+        if let Some(segment) = self.snapshot.find(self.position) {
+            self.position = position.clamp(self.position, segment.end());
+        }
     }
 
     /// Returns the segment at the current position, or the next one if the position is in a gap.
@@ -232,7 +235,7 @@ impl Scan {
         from: u64,
         rest: &'a [u8],
     ) -> Result<Content<'a>> {
-        let size = read_i32(rest, 0).and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
+        let size = u64::try_from(read_i32(rest, 0).unwrap_or(0)).unwrap_or(0);
         let end = (from + size).min(segment.len_bytes());
         if end > self.resident && !is_padding(rest, segment.len_bytes() - from) {
             let header_end = end.min(from + SIZE_PREFIX_BYTES);

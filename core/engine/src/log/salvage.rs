@@ -158,9 +158,12 @@ pub fn written_after(segment: &Arc<Segment>, end: Position) -> Result<Option<Ran
         let chunk = map.bytes(from..to, Published::all()).expect("the whole file is mapped");
         let Some(first) = chunk.iter().position(|&byte| byte != 0) else { continue };
         let last = chunk.iter().rposition(|&byte| byte != 0).unwrap_or(first);
-        let at = |byte: usize| segment.base() + from + byte as u64;
-        let start = written.map_or(at(first), |before| before.start);
-        written = Some(start..at(last) + 1);
+        let chunk_start = segment.base() + from;
+        let start = match written {
+            Some(before) => before.start,
+            None => chunk_start + first as u64,
+        };
+        written = Some(start..chunk_start + last as u64 + 1);
     }
     Ok(written)
 }
@@ -168,10 +171,13 @@ pub fn written_after(segment: &Arc<Segment>, end: Position) -> Result<Option<Ran
 /// Overwrites the bytes of `range` with themselves. After a failed flush the system may report lost
 /// pages as written. Rewriting makes them dirty again, so that the next flush includes them.
 pub fn rewrite(segments: &[Arc<Segment>], range: Range<Position>) -> Result<()> {
-    let overlaps = |segment: &&Arc<Segment>| {
-        range.start < segment.end() && segment.base() < range.end && range.start < range.end
-    };
-    for segment in segments.iter().filter(overlaps) {
+    if range.is_empty() {
+        return Ok(());
+    }
+    for segment in segments {
+        if segment.end() <= range.start || range.end <= segment.base() {
+            continue;
+        }
         let map = segment.map()?;
         let file = segment.file()?;
         let end = range.end.min(segment.end()) - segment.base();

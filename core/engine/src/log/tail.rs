@@ -191,8 +191,8 @@ impl Tail {
 pub fn erase(file: &dyn File, at: u64, len: usize) -> Result<()> {
     let mut bytes = vec![0; len];
     file.read_at(at, &mut bytes)?;
-    let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-    bytes.truncate(written);
+    let Some(last) = bytes.iter().rposition(|&byte| byte != 0) else { return Ok(()) };
+    bytes.truncate(last + 1);
     bytes.fill(0);
-    if written == 0 { Ok(()) } else { file.write_at(at, &bytes) }
+    file.write_at(at, &bytes)
 }

@@ -58,8 +58,8 @@ impl Log {
                 return Ok(chunk);
             }
             // The first record may be longer than the chunk.
-            let size = read_i32(reader.bytes(span), 0).and_then(|size| u64::try_from(size).ok());
-            len = left.min(size.unwrap_or(0));
+            let size = read_i32(reader.bytes(span), 0).unwrap_or(0);
+            len = left.min(u64::try_from(size).unwrap_or(0));
         }
         Err(corrupt_at(&reader, position))
     }
@@ -74,12 +74,12 @@ impl Log {
         let mut position = range.start;
         let mut skipped = Vec::new();
         while position < range.end {
-            let mut each = |view: &MessageView<'_>| {
+            let walked = self.walk_chunk(position, &mut |view| {
                 if view.position() < range.end {
                     visit(view);
                 }
-            };
-            match self.walk_chunk(position, &mut each) {
+            });
+            match walked {
                 Ok(chunk) => position = chunk.end,
                 Err(error) => match self.resume_after(position, &error)? {
                     Some(next) => {

@@ -202,7 +202,7 @@ impl Batch {
     /// Returns the message at index `at`, starting at 0.
     #[must_use]
     pub fn get(&self, at: usize) -> Option<Stored<'_>> {
-        (at < self.len()).then_some(Stored { batch: self, at })
+        if at < self.len() { Some(Stored { batch: self, at }) } else { None }
     }
 
     /// Returns the messages in queue order, or newest first after a lookup by key or id.
@@ -282,8 +282,10 @@ impl<'a> Stored<'a> {
         if let Some((_, queue, ..)) = self.batch.copies.get(self.at) {
             return *queue;
         }
-        let stored = || bytes::read_i32(self.bytes(), QUEUE).unwrap_or_default().unsigned_abs();
-        self.batch.queue.as_ref().map_or_else(stored, |queue| queue.id())
+        match &self.batch.queue {
+            Some(queue) => queue.id(),
+            None => bytes::read_i32(self.bytes(), QUEUE).unwrap_or_default().unsigned_abs(),
+        }
     }
 
     /// Returns the message's offset in its queue.
@@ -350,8 +352,10 @@ impl<'a> Stored<'a> {
         }
         let view = self.decode()?;
         view.verify().map_err(|damage| self.corrupt(&damage))?;
-        let topic = self.batch.queue.as_ref().map(|queue| queue.topic());
-        if topic.is_some_and(|topic| topic != view.topic() && !is_light_topic(topic)) {
+        if let Some(queue) = &self.batch.queue
+            && queue.topic() != view.topic()
+            && !is_light_topic(queue.topic())
+        {
             return Err(self.corrupt(&"its topic differs from that of the queue"));
         }
         Ok(view)

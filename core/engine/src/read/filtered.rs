@@ -29,8 +29,7 @@ pub fn read_filtered(
     if filter.is_all() {
         return read_queue(engine, queue, from, limits);
     }
-    let is_wanted = |view: &MessageView<'_>| filter.matches(view.tags());
-    read_matching(engine, queue, from, limits, filter, MAX_ENTRIES, is_wanted)
+    read_matching(engine, queue, from, limits, filter, MAX_ENTRIES, |_| true)
 }
 
 /// Reads the messages of a queue whose tags match `filter` and that meet `condition`.
@@ -43,12 +42,11 @@ pub fn read_where(
     limits: ReadLimits,
 ) -> Result<Batch> {
     let max_checked = if filter.is_all() { MAX_RECORDS } else { MAX_ENTRIES };
-    let is_wanted = |view: &MessageView<'_>| filter.matches(view.tags()) && condition(view);
-    read_matching(engine, queue, from, limits, filter, max_checked, is_wanted)
+    read_matching(engine, queue, from, limits, filter, max_checked, condition)
 }
 
-/// Checks up to `max_checked` index entries, and returns the wanted messages among those whose tag
-/// codes match `filter`.
+/// Checks up to `max_checked` index entries, and returns the messages that match `filter` and meet
+/// `condition`.
 fn read_matching(
     engine: &Engine,
     queue: (&str, u32),
@@ -56,9 +54,8 @@ fn read_matching(
     limits: ReadLimits,
     filter: &TagFilter,
     max_checked: u64,
-    is_wanted: impl Fn(&MessageView<'_>) -> bool,
+    condition: impl Fn(&MessageView<'_>) -> bool,
 ) -> Result<Batch> {
-    let is_wanted = |record: &[u8]| MessageView::parse(record).ok().map(|view| is_wanted(&view));
     // The last message may be the only match.
     read_with(engine, queue, from.get()..u64::MAX, limits, |batch, queue| {
         let to = batch.bounds().max.min(batch.next() + max_checked);
@@ -67,9 +64,14 @@ fn read_matching(
         while batch.next() < to {
             let end = to.min(batch.next() + step);
             entries.clear();
-            let mut add = |offset, entry| entries.push((offset, entry));
-            queue.visit_tagged(batch.next(), end, filter.codes(), &mut add)?;
-            if !batch.add_all(engine, limits, &entries, &is_wanted)? {
+            queue.visit_tagged(batch.next(), end, filter.codes(), &mut |offset, entry| {
+                entries.push((offset, entry));
+            })?;
+            let has_checked_all = batch.add_all(engine, limits, &entries, &|record| {
+                let view = MessageView::parse(record).ok()?;
+                Some(filter.matches(view.tags()) && condition(&view))
+            })?;
+            if !has_checked_all {
                 break;
             }
             batch.advance_to(end);

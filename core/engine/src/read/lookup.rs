@@ -96,8 +96,7 @@ pub fn query_in(
         let text = "max_messages is 0: it must be at least 1";
         return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
     }
-    let lacks_keys = || engine.keys.indexed() < range.end.min(engine.indexed());
-    if lacks_keys() {
+    if lacks_keys(engine, range.end) {
         engine.add_deferred_keys();
     }
     let mut finder = Finder::new(engine, topic, key, *query);
@@ -112,10 +111,15 @@ pub fn query_in(
     }
     // Waking the index step costs as much as a lookup, so do it only if there is something to
     // index.
-    if engine.keys.is_writable() && lacks_keys() {
+    if engine.keys.is_writable() && lacks_keys(engine, range.end) {
         engine.notifiers.index.notify();
     }
     Ok(finder.batch)
+}
+
+/// Returns true if the key index lacks records below `end` that are in their queues.
+fn lacks_keys(engine: &Engine, end: Position) -> bool {
+    engine.keys.indexed() < end.min(engine.indexed())
 }
 
 /// Finds the messages of `topic` with the given unique id, or the one with this RocketMQ message
@@ -143,17 +147,18 @@ fn find_by_position(
     position: Position,
 ) -> Result<Batch> {
     let mut batch = no_match(engine);
-    let is_match = |view: MessageView<'_>| {
-        view.topic() == topic && view.store_host() == host && !engine.queues.is_deleted(&view)
-    };
-    match batch.reader.record(position) {
-        Ok(Some(span)) if MessageView::parse(batch.reader.bytes(span)).is_ok_and(is_match) => {
-            batch.push(span);
-            Ok(batch)
+    let span = match batch.reader.record(position) {
+        Ok(Some(span)) => span,
+        Err(error) if !matches!(error.kind(), ErrorKind::Gone | ErrorKind::Invalid) => {
+            return Err(error);
         }
-        Err(error) if !matches!(error.kind(), ErrorKind::Gone | ErrorKind::Invalid) => Err(error),
-        _ => Ok(batch),
+        _ => return Ok(batch),
+    };
+    let Ok(view) = MessageView::parse(batch.reader.bytes(span)) else { return Ok(batch) };
+    if view.topic() == topic && view.store_host() == host && !engine.queues.is_deleted(&view) {
+        batch.push(span);
     }
+    Ok(batch)
 }
 
 /// A lookup.
@@ -220,7 +225,7 @@ impl<'a> Finder<'a> {
             self.tolerate(error)?;
         }
         for position in found.into_iter().rev() {
-            self.check_record(position, |_| false)?;
+            self.check_record(position, None)?;
         }
         Ok(())
     }
@@ -238,10 +243,8 @@ impl<'a> Finder<'a> {
                 Some(position) if position < start => break,
                 Some(position) if position >= end => {}
                 Some(position) => {
-                    let is_native = self.engine.keys.is_native();
-                    let is_wrong =
-                        |record: Option<&MessageView<'_>>| is_native && !has_hash(record, hash);
-                    if !self.check_record(position, is_wrong)? {
+                    let expected = if self.engine.keys.is_native() { Some(hash) } else { None };
+                    if !self.check_record(position, expected)? {
                         self.record_corruption(Err(chain.mismatch_error(position)))?;
                     }
                 }
@@ -252,27 +255,26 @@ impl<'a> Finder<'a> {
 
     /// Sets the flag `is_index_damaged` if the result is an error caused by a corrupt index.
     fn record_corruption<T>(&mut self, outcome: Result<T>) -> Result<T> {
-        let is_damage = |error: &Error| error.kind() == ErrorKind::Corrupt;
-        self.is_index_damaged |= outcome.as_ref().err().is_some_and(is_damage);
+        if let Err(error) = &outcome
+            && error.kind() == ErrorKind::Corrupt
+        {
+            self.is_index_damaged = true;
+        }
         outcome
     }
 
-    /// Adds the record at `position` if it matches. Otherwise calls `is_wrong` with the record, or
-    /// with `None` if there is none, and returns false if the index entry is wrong.
-    fn check_record(
-        &mut self,
-        position: Position,
-        is_wrong: impl Fn(Option<&MessageView<'_>>) -> bool,
-    ) -> Result<bool> {
+    /// Adds the record at `position` if it matches. Returns false if a hash is `expected`, and no
+    /// record with such a key is there: the index entry is wrong.
+    fn check_record(&mut self, position: Position, expected: Option<u32>) -> Result<bool> {
         if position >= self.oldest {
             return Ok(true);
         }
         self.oldest = position;
         let span = match self.batch.reader.record(position) {
             Ok(Some(span)) => span,
-            Ok(None) => return Ok(!is_wrong(None)),
+            Ok(None) => return Ok(expected.is_none()),
             // No record can be at this position.
-            Err(error) if error.kind() == ErrorKind::Invalid => return Ok(!is_wrong(None)),
+            Err(error) if error.kind() == ErrorKind::Invalid => return Ok(expected.is_none()),
             Err(error) => {
                 self.tolerate(error)?;
                 return Ok(true);
@@ -281,7 +283,8 @@ impl<'a> Finder<'a> {
         let view =
             MessageView::parse(self.batch.reader.bytes(span)).expect("the reader has parsed it");
         if !self.is_found(&view) {
-            return Ok(!is_wrong(Some(&view)));
+            let Some(hash) = expected else { return Ok(true) };
+            return Ok(has_hash(&view, hash));
         }
         self.batch.push(span);
         Ok(true)
@@ -300,10 +303,8 @@ impl<'a> Finder<'a> {
 }
 
 /// Returns true if `hash` is the hash of one of the record's keys.
-fn has_hash(record: Option<&MessageView<'_>>, hash: u32) -> bool {
+fn has_hash(view: &MessageView<'_>, hash: u32) -> bool {
     let mut hashes = Vec::new();
-    if let Some(view) = record {
-        hash_record(view, &mut hashes);
-    }
+    hash_record(view, &mut hashes);
     hashes.contains(&hash)
 }

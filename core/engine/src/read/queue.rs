@@ -69,47 +69,55 @@ pub(super) fn read_with(
     {
         return Err(error);
     }
-    let (status, next) = match bounds {
-        Bounds { max: QueueOffset::ZERO, .. } => (ReadStatus::Empty, QueueOffset::ZERO),
-        Bounds { max, .. } if from > max => (ReadStatus::TooLarge, max),
-        Bounds { max, .. } if from == max => (ReadStatus::AtEnd, from),
-        Bounds { min, .. } if from < min => (ReadStatus::TooSmall, min),
-        _ => {
-            let mut batch = Batch::empty(engine, ReadStatus::Found, from, bounds);
-            batch.queue = Some(Arc::clone(queue));
-            // Lost messages may precede the first entry.
-            let first = queue.entry_bounds().min;
-            batch.has_met_loss = from < first && queue.bounds().min <= from;
-            let filled =
-                if batch.has_met_loss { Ok(ReadStatus::Removed) } else { fill(&mut batch, queue) };
-            match filled.and_then(|status| batch.skip_lost(from, status)) {
-                Ok(status) => {
-                    if status == ReadStatus::NoMatch && batch.is_empty() && batch.next == bounds.max
-                    {
-                        indexed?;
-                    }
-                    debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
-                    debug_assert!(
-                        (from..=bounds.max).contains(&batch.next),
-                        "a read moves forward"
-                    );
-                    batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
-                    return Ok(batch);
-                }
-                // Retention deleted the messages in the meantime: the queue starts later now.
-                Err(error) if error.kind() == ErrorKind::Gone => {
-                    (ReadStatus::TooSmall, queue.bounds().min)
-                }
-                Err(error) => {
-                    if let Some(suspects) = engine.log.suspects.get() {
-                        suspects.add(Suspect::Entry(topic.to_owned(), queue.id(), batch.next));
-                    }
-                    return Err(error);
-                }
+    if let Some((status, next)) = out_of_bounds(from, bounds) {
+        return Ok(Batch::empty(engine, status, next, bounds));
+    }
+    let mut batch = Batch::empty(engine, ReadStatus::Found, from, bounds);
+    batch.queue = Some(Arc::clone(queue));
+    // Lost messages may precede the first entry.
+    let first = queue.entry_bounds().min;
+    batch.has_met_loss = from < first && queue.bounds().min <= from;
+    let mut filled =
+        if batch.has_met_loss { Ok(ReadStatus::Removed) } else { fill(&mut batch, queue) };
+    if let Ok(status) = filled {
+        filled = batch.skip_lost(from, status);
+    }
+    let status = match filled {
+        Ok(status) => status,
+        // Retention deleted the messages in the meantime: the queue starts later now.
+        Err(error) if error.kind() == ErrorKind::Gone => {
+            return Ok(Batch::empty(engine, ReadStatus::TooSmall, queue.bounds().min, bounds));
+        }
+        Err(error) => {
+            if let Some(suspects) = engine.log.suspects.get() {
+                suspects.add(Suspect::Entry(topic.to_owned(), queue.id(), batch.next));
             }
+            return Err(error);
         }
     };
-    Ok(Batch::empty(engine, status, next, bounds))
+    if status == ReadStatus::NoMatch && batch.is_empty() && batch.next == bounds.max {
+        indexed?;
+    }
+    debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
+    debug_assert!((from..=bounds.max).contains(&batch.next), "a read moves forward");
+    batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
+    Ok(batch)
+}
+
+/// Returns the status and the next offset of a read at `from`, if the queue has no message there.
+#[inline]
+fn out_of_bounds(from: QueueOffset, bounds: Bounds) -> Option<(ReadStatus, QueueOffset)> {
+    if bounds.max == QueueOffset::ZERO {
+        Some((ReadStatus::Empty, QueueOffset::ZERO))
+    } else if from > bounds.max {
+        Some((ReadStatus::TooLarge, bounds.max))
+    } else if from == bounds.max {
+        Some((ReadStatus::AtEnd, from))
+    } else if from < bounds.min {
+        Some((ReadStatus::TooSmall, bounds.min))
+    } else {
+        None
+    }
 }
 
 /// How many record headers are prefetched. The records of a queue are far apart, and a dozen
@@ -129,9 +137,10 @@ impl Batch {
     /// Skips the missing messages if the read began at one. Returns the status of the batch if it
     /// is empty, which is `status` otherwise.
     fn skip_lost(&mut self, from: QueueOffset, status: ReadStatus) -> Result<ReadStatus> {
-        let Some(queue) = self.queue.as_ref().filter(|_| self.has_met_loss) else {
+        if !self.has_met_loss {
             return Ok(status);
-        };
+        }
+        let Some(queue) = &self.queue else { return Ok(status) };
         if self.next > from {
             // What was skipped before them is not lost.
             self.has_met_loss = !self.is_empty() || status != ReadStatus::Removed;
@@ -292,10 +301,14 @@ impl Batch {
     /// Returns true if the record contains the queue and the offset at which it was found.
     fn has_offset(&self, record: &[u8], offset: QueueOffset) -> bool {
         let Some(queue) = &self.queue else { return true };
-        let id = bytes::read_i32(record, QUEUE).and_then(|id| u32::try_from(id).ok());
-        let number =
-            bytes::read_i64(record, QUEUE_OFFSET).and_then(|number| u64::try_from(number).ok());
-        (id == Some(queue.id()) && number == Some(offset.get())) || is_light_topic(queue.topic())
+        if let Some(id) = bytes::read_i32(record, QUEUE)
+            && let Some(number) = bytes::read_i64(record, QUEUE_OFFSET)
+            && u32::try_from(id) == Ok(queue.id())
+            && u64::try_from(number) == Ok(offset.get())
+        {
+            return true;
+        }
+        is_light_topic(queue.topic())
     }
 }
 
@@ -320,7 +333,7 @@ fn corrupt(engine: &Engine, text: &str, path: &Path, offset: u64) -> Result<()> 
 
 /// Returns true if the record has the size and position given in the index entry.
 pub(super) fn matches_entry(record: &[u8], entry: IndexEntry) -> bool {
-    let size = bytes::read_i32(record, 0).and_then(|size| u32::try_from(size).ok());
-    let position = bytes::read_i64(record, 28).and_then(|position| u64::try_from(position).ok());
-    size == Some(entry.size) && position == Some(entry.position.get())
+    let Some(size) = bytes::read_i32(record, 0) else { return false };
+    let Some(position) = bytes::read_i64(record, 28) else { return false };
+    u32::try_from(size) == Ok(entry.size) && u64::try_from(position) == Ok(entry.position.get())
 }

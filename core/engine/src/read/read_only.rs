@@ -55,19 +55,27 @@ pub fn retry_reading<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
 #[derive(Debug)]
 pub struct ReadOnlyView {
     engine: Arc<Engine>,
+    /// Held during a refresh.
+    seen: Mutex<Seen>,
+    /// Polls the writer for callers that wait with a descriptor. Started when needed. It has a lock
+    /// of its own, because stopping the thread waits for its refresh.
+    worker: Mutex<Option<Workers>>,
+}
+
+/// What the last refresh has seen of the writer's files.
+#[derive(Debug)]
+struct Seen {
     /// Positioned after the last record.
-    scan: Mutex<Scan>,
+    scan: Scan,
     /// The last segment whose file was checked for a replacement: its start position and the inode
     /// of the file.
-    last_file: Mutex<(Position, u64)>,
+    last_file: (Position, u64),
     /// The content of the list of deleted topics when it was last loaded.
-    deletions: Mutex<Option<Vec<u8>>>,
+    deletions: Option<Vec<u8>>,
     /// The inode and the length of the files that change when segments are lost or restored.
-    loss_files: Mutex<[Option<(u64, u64)>; 2]>,
+    loss_files: [Option<(u64, u64)>; 2],
     /// The [`stamp`] of the registry when the directories were last listed.
-    registry_file: Mutex<Option<(u64, u64)>>,
-    /// Polls the writer for callers that wait with a descriptor. Started when needed.
-    worker: Mutex<Option<Workers>>,
+    registry_file: Option<(u64, u64)>,
 }
 
 impl ReadOnlyView {
@@ -75,26 +83,24 @@ impl ReadOnlyView {
     pub fn new(engine: &Arc<Engine>) -> Self {
         assert!(engine.options.read_only, "a store that writes has no other writer to watch");
         let log = &engine.log;
-        let scan = Scan::new(log.snapshot(), log.appended());
-        Self {
-            engine: Arc::clone(engine),
-            scan: Mutex::new(scan),
-            last_file: Mutex::default(),
-            deletions: Mutex::default(),
-            loss_files: Mutex::default(),
-            registry_file: Mutex::new(stamp(engine, &registry_path(&engine.root)).ok().flatten()),
-            worker: Mutex::new(None),
-        }
+        let seen = Seen {
+            scan: Scan::new(log.snapshot(), log.appended()),
+            last_file: (Position::ZERO, 0),
+            deletions: None,
+            loss_files: [None; 2],
+            registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
+        };
+        Self { engine: Arc::clone(engine), seen: Mutex::new(seen), worker: Mutex::new(None) }
     }
 
     /// Picks up the writer's changes. Returns true if there were any.
     pub fn refresh(&self) -> Result<bool> {
-        let mut scan = self.scan.lock();
+        let mut seen = self.seen.lock();
         let before = self.extent();
-        let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
-        retry_reading(|| self.follow_losses(&mut scan))?;
-        retry_reading(|| self.catch_up(&mut scan))?;
-        retry_reading(|| self.follow_directories(&mut scan))?;
+        let has_deletions = self.engine.load_deletions(&mut seen.deletions)?;
+        retry_reading(|| self.follow_losses(&mut seen))?;
+        retry_reading(|| self.catch_up(&mut seen))?;
+        retry_reading(|| self.follow_directories(&mut seen))?;
         self.engine.notify_waiters();
         Ok(has_deletions || self.extent() != before)
     }
@@ -137,42 +143,46 @@ impl ReadOnlyView {
     }
 
     /// Lists all segments again if the writer has abandoned or restored some.
-    fn follow_losses(&self, scan: &mut Scan) -> Result<()> {
+    fn follow_losses(&self, seen: &mut Seen) -> Result<()> {
         let engine = &self.engine;
         let Some(losses) = stamp(engine, &engine.losses_path())? else { return Ok(()) };
         let stamps = [Some(losses), stamp(engine, &registry_path(&engine.root))?];
-        if *self.loss_files.lock() == stamps {
+        if seen.loss_files == stamps {
             return Ok(());
         }
         let directories = self.directories()?;
         let inventory = directories.inventory(self.saved_watermarks()?.as_ref())?;
         let lost = directories.registry().lost_positions();
-        let end = past_lost(&lost, self.known_end(scan));
-        let is_kept = |old: &&Arc<Segment>| past_lost(&lost, old.base()) == old.base();
+        let range = engine.log.start()..past_lost(&lost, self.known_end(&seen.scan));
         let old = engine.log.snapshot();
-        let kept = old.segments().iter().filter(is_kept);
-        let mut all: BTreeMap<_, _> = kept.map(|old| (old.base(), Arc::clone(old))).collect();
-        let range = engine.log.start()..end;
-        for found in inventory.segments.into_iter().filter(|found| range.contains(&found.base)) {
-            all.insert(found.base, directories.segment(found));
+        let mut all = BTreeMap::new();
+        for segment in old.segments() {
+            if past_lost(&lost, segment.base()) == segment.base() {
+                all.insert(segment.base(), Arc::clone(segment));
+            }
+        }
+        for found in inventory.segments {
+            if range.contains(&found.base) {
+                all.insert(found.base, directories.segment(found));
+            }
         }
         let segments = SegmentList::new(all.into_values().collect());
-        let is_lost = |gap: &Range<Position>| past_lost(&lost, gap.start) >= gap.end;
-        engine.log.set_gaps_are_lost(segments.gaps_in(range).iter().all(is_lost));
+        let gaps = segments.gaps_in(range);
+        engine.log.set_gaps_are_lost(gaps.iter().all(|gap| past_lost(&lost, gap.start) >= gap.end));
         *engine.log.segments.write() = segments.clone();
-        *scan = Scan::new(segments, scan.position());
+        seen.scan = Scan::new(segments, seen.scan.position());
         engine.load_losses()?;
-        *self.loss_files.lock() = stamps;
+        seen.loss_files = stamps;
         Ok(())
     }
 
     /// Releases the files of moved segments if the writer has changed its directories: the disk of
     /// a removed one cannot be unmounted while a process maps them.
-    fn follow_directories(&self, scan: &mut Scan) -> Result<()> {
+    fn follow_directories(&self, seen: &mut Seen) -> Result<()> {
         let now = stamp(&self.engine, &registry_path(&self.engine.root))?;
-        if *self.registry_file.lock() != now {
-            self.find_segments(scan, self.engine.log.start())?;
-            *self.registry_file.lock() = now;
+        if seen.registry_file != now {
+            self.find_segments(seen, self.engine.log.start())?;
+            seen.registry_file = now;
         }
         Ok(())
     }
@@ -182,7 +192,9 @@ impl ReadOnlyView {
         let Engine { disk, clock, budget, root, options, .. } = &*self.engine;
         let registry = read_registry(disk.as_ref(), root)?;
         let mut options = options.clone().allow_offline(true);
-        if registry.as_ref().is_some_and(|known| !known.directories.is_empty()) {
+        if let Some(known) = &registry
+            && !known.directories.is_empty()
+        {
             options.directories.clear();
         }
         Directories::find(disk, clock, budget, root, &options, registry)
@@ -190,27 +202,28 @@ impl ReadOnlyView {
 
     /// A reader that has fallen behind continues at the start of the log, which is also what the
     /// writer deletes next. It therefore starts over for as long as it loses that race.
-    fn catch_up(&self, scan: &mut Scan) -> Result<()> {
-        let saved = || self.saved_watermarks().map(Option::unwrap_or_default);
+    fn catch_up(&self, seen: &mut Seen) -> Result<()> {
         loop {
-            let SavedWatermarks { start, flushed, .. } = saved()?;
-            let outcome = self.advance(scan, start, flushed);
-            let has_arrived = outcome.is_ok() && self.engine.log.start() >= start;
-            if has_arrived || saved()?.start <= start {
+            let saved = self.saved_watermarks()?.unwrap_or_default();
+            let outcome = self.advance(seen, saved.start, saved.flushed);
+            if outcome.is_ok() && self.engine.log.start() >= saved.start {
+                return Ok(());
+            }
+            if self.saved_watermarks()?.unwrap_or_default().start <= saved.start {
                 return outcome;
             }
         }
     }
 
-    fn advance(&self, scan: &mut Scan, start: Position, flushed: Position) -> Result<()> {
-        if start > scan.position() {
+    fn advance(&self, seen: &mut Seen, start: Position, flushed: Position) -> Result<()> {
+        if start > seen.scan.position() {
             // The writer has deleted the records that come next.
-            let is_known = start < self.known_end(scan);
-            if is_known || self.find_segments(scan, start)? {
-                self.restart_at(scan, start);
+            let is_known = start < self.known_end(&seen.scan);
+            if is_known || self.find_segments(seen, start)? {
+                self.restart_at(&mut seen.scan, start);
             }
         }
-        self.read_new_records(scan, flushed)?;
+        self.read_new_records(seen, flushed)?;
         self.follow_start(start)
     }
 
@@ -233,10 +246,11 @@ impl ReadOnlyView {
 
     /// Reads all new records, also in new segments. The writer has `flushed` everything below that
     /// position.
-    fn read_new_records(&self, scan: &mut Scan, flushed: Position) -> Result<()> {
+    fn read_new_records(&self, seen: &mut Seen, flushed: Position) -> Result<()> {
         let mut count = 0;
         let limit = self.acknowledged()?;
         loop {
+            let scan = &mut seen.scan;
             scan.set_limit(Published::until(limit));
             let stop = scan.run(&mut |view| {
                 self.engine.queues.apply(&view);
@@ -254,7 +268,7 @@ impl ReadOnlyView {
             // Durable records after the last one read are in another file: the segment was moved,
             // or its file was replaced.
             let continues = stop == StopReason::LastSegment || flushed > scan.position();
-            if !continues || !self.find_segments(scan, start)? {
+            if !continues || !self.find_segments(seen, start)? {
                 return Ok(());
             }
         }
@@ -278,7 +292,8 @@ impl ReadOnlyView {
 
     /// Adds new segments at the end of the log, or at its new start, and replaces those that were
     /// moved. Returns true if anything changed.
-    fn find_segments(&self, scan: &mut Scan, start: Position) -> Result<bool> {
+    fn find_segments(&self, seen: &mut Seen, start: Position) -> Result<bool> {
+        let Seen { scan, last_file, .. } = seen;
         let engine = &self.engine;
         let directories = self.directories()?;
         let acknowledged = self.acknowledged()?;
@@ -291,7 +306,7 @@ impl ReadOnlyView {
         let mut changed = false;
         let lost = directories.registry().lost_positions();
         for found in inventory.segments {
-            let old = if lacks_records && self.is_replaced(&found)? {
+            let old = if lacks_records && self.is_replaced(&found, last_file)? {
                 engine.log.snapshot().last().cloned()
             } else {
                 self.moved(&found)
@@ -313,14 +328,15 @@ impl ReadOnlyView {
 
     /// Returns true if the file of the last segment may have been replaced by another one with the
     /// same name. Programs that copy files do this, and so does the first change to a file of a
-    /// container image.
-    fn is_replaced(&self, found: &SegmentLocation) -> Result<bool> {
+    /// container image. Updates `checked`, the [`Seen::last_file`].
+    fn is_replaced(&self, found: &SegmentLocation, checked: &mut (Position, u64)) -> Result<bool> {
         let snapshot = self.engine.log.snapshot();
-        if snapshot.last().is_none_or(|last| last.base() != found.base) {
+        let Some(last) = snapshot.last() else { return Ok(false) };
+        if last.base() != found.base {
             return Ok(false);
         }
         let inode = self.engine.disk.stat(&found.path)?.map_or(0, |stat| stat.inode);
-        let before = std::mem::replace(&mut *self.last_file.lock(), (found.base, inode));
+        let before = std::mem::replace(checked, (found.base, inode));
         Ok(before != (found.base, inode))
     }
 
@@ -329,12 +345,12 @@ impl ReadOnlyView {
         let snapshot = self.engine.log.snapshot();
         let known = snapshot.find(found.base)?;
         let is_same = known.base() == found.base && known.len_bytes() == found.len;
-        (is_same && known.path() != found.path).then(|| Arc::clone(known))
+        if is_same && known.path() != found.path { Some(Arc::clone(known)) } else { None }
     }
 
     /// Finds new segments without reading them: the first half of a refresh, for tests of races.
     pub fn list_segments(&self) -> Result<bool> {
-        self.find_segments(&mut self.scan.lock(), Position::ZERO)
+        self.find_segments(&mut self.seen.lock(), Position::ZERO)
     }
 
     /// Continues the log at `start`, and each queue with the first message found after it.
@@ -359,21 +375,19 @@ impl ReadOnlyView {
         let mut start = self.engine.log.start();
         loop {
             let version = self.engine.losses.version();
-            match read() {
-                Err(error) if error.kind() == ErrorKind::Offline => {
-                    self.refresh()?;
-                    let now = self.engine.log.start();
-                    // The error names a file, unless a range of the log is missing.
-                    let names_file = error.path().is_some();
-                    if now == start
-                        && version == self.engine.losses.version()
-                        && !(names_file && self.find_segments(&mut self.scan.lock(), now)?)
-                    {
-                        return Err(error);
-                    }
-                    start = now;
-                }
-                other => return other,
+            let error = match read() {
+                Err(error) if error.kind() == ErrorKind::Offline => error,
+                outcome => return outcome,
+            };
+            self.refresh()?;
+            let now = self.engine.log.start();
+            if now != start || version != self.engine.losses.version() {
+                start = now;
+                continue;
+            }
+            // The error names a file, unless a range of the log is missing.
+            if error.path().is_none() || !self.find_segments(&mut self.seen.lock(), now)? {
+                return Err(error);
             }
         }
     }
@@ -381,8 +395,10 @@ impl ReadOnlyView {
 
 /// Returns the end of the lost range that contains `position`, or else `position`.
 fn past_lost(lost: &[Range<Position>], position: Position) -> Position {
-    let range = lost.get(lost.partition_point(|range| range.end <= position));
-    range.filter(|range| range.start <= position).map_or(position, |range| range.end)
+    match lost.get(lost.partition_point(|range| range.end <= position)) {
+        Some(range) if range.start <= position => range.end,
+        _ => position,
+    }
 }
 
 /// Returns the inode and the length of a file, which change when it is replaced.

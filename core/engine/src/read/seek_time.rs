@@ -61,8 +61,8 @@ pub fn position_before(engine: &Engine, time_ms: i64) -> Position {
         // first record of the next segment, which may follow a gap.
         let next = snapshot.segments()[at + 1].base();
         let high_ms = times.high_before(segment.base()..next + 1, i64::MAX);
-        let last_ms = last_store_ms(&snapshot, at, engine.indexed());
-        if last_ms.is_some_and(|last_ms| last_ms < time_ms) && high_ms < Some(time_ms) {
+        let Some(last_ms) = last_store_ms(&snapshot, at, engine.indexed()) else { continue };
+        if last_ms.max(high_ms.unwrap_or(i64::MIN)) < time_ms {
             return segment.end();
         }
     }
@@ -174,7 +174,9 @@ impl Seeker<'_> {
         let mut at = end;
         while at > self.min {
             at -= 1;
-            if self.next_message(at)?.is_some_and(|seen| seen.queue_offset == at) {
+            if let Some(seen) = self.next_message(at)?
+                && seen.queue_offset == at
+            {
                 return Ok(at);
             }
         }
@@ -186,7 +188,9 @@ impl Seeker<'_> {
         let start = run.start.get().cast_signed();
         let mut at = self.first(from..self.max, start, Self::position)?;
         let mut found = None;
-        while let Some(seen) = self.next_message(at)?.filter(|seen| seen.position < run.end.get()) {
+        while let Some(seen) = self.next_message(at)?
+            && seen.position < run.end.get()
+        {
             if seen.store_ms <= time_ms {
                 found = Some(seen.queue_offset);
             }
@@ -210,7 +214,9 @@ impl Seeker<'_> {
                 narrow(&mut range, last, self.high_ms(last)? >= time_ms);
             }
         }
-        if let Some(position) = before.filter(|_| len(&range) > BISECT_LEN) {
+        if let Some(position) = before
+            && len(&range) > BISECT_LEN
+        {
             range.start =
                 self.first(range.clone(), position.get().cast_signed(), Self::position)?;
         }
@@ -281,8 +287,8 @@ impl Seeker<'_> {
 
     /// Returns the position of the first message at or after an offset.
     fn position(&mut self, at: u64) -> Result<i64> {
-        let entry = self.next_entry(at)?;
-        Ok(entry.map_or(i64::MAX, |(_, entry)| entry.position.get().cast_signed()))
+        let Some((_, entry)) = self.next_entry(at)? else { return Ok(i64::MAX) };
+        Ok(entry.position.get().cast_signed())
     }
 
     /// Returns the latest store time so far at an offset, or `i64::MAX` after the last message.
@@ -311,26 +317,29 @@ impl Seeker<'_> {
     }
 
     fn next_entry(&mut self, offset: u64) -> Result<Option<(u64, IndexEntry)>> {
-        if offset < self.max {
-            let entry = self.queue.entry_in(&mut self.file, offset)?;
-            if let Some(entry) = entry.filter(|entry| !entry.is_filler()) {
-                return Ok(Some((offset, entry)));
-            }
+        if offset < self.max
+            && let Some(entry) = self.queue.entry_in(&mut self.file, offset)?
+            && !entry.is_filler()
+        {
+            return Ok(Some((offset, entry)));
         }
         self.queue.next_entry(offset, self.max)
     }
 
     fn store_ms(&mut self, entry: IndexEntry) -> Result<i64> {
-        let mismatch = || {
-            let text = "the index entry does not match the record";
-            Error::new(ErrorKind::Corrupt, text).with_offset(entry.position.get())
+        let span = match self.reader.span(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES)) {
+            Err(error) if error.kind() == ErrorKind::Invalid => return Err(mismatch(entry)),
+            span => span?,
         };
-        let span = self
-            .reader
-            .span(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES))
-            .map_err(|error| if error.kind() == ErrorKind::Invalid { mismatch() } else { error })?;
         let record = self.reader.bytes(span);
-        let store_ms = store_ms_of(record).filter(|_| matches_entry(record, entry));
-        store_ms.ok_or_else(|| mismatch().at(self.reader.segment(span).path()))
+        match store_ms_of(record) {
+            Some(store_ms) if matches_entry(record, entry) => Ok(store_ms),
+            _ => Err(mismatch(entry).at(self.reader.segment(span).path())),
+        }
     }
+}
+
+fn mismatch(entry: IndexEntry) -> Error {
+    let text = "the index entry does not match the record";
+    Error::new(ErrorKind::Corrupt, text).with_offset(entry.position.get())
 }

@@ -14,7 +14,8 @@ impl Survey {
     /// Returns true if the files of the queues in `table` need not be opened now: there are many,
     /// and neither another program nor the loss of segments has made the table outdated.
     pub(super) fn can_defer_queues(&self, table: &OffsetTable) -> bool {
-        let is_latest = table.last.is_some_and(|(_, ms)| ms == self.rocketmq.log_time_ms);
+        let Some((_, last_ms)) = table.last else { return false };
+        let is_latest = last_ms == self.rocketmq.log_time_ms;
         let is_complete =
             !self.partial && self.lost.iter().all(|lost| lost.end <= table.start.get());
         table.queues.len() > self.queues.few()
@@ -32,12 +33,14 @@ impl Opener for Engine {
         let start = self.log.start();
         self.queues.open_queue(queue, start, &self.clock, &|visit| {
             let end = self.indexed();
-            let mut skipped = self.log.walk(start..end, visit)?.into_iter();
-            let is_lost = |kind| match kind {
-                ErrorKind::Corrupt => self.options.on_damage == OnDamage::Skip,
-                _ => kind == ErrorKind::Gone,
-            };
-            skipped.find(|error| !is_lost(error.kind())).map_or(Ok(self.log.start()..end), Err)
+            for error in self.log.walk(start..end, visit)? {
+                match error.kind() {
+                    ErrorKind::Gone => {}
+                    ErrorKind::Corrupt if self.options.on_damage == OnDamage::Skip => {}
+                    _ => return Err(error),
+                }
+            }
+            Ok(self.log.start()..end)
         })
     }
 }

@@ -34,13 +34,7 @@ impl Survey {
             }
             return Ok(KeyIndex::none(storage));
         }
-        let offset_table = self.offset_table.as_ref().filter(|_| is_table_valid);
-        let fits = |catalogue: &Catalogue| {
-            let wanted = shape_or(&self.options, catalogue.shape);
-            catalogue.shape == wanted
-                && offset_table.is_some_and(|at| catalogue.position <= at.position)
-        };
-        let catalogue = catalogue.filter(fits);
+        let catalogue = catalogue.filter(|catalogue| is_table_valid && self.can_use(catalogue));
         let is_native = self.watermarks.is_some();
         let index = KeyIndex::open(storage, catalogue.as_ref(), self.clean, start, is_native)?;
         let is_stale = catalogue.is_none_or(|catalogue| !index.continues_from(&catalogue));
@@ -49,6 +43,13 @@ impl Survey {
             self.remove_catalogue()?;
         }
         Ok(index)
+    }
+
+    /// Returns true if the catalogue has the wanted shape, and is not ahead of the offset table.
+    fn can_use(&self, catalogue: &Catalogue) -> bool {
+        let Some(table) = &self.offset_table else { return false };
+        catalogue.shape == shape_or(&self.options, catalogue.shape)
+            && catalogue.position <= table.position
     }
 
     fn remove_catalogue(&self) -> Result<()> {
@@ -74,13 +75,16 @@ impl Survey {
     pub fn shape(&self, catalogue: Option<&Catalogue>) -> Result<Shape> {
         let found = match catalogue {
             Some(catalogue) => Some(catalogue.shape),
-            None => {
-                let files = index_files(self.disk.as_ref(), &self.keys_dir())?;
-                files.first().and_then(|&(_, len)| Shape::of_len(len))
-            }
+            None => match index_files(self.disk.as_ref(), &self.keys_dir())?.first() {
+                Some(&(_, len)) => Shape::of_len(len),
+                None => None,
+            },
         };
-        let usual = || Shape::for_segments(self.directories.registry().segment_len);
-        Ok(shape_or(&self.options, found.unwrap_or_else(usual)))
+        let shape = match found {
+            Some(shape) => shape,
+            None => Shape::for_segments(self.directories.registry().segment_len),
+        };
+        Ok(shape_or(&self.options, shape))
     }
 }
 

@@ -5,7 +5,6 @@
 //! directory is abandoned, the log continues after everything that it may have contained.
 
 use crate::base::offsets::Position;
-use crate::directory::SavedWatermarks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::fill;
 use crate::options::OnDamage;
@@ -21,7 +20,10 @@ impl Survey {
     /// `Offline` if segments are missing, unless the options allow it or they were abandoned.
     pub(crate) fn expected_end(&mut self, report: &mut Recovery) -> Result<Position> {
         let end = report.end;
-        if let Some(limit) = self.acknowledged.filter(|&at| self.options.read_only && at <= end) {
+        if self.options.read_only
+            && let Some(limit) = self.acknowledged
+            && limit <= end
+        {
             // The writing process may replace the later files.
             self.snapshot.remove_after(limit);
             report.end = limit;
@@ -62,39 +64,53 @@ impl Survey {
         if self.end_of_lost(report.end).is_some() {
             return None;
         }
-        let end = report.end;
         let offline = self.directories.offline();
-        let last = self.inventory.segments.last();
-        let is_copied = |watermarks: &SavedWatermarks| {
-            last.is_some_and(|last| watermarks.has_failed(last.directory, last.base))
-        };
-        let is_end = |watermarks: &SavedWatermarks| {
-            self.clean && watermarks.clean && watermarks.flushed == end && !is_copied(watermarks)
-        };
-        let ends_here = report.offline.last().is_none_or(|gap| gap.end < end);
-        // Only a store with all its directories continues after an abandoned range.
-        let ends_here = ends_here && self.lost.last().is_none_or(|lost| lost.end <= end.get());
-        let is_whole = ends_here && self.watermarks.as_ref().is_some_and(is_end);
         let is_complete = offline.is_empty() && report.offline.is_empty();
-        if expected <= end && (is_whole || is_complete) {
+        if expected <= report.end && (is_complete || self.was_closed_at_end(report)) {
             return None;
         }
-        let place = offline.first().map_or_else(String::new, |(path, _)| {
-            format!("; the directory {} is offline", path.display())
-        });
-        Some(format!("cannot append: the end of the log may be missing{place}"))
+        let text = "cannot append: the end of the log may be missing";
+        match offline.first() {
+            Some((path, _)) => Some(format!("{text}; the directory {} is offline", path.display())),
+            None => Some(text.to_owned()),
+        }
+    }
+
+    /// Returns true if the store was closed cleanly where its records stop, so that nothing after
+    /// them can be offline.
+    fn was_closed_at_end(&self, report: &Recovery) -> bool {
+        if self.clean_end() != Some(report.end) {
+            return false;
+        }
+        if let Some(gap) = report.offline.last()
+            && gap.end >= report.end
+        {
+            return false;
+        }
+        // Only a store with all its directories continues after an abandoned range.
+        if let Some(lost) = self.lost.last()
+            && lost.end > report.end.get()
+        {
+            return false;
+        }
+        match (&self.watermarks, self.inventory.segments.last()) {
+            (Some(saved), Some(last)) => !saved.has_failed(last.directory, last.base),
+            _ => true,
+        }
     }
 
     /// Returns the position at which the log continues if it ends in an abandoned range.
     pub(crate) fn end_of_lost(&self, end: Position) -> Option<Position> {
-        let lost = self.directories.registry().lost.last().map(|lost| Position::new(lost.end));
-        lost.filter(|&lost| end < lost && self.directories.offline().is_empty())
+        let lost_end = Position::new(self.directories.registry().lost.last()?.end);
+        if end < lost_end && self.directories.offline().is_empty() { Some(lost_end) } else { None }
     }
 
     /// Moves the end of the log to `base`, after an abandoned range.
     pub(crate) fn continue_at(&self, base: Position, report: &mut Recovery) -> Result<()> {
         assert!(report.end < base, "no position is assigned twice");
-        if let Some(last) = self.snapshot.last().filter(|last| last.covers(report.end)) {
+        if let Some(last) = self.snapshot.last()
+            && last.covers(report.end)
+        {
             fill(self.disk.as_ref(), last, report.end - last.base()..last.len_bytes(), 0)?;
         }
         log::warn!("the log continues at {base}, after an abandoned range");

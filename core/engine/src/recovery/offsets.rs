@@ -52,8 +52,11 @@ impl Survey {
             self.save_floors(floors, &ends, end)?;
             for queue in &checked {
                 let key = (queue.topic().to_owned(), queue.id());
-                let floor = ends.get(&key).filter(|_| !self.table_needs_files(&key, report));
-                queue.trim(floor.copied().unwrap_or_default(), self.first_base())?;
+                let floor = match ends.get(&key) {
+                    Some(&floor) if !self.table_needs_files(&key, report) => floor,
+                    _ => QueueOffset::ZERO,
+                };
+                queue.trim(floor, self.first_base())?;
             }
         }
         for (key, &end) in &ends {
@@ -71,20 +74,24 @@ impl Survey {
     /// since. Without the files of that queue, the next open would read the whole log.
     fn table_needs_files(&self, key: &(String, u32), report: &Recovery) -> bool {
         let Some(table) = &self.offset_table else { return false };
+        let Some(bounds) = table.queues.get(key) else { return false };
         let is_used = table.position == report.scanned_from;
-        let has_messages = table.queues.get(key).is_some_and(|bounds| bounds.min < bounds.max);
-        is_used && has_messages && table.start < self.first_base()
+        is_used && bounds.min < bounds.max && table.start < self.first_base()
     }
 
     /// Returns true if a rebuild from the log would continue the queue at `end` or later.
     fn follows_from_log(&self, topic: &str, id: u32, end: QueueOffset) -> bool {
         let Some(queue) = self.queues.find(topic, id) else { return end == QueueOffset::ZERO };
-        let is_lost = |last: Position| self.lost.iter().any(|range| range.contains(&last.get()));
         // Queues are only opened on first use if all losses are below the start of the log.
-        let has_last_record = self.lost.is_empty()
-            || self.queues.is_deferred()
-            || queue.last_position().is_ok_and(|last| !last.is_some_and(is_lost));
-        queue.next() >= end.get() && has_last_record
+        if !self.lost.is_empty() && !self.queues.is_deferred() {
+            let Ok(last) = queue.last_position() else { return false };
+            if let Some(last) = last
+                && self.lost.iter().any(|range| range.contains(&last.get()))
+            {
+                return false;
+            }
+        }
+        queue.next() >= end.get()
     }
 
     /// Returns the highest offsets in the saved tables, unless they follow from the log.
@@ -92,15 +99,12 @@ impl Survey {
         let deletions = self.disk.read(&private_dir(&self.root).join(DELETIONS))?;
         let deletions = deletions.and_then(|bytes| OffsetTable::decode(&bytes));
         let mut ends = NextOffsets::new();
-        let mut reserve = |key: &(String, u32), end| {
-            if !self.follows_from_log(&key.0, key.1, end) {
-                raise(&mut ends, key, end);
-            }
-        };
         let tables = self.offset_table.iter().chain(&self.floors).chain(&deletions);
         for table in tables.filter(|table| self.applies(table, end)) {
             for (key, bounds) in &table.queues {
-                reserve(key, bounds.max);
+                if !self.follows_from_log(&key.0, key.1, bounds.max) {
+                    raise(&mut ends, key, bounds.max);
+                }
             }
         }
         // Not even a truncation releases the offsets of expired messages.
@@ -108,7 +112,9 @@ impl Survey {
             && let Some(table) = &self.offset_table
         {
             for (key, bounds) in &table.queues {
-                reserve(key, bounds.min);
+                if !self.follows_from_log(&key.0, key.1, bounds.min) {
+                    raise(&mut ends, key, bounds.min);
+                }
             }
         }
         Ok(ends)
@@ -117,9 +123,16 @@ impl Survey {
     /// Returns false if the table describes records that were truncated on request. Only that
     /// lowers the saved position up to which the log was durable.
     fn applies(&self, table: &OffsetTable, end: Position) -> bool {
-        let was_durable =
-            self.watermarks.as_ref().is_none_or(|saved| table.position <= saved.flushed);
-        table.position <= end || was_durable && self.options.on_damage != OnDamage::Truncate
+        if table.position <= end {
+            return true;
+        }
+        if self.options.on_damage == OnDamage::Truncate {
+            return false;
+        }
+        match &self.watermarks {
+            Some(saved) => table.position <= saved.flushed,
+            None => true,
+        }
     }
 
     fn save_floors(&self, floors: &mut Floors, ends: &NextOffsets, end: Position) -> Result<()> {

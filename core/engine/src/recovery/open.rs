@@ -18,7 +18,6 @@ use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::changes::Unlogged;
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
 use crate::files::{
     ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
 };
@@ -76,11 +75,12 @@ pub fn open<T>(
             .rewind(rewind)?;
     }
     let mut is_whole = false;
-    let mut recover =
-        || Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load);
-    // Any file that is missing may have to be created, also on a full disk.
-    let open = || with_reserve(disk.as_ref(), &root, &mut recover);
-    let opened = rebuilding_bad_files(disk.as_ref(), &root, open);
+    let opened = rebuilding_bad_files(disk.as_ref(), &root, || {
+        // Any file that is missing may have to be created, also on a full disk.
+        with_reserve(disk.as_ref(), &root, || {
+            Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load)
+        })
+    });
     if opened.is_err() && is_whole {
         // If the file cannot be removed, the next open only runs a recovery that it does not need.
         let _ = disk.remove(&root.join(ABORT));
@@ -99,22 +99,25 @@ fn open_read_only<T>(
 ) -> Result<Opened<T>> {
     let disk: Arc<dyn Disk> = view.clone();
     let root = find_root(disk.as_ref(), root, options)?;
-    let open = || Survey::checked(&disk, clock, &root, options)?.recover(clock, &mut false, load);
-    ignoring_bad_files(view, &root, || retry_reading(open))
+    ignoring_bad_files(view, &root, || {
+        retry_reading(|| {
+            Survey::checked(&disk, clock, &root, options)?.recover(clock, &mut false, load)
+        })
+    })
 }
 
 /// Adds the process that opened the store last to a `Locked` error, from the `abort` file: the
 /// operating system does not report the owner of this kind of lock.
 fn add_opener(disk: &dyn Disk, root: &Path, error: Error) -> Error {
-    let holder = disk.read(&root.join(ABORT)).ok().flatten();
-    let pid = holder.and_then(|text| String::from_utf8(text).ok()?.trim().parse::<u32>().ok());
-    match pid.filter(|_| error.kind() == ErrorKind::Locked) {
-        Some(pid) => {
-            let text = format!("{}; last opened by process {pid}", error.message());
-            Error::new(ErrorKind::Locked, text).at(&root.join(LOCK))
-        }
-        None => error,
+    if let Ok(Some(bytes)) = disk.read(&root.join(ABORT))
+        && error.kind() == ErrorKind::Locked
+        && let Ok(text) = String::from_utf8(bytes)
+        && let Ok(pid) = text.trim().parse::<u32>()
+    {
+        let text = format!("{}; last opened by process {pid}", error.message());
+        return Error::new(ErrorKind::Locked, text).at(&root.join(LOCK));
     }
+    error
 }
 
 impl Survey {
@@ -129,32 +132,39 @@ impl Survey {
         survey.inventory.check_files()?;
         if !options.read_only {
             survey.options.check_capacity(survey.directories.segment_len())?;
+            if survey.directories.finish_moves(&survey.inventory) {
+                // It has the old names, and the locks of the directories.
+                drop(survey);
+                survey = Self::new(disk, clock, root, options)?;
+            }
         }
-        if !options.read_only && survey.directories.finish_moves(&survey.inventory) {
-            // It has the old names, and the locks of the directories.
-            drop(survey);
-            survey = Self::new(disk, clock, root, options)?;
-        }
-        let is_complete = !options.allow_offline && survey.lost.is_empty();
-        if is_complete && let Some(saved) = &survey.watermarks {
-            survey.inventory.check_not_emptied(saved.start..saved.flushed)?;
-        }
-        // Missing first segments are normal, because RocketMQ deletes them. In a node they are an
-        // error: as the leader, it would make its followers delete their copies.
-        let is_node = survey.acknowledged.is_some() && !options.read_only && is_complete;
-        let missing = survey.watermarks.as_ref().map(|saved| saved.start..survey.first_base());
-        let missing = missing.filter(|range| is_node && !range.is_empty());
-        if !options.allow_offline
-            && let Some(gap) = survey.inventory.gaps.first().or(missing.as_ref())
-        {
-            let text = "segments are missing: check that all directories are listed";
-            return Err(Error::new(ErrorKind::Offline, text)
-                .with_advice("the option allow_offline opens the store without them")
-                .at(root)
-                .with_range(gap.start.get()..gap.end.get()));
+        if !options.allow_offline {
+            survey.check_no_segment_is_missing(options.read_only)?;
         }
         survey.queues.detect_case(disk.as_ref(), root)?;
         Ok(survey)
+    }
+
+    /// Fails with `Offline` if the log lacks segments that were not abandoned.
+    fn check_no_segment_is_missing(&self, is_read_only: bool) -> Result<()> {
+        let mut missing = self.inventory.gaps.first().cloned();
+        if let Some(saved) = &self.watermarks
+            && self.lost.is_empty()
+        {
+            self.inventory.check_not_emptied(saved.start..saved.flushed)?;
+            // Missing first segments are normal, because RocketMQ deletes them. In a node they are
+            // an error: as the leader, it would make its followers delete their copies.
+            let is_node = self.acknowledged.is_some() && !is_read_only;
+            if missing.is_none() && is_node && saved.start < self.first_base() {
+                missing = Some(saved.start..self.first_base());
+            }
+        }
+        let Some(gap) = missing else { return Ok(()) };
+        let text = "segments are missing: check that all directories are listed";
+        Err(Error::new(ErrorKind::Offline, text)
+            .with_advice("the option allow_offline opens the store without them")
+            .at(&self.root)
+            .with_range(gap.start.get()..gap.end.get()))
     }
 
     /// Recovers the store. Sets `is_whole` if the store was closed cleanly and there is nothing to
@@ -165,21 +175,27 @@ impl Survey {
         is_whole: &mut bool,
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
+        // Replay the log into the queues, from the offset table if that is valid.
         let restored = self.restore_queues()?;
+        let is_restored = restored.is_some();
         let built_with_gaps = self.builds_with_gaps(restored);
-        self.prepare_replay(restored.is_some(), built_with_gaps)?;
+        self.prepare_replay(is_restored, built_with_gaps)?;
         let from = restored.unwrap_or_else(|| self.first_base());
         // The file may be older than the offset table, which only covers acknowledged records.
         self.acknowledged = self.acknowledged.map(|saved| saved.max(from));
         let mut scan = Scan::new(self.snapshot.clone(), from);
         let mut report = Recovery::default();
-        let table = self.offset_table.as_ref().filter(|_| restored.is_some());
-        let mut last = table.and_then(|table| table.last);
-        let truncate = self.read_log(&mut scan, restored.is_some(), &mut last, &mut report)?;
+        let mut last = match &self.offset_table {
+            Some(table) if is_restored => table.last,
+            _ => None,
+        };
+        let truncate = self.read_log(&mut scan, is_restored, &mut last, &mut report)?;
         self.queues.claim_all()?;
-        report.rebuilt_queues = restored.is_none() && report.records > 0;
+        report.rebuilt_queues = !is_restored && report.records > 0;
         // It keeps a segment mapped. If that is deleted below, its space must become free.
         drop(scan);
+
+        // Find the start and the end of the log, and what is missing in between.
         let found_end = report.end;
         let expected = self.expected_end(&mut report)?;
         assert!(report.end <= expected, "the log is expected to reach at least its last record");
@@ -189,17 +205,21 @@ impl Survey {
         report.offline = self.offline_in(start..expected);
         let missing_end = self.why_end_is_missing(expected, &report);
         *is_whole = self.clean && !truncate;
-        let is_changed = !*is_whole || report.records > 0 || restored.is_none();
+        let is_changed = !*is_whole || report.records > 0 || !is_restored;
         let is_changed = is_changed || self.end_of_lost(report.end).is_some();
         // Index entries after the last message are kept while their records may come back online.
         let checks_files = is_changed && missing_end.is_none();
+
+        // The whole log was checked, so records may be changed from here on.
         let stuck = if self.options.read_only {
             Stuck::default()
         } else {
             self.save(*is_whole, &mut report)?
         };
         self.follow_start(start, &report)?;
-        let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
+
+        // Open the parts of the engine.
+        let keys = self.keys(is_restored && !built_with_gaps, start)?;
         let (saved, mut floors) = self.open_progress_files(expected)?;
         let recovered = Recovered {
             segments: self.snapshot.clone(),
@@ -218,7 +238,7 @@ impl Survey {
         self.hide_unacknowledged(&log)?;
         let indexer = Indexer::new(log.acknowledged_end(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
-        let unflushed_from = self.was_left_open().then_some(from);
+        let unflushed_from = if self.was_left_open() { Some(from) } else { None };
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
@@ -272,24 +292,24 @@ impl Survey {
 
     /// Limits readers of a replicated log to what was acknowledged. A read-only log ends there.
     fn hide_unacknowledged(&self, log: &Log) -> Result<()> {
-        let Some(saved) = self.acknowledged.filter(|_| !self.options.read_only) else {
+        let Some(saved) = self.acknowledged else { return Ok(()) };
+        if log.status.is(LogState::ReadOnly) {
             return Ok(());
-        };
+        }
         let path = private_dir(&self.root).join(ACKNOWLEDGED);
-        log.acks.limit_to(
-            self.disk.as_ref(),
-            &self.directories,
-            &path,
-            saved.clamp(log.start(), log.appended()),
-        )
+        let end = saved.clamp(log.start(), log.appended());
+        log.acks.limit_to(self.disk.as_ref(), &self.directories, &path, end)
     }
 
     /// Prepares the queues for the records of the log. `is_restored` is true if they continue from
     /// the offset table.
     fn prepare_replay(&self, is_restored: bool, built_with_gaps: bool) -> Result<()> {
         // Rebuilt index entries are not durable until the next checkpoint.
-        let is_valid = self.offset_table.as_ref().is_some_and(|table| table.last.is_some());
-        if is_valid && !self.options.read_only && (built_with_gaps || !is_restored) {
+        if let Some(table) = &self.offset_table
+            && table.last.is_some()
+            && !self.options.read_only
+            && (built_with_gaps || !is_restored)
+        {
             self.directories.write_with_reserve(|| self.invalidate_offset_table())?;
         }
         if !is_restored {
@@ -302,8 +322,8 @@ impl Survey {
     /// Logs a warning if the log starts later than the saved start. spanlog saves the start before
     /// it deletes a segment, so RocketMQ cleaned the store in the meantime, or files were lost.
     fn warn_if_removed(&self, start: Position) {
-        let before = self.watermarks.as_ref().map_or(start, |saved| saved.start);
-        let removed = before..start;
+        let Some(saved) = &self.watermarks else { return };
+        let removed = saved.start..start;
         if !removed.is_empty() && !self.is_lost(&removed) {
             log::warn!("another program deleted the first segments of the log: {removed:?}");
         }
@@ -330,11 +350,9 @@ impl Survey {
 
     /// Returns true if a flush has failed, and no copy has replaced the file.
     fn has_untrusted_pages(&self) -> bool {
-        self.watermarks.as_ref().is_some_and(|saved| {
-            let is_failed =
-                |segment: &Arc<Segment>| saved.has_failed(segment.directory(), segment.base());
-            saved.poisoned || self.snapshot.segments().iter().any(is_failed)
-        })
+        let Some(saved) = &self.watermarks else { return false };
+        let mut segments = self.snapshot.segments().iter();
+        saved.poisoned || segments.any(|one| saved.has_failed(one.directory(), one.base()))
     }
 
     /// Returns true if spanlog, and not another program, has left the store without closing it.
@@ -367,8 +385,6 @@ impl Survey {
     /// retention has passed it. If there are too many, the oldest entries without a file are
     /// removed.
     fn remove_failed_segments(&mut self) -> Vec<(u64, RangeInclusive<Position>)> {
-        let mut entries =
-            self.watermarks.as_ref().map_or(Vec::new(), |saved| saved.failed_segments.clone());
         let inventory = &mut self.inventory;
         let directories = &self.directories;
         inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
@@ -377,17 +393,25 @@ impl Survey {
         }
         let is_partial = !directories.offline().is_empty();
         let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
+        let mut kept = Vec::new();
+        let Some(saved) = &self.watermarks else { return kept };
+        let entries = &saved.failed_segments;
         let mut surplus = entries.len().saturating_sub(SavedWatermarks::MAX_FAILED / 2);
-        entries.retain(|(id, bases)| {
-            let mut files = inventory.failed_segments.iter().filter(|found| found.directory == *id);
-            if is_partial || files.any(|found| bases.contains(&found.base)) {
-                return true;
+        for (id, bases) in entries {
+            let mut files = inventory.failed_segments.iter();
+            let has_file = files.any(|file| file.directory == *id && bases.contains(&file.base));
+            if !is_partial && !has_file {
+                if surplus > 0 {
+                    surplus -= 1;
+                    continue;
+                }
+                if *bases.end() < start {
+                    continue;
+                }
             }
-            let is_removable = surplus > 0 || *bases.end() < start;
-            surplus = surplus.saturating_sub(1);
-            !is_removable
-        });
-        entries
+            kept.push((*id, bases.clone()));
+        }
+        kept
     }
 
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
@@ -435,8 +459,11 @@ impl Survey {
     /// Moves the queues' minimum offsets to the log's start.
     fn follow_start(&self, start: Position, report: &Recovery) -> Result<()> {
         // Retention saves only the watermarks, so the queues' offsets may be older.
-        let moved = !self.clean || self.watermarks.as_ref().is_none_or(|old| old.start != start);
-        if report.records > 0 || moved {
+        let may_have_moved = match &self.watermarks {
+            Some(saved) => !self.clean || saved.start != start,
+            None => true,
+        };
+        if report.records > 0 || may_have_moved {
             self.queues.raise_min(start)?;
         }
         self.queues.set_start(start);
@@ -447,35 +474,33 @@ impl Survey {
 /// Measures the disks, makes sure that the log can continue, and flushes records that may not be
 /// durable. A flush of those after `unflushed_from` may have failed without a trace.
 fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> Result<()> {
+    let log = &engine.log;
+    let is_read_only = log.status.is(LogState::ReadOnly);
     engine.directories.probe();
-    if !engine.options.read_only {
-        engine.log.leave_sick_disks(stuck)?;
+    if !is_read_only {
+        log.leave_sick_disks(stuck)?;
     }
     engine.recover_deletions()?;
-    // On a full disk this may fail until cleaning frees space; the next append tries again.
-    if !engine.options.read_only
-        && !engine.log.status.is(LogState::EndMissing)
-        && let Err(error) = engine.log.ensure_last_segment()
-    {
-        log::warn!("cannot create the next segment yet: {error}");
-    }
-    if !engine.options.read_only && !engine.log.status.is(LogState::EndMissing) {
+    if !is_read_only && !log.status.is(LogState::EndMissing) {
+        // On a full disk this may fail until cleaning frees space; the next append tries again.
+        if let Err(error) = log.ensure_last_segment() {
+            log::warn!("cannot create the next segment yet: {error}");
+        }
         // If its disk is unmounted before the first append, a failover could not read it otherwise.
-        if let Some(last) = engine.log.snapshot().last()
+        if let Some(last) = log.snapshot().last()
             && let Err(error) = last.file()
         {
             log::debug!("cannot open the last segment yet: {error}");
         }
     }
     if let Some(from) = unflushed_from
-        && !engine.options.read_only
-        && !engine.log.has_suspect_tail()
+        && !is_read_only
+        && !log.has_suspect_tail()
     {
-        engine.log.rewrite_unflushed(from);
+        log.rewrite_unflushed(from);
     }
-    let is_staged = engine.log.write_path() == WritePath::Staged;
-    if engine.log.has_suspect_tail() || is_staged || engine.log.acks.are_required() {
-        engine.log.flush_to(engine.log.appended())?;
+    if log.has_suspect_tail() || log.write_path() == WritePath::Staged || log.acks.are_required() {
+        log.flush_to(log.appended())?;
     }
     Ok(())
 }

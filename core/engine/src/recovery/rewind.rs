@@ -49,8 +49,10 @@ impl Survey {
 
     /// Checks that a record or padding begins at `end`, or that the log ends there.
     fn check_boundary(&self, end: Position) -> Result<()> {
-        let mut before = self.snapshot.segments().iter().filter(|segment| segment.base() < end);
-        let from = before.next_back().map_or(self.first_base(), |segment| segment.base());
+        let from = match self.snapshot.segments().iter().rfind(|segment| segment.base() < end) {
+            Some(segment) => segment.base(),
+            None => self.first_base(),
+        };
         let mut scan = Scan::new(self.snapshot.clone(), from);
         scan.step(end.since(from), &mut |_| Ok(()))?;
         if scan.position() == end {

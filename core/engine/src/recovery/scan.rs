@@ -132,11 +132,18 @@ impl Survey {
     /// Returns true if ranges of the log may be offline that the queues need, given the result of
     /// [`Survey::restore_queues`]. They are rebuilt once the log is complete.
     pub(crate) fn builds_with_gaps(&self, restored: Option<Position>) -> bool {
+        if !self.partial {
+            return false;
+        }
         let start = self.first_base();
-        let from = restored.unwrap_or(start);
-        let has_gap = self.snapshot.gaps().last().is_some_and(|gap| from < gap.end);
-        let misses_start = || self.watermarks.as_ref().is_some_and(|saved| saved.start < start);
-        self.partial && (has_gap || restored.is_none() && misses_start())
+        if let Some(gap) = self.snapshot.gaps().last()
+            && restored.unwrap_or(start) < gap.end
+        {
+            return true;
+        }
+        // A rebuild also needs the segments before the first one.
+        let Some(saved) = &self.watermarks else { return false };
+        restored.is_none() && saved.start < start
     }
 
     /// Reads the log from the position of `scan` to its end, and completes the queues as far as it
@@ -182,7 +189,7 @@ impl Survey {
             let damage = scan.damage(&stop, next);
             if self.is_tail(at, next)? {
                 let is_torn = next.is_some() || stop != StopReason::Unwritten;
-                report.torn_tail = Some(damage).filter(|_| is_torn);
+                report.torn_tail = if is_torn { Some(damage) } else { None };
                 break is_torn || !self.clean;
             }
             match self.options.on_damage {
@@ -250,8 +257,10 @@ impl Survey {
     /// The log is zero before it is written, and the head of a record is written last. So either
     /// the head or the end of a sector is still zero then.
     fn may_lack_write(&self, range: Range<Position>) -> Result<bool> {
-        let segment = self.snapshot.find(range.start).filter(|found| found.covers(range.end));
-        let Some(segment) = segment else { return Ok(true) };
+        let Some(segment) = self.snapshot.find(range.start) else { return Ok(true) };
+        if !segment.covers(range.end) {
+            return Ok(true);
+        }
         let map = segment.map()?;
         let start = range.start - segment.base();
         let rest = resident_from(&map, start)?;
@@ -266,12 +275,15 @@ impl Survey {
         let has_size = read_i32(rest, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
         let first = (start + if has_size { 4 } else { 1 }).next_multiple_of(SECTOR_BYTES);
         // So the next record is valid even if it begins in the last 3 bytes of a lost sector.
-        let ends = (first..=start + len + 3).step_by(SECTOR_BYTES as usize);
-        Ok(ends.map(|end| start.max(end - MIN_HOLE_BYTES)..end).any(|last| {
-            let bytes = &rest[(last.start - start) as usize..(last.end - start) as usize];
+        for end in (first..=start + len + 3).step_by(SECTOR_BYTES as usize) {
+            let from = start.max(end - MIN_HOLE_BYTES);
+            let bytes = &rest[(from - start) as usize..(end - start) as usize];
             // A full tmpfs cannot map a part that was never written.
-            map.make_resident(last).is_err() || bytes.iter().all(|&byte| byte == 0)
-        }))
+            if map.make_resident(from..end).is_err() || bytes.iter().all(|&byte| byte == 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -88,48 +88,55 @@ fn refuse_partly_destroyed(disk: &dyn Disk, root: &Path) -> Result<()> {
 /// `Invalid` if there is no store and none may be created, or if `root` is a segment directory or
 /// the root of a DLedger log.
 pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<PathBuf> {
-    let not_found = || Error::new(ErrorKind::Invalid, "no store found").at(root);
     let may_create = options.create && !options.read_only;
     refuse_segment_directory(disk, root)?;
     if !holds_store(disk, root)? {
         refuse_dledger_root(disk, root)?;
         if !may_create && !has_log_elsewhere(disk, root, options)? {
-            return Err(not_found());
+            return Err(no_store(root));
         }
         if !options.read_only {
             let given = if options.adopt { &[][..] } else { &options.directories };
             create_root(disk, root, given, options.create)?;
         }
     }
-    let stat = disk.stat(root)?.ok_or_else(not_found)?;
+    let Some(stat) = disk.stat(root)? else { return Err(no_store(root)) };
     if !options.read_only {
         claim_links(disk, &stat.canonical, options.adopt)?;
     }
     Ok(stat.canonical)
 }
 
+fn no_store(root: &Path) -> Error {
+    Error::new(ErrorKind::Invalid, "no store found").at(root)
+}
+
+fn exists(disk: &dyn Disk, path: &Path) -> Result<bool> {
+    Ok(disk.stat(path)?.is_some())
+}
+
 /// Returns true if `root` has a registry of spanlog or a log directory of RocketMQ.
 fn holds_store(disk: &dyn Disk, root: &Path) -> Result<bool> {
-    Ok(disk.stat(&private_dir(root))?.is_some() || disk.stat(&default_directory(root))?.is_some())
+    Ok(exists(disk, &private_dir(root))? || exists(disk, &default_directory(root))?)
 }
 
 /// Returns true if the directories of `options` may have the log of a root that has none itself.
 fn has_log_elsewhere(disk: &dyn Disk, root: &Path, options: &Options) -> Result<bool> {
-    let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
-    if options.directories.is_empty() || !exists(root)? {
+    if options.directories.is_empty() || !exists(disk, root)? {
         return Ok(false);
     }
-    if options.read_only || exists(&root.join(CHECKPOINT))? {
+    if options.read_only || exists(disk, &root.join(CHECKPOINT))? {
         return Ok(true);
     }
     // A writer would turn a mistyped root into a store.
     let entries = disk.list(root)?;
-    let is_of_broker = |name: &str| [ABORT, LOCK, QUEUES].contains(&name);
-    if !entries.iter().any(|entry| options.adopt || is_of_broker(&entry.name)) {
+    let is_of_broker = entries.iter().any(|entry| [ABORT, LOCK, QUEUES].contains(&&*entry.name));
+    if entries.is_empty() || !options.adopt && !is_of_broker {
         return Ok(false);
     }
     for directory in split_lists(disk, &options.directories, None)? {
-        if exists(&directory.path)? && (options.adopt || holds_segments(disk, &directory.path)?) {
+        let path = &directory.path;
+        if exists(disk, path)? && (options.adopt || holds_segments(disk, path)?) {
             return Ok(true);
         }
     }
@@ -142,10 +149,20 @@ fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermark
 
 /// Returns the abandoned ranges according to the list of lost messages.
 fn saved_losses(disk: &dyn Disk, root: &Path) -> Result<Vec<Range<u64>>> {
-    let bytes = disk.read(&private_dir(root).join(LOSSES))?;
-    let ranges = bytes.as_deref().and_then(decode_losses).into_iter().flatten();
-    let positions = ranges.filter(|range| !range.is_partial()).map(|range| range.positions);
-    Ok(positions.map(|range| range.start.get()..range.end.get()).collect())
+    let mut lost = Vec::new();
+    let Some(bytes) = disk.read(&private_dir(root).join(LOSSES))? else { return Ok(lost) };
+    for range in decode_losses(&bytes).unwrap_or_default() {
+        if !range.is_partial() {
+            lost.push(range.positions.start.get()..range.positions.end.get());
+        }
+    }
+    Ok(lost)
+}
+
+/// Returns the ids of the directories in the registry, if it can be read.
+fn directory_ids(disk: &dyn Disk, root: &Path) -> Option<Vec<u64>> {
+    let Ok(Some(registry)) = read_registry(disk, root) else { return None };
+    Some(registry.directories.iter().map(|directory| directory.id).collect())
 }
 
 /// Returns the topics whose consume queues have RocketMQ's format for batches.
@@ -168,20 +185,20 @@ impl Survey {
         root: &Path,
         options: &Options,
     ) -> Result<Self> {
-        let ids = || {
-            let registry = read_registry(disk.as_ref(), root).ok().flatten()?;
-            Some(registry.directories.iter().map(|directory| directory.id).collect::<Vec<_>>())
-        };
         if !options.read_only {
             return Self::once(disk, clock, root, options);
         }
         loop {
-            // The writer may add a directory meanwhile. Its segments would pass for deleted ones.
-            let before = ids();
+            let before = directory_ids(disk.as_ref(), root);
             let survey = Self::once(disk, clock, root, options)?;
-            if before.is_none() || ids().is_none_or(|after| Some(after) == before) {
-                return Ok(survey);
+            // The writer may add a directory meanwhile. Its segments would pass for deleted ones.
+            if let Some(before) = before
+                && let Some(after) = directory_ids(disk.as_ref(), root)
+                && after != before
+            {
+                continue;
             }
+            return Ok(survey);
         }
     }
 
@@ -265,20 +282,27 @@ impl Survey {
         let reading = options.clone().read_only(true).create(false).allow_offline(true);
         let view = ReadOnlyDisk::new(disk);
         let root = find_root(view.as_ref(), root, &reading)?;
-        let survey = |options: &Options| {
-            let disk: Arc<dyn Disk> = view.clone();
-            let once = || Self::new(&disk, clock, &root, options);
-            ignoring_bad_files(&view, &root, || retry_reading(once))
-        };
-        let survey = survey(&reading).or_else(|error| match error.kind() {
+        let survey = match Self::through(&view, clock, &root, &reading) {
             // If the registry is corrupt, the options may name the directories.
-            ErrorKind::Corrupt => survey(&reading.adopt(true)).map_err(|_| error),
-            _ => Err(error),
-        });
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                Self::through(&view, clock, &root, &reading.adopt(true)).map_err(|_| error)?
+            }
+            survey => survey?,
+        };
         // A repair needs the caller's disk and options.
-        let survey = survey?;
         let options = options.with_settings(&survey.options.settings(OptionScope::is_saved))?;
         Ok(Self { disk: Arc::clone(disk), options, ..survey })
+    }
+
+    /// Like [`Survey::new`], but ignores bad files, and tries again if the writer changes files.
+    fn through(
+        view: &Arc<ReadOnlyDisk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
+        let disk: Arc<dyn Disk> = view.clone();
+        ignoring_bad_files(view, root, || retry_reading(|| Self::new(&disk, clock, root, options)))
     }
 
     /// Fails with `Closed` in a forked child, which has none of the files.
@@ -309,10 +333,12 @@ impl Survey {
     /// offline or were lost. A log without segments starts at its `end`.
     pub fn start(&self, end: Position) -> Position {
         let first = self.snapshot.segments().first().map_or(end, |first| first.base());
-        let is_missing =
-            |saved: &&SavedWatermarks| self.partial || self.is_lost(&(saved.start..first));
-        let saved = self.watermarks.as_ref().filter(is_missing);
-        saved.map_or(first, |saved| saved.start.min(first))
+        if let Some(saved) = &self.watermarks
+            && (self.partial || self.is_lost(&(saved.start..first)))
+        {
+            return saved.start.min(first);
+        }
+        first
     }
 
     /// Returns the position up to which the log was durable.
@@ -327,8 +353,8 @@ impl Survey {
 
     /// Returns the end of the log if spanlog closed the store cleanly.
     pub fn clean_end(&self) -> Option<Position> {
-        let is_clean = |saved: &&SavedWatermarks| self.clean && saved.clean;
-        self.watermarks.as_ref().filter(is_clean).map(|saved| saved.flushed)
+        let saved = self.watermarks.as_ref()?;
+        if self.clean && saved.clean { Some(saved.flushed) } else { None }
     }
 
     /// Returns true if the range was abandoned with its directory.
@@ -355,9 +381,10 @@ impl Survey {
 
     /// Returns true if all directories of the store are online. Missing segments are lost then.
     pub fn is_complete(&self) -> bool {
-        let registry = read_registry(self.disk.as_ref(), &self.root).ok().flatten();
-        registry.is_some_and(|known| !known.directories.is_empty())
-            && self.directories.offline().is_empty()
+        let Ok(Some(registry)) = read_registry(self.disk.as_ref(), &self.root) else {
+            return false;
+        };
+        !registry.directories.is_empty() && self.directories.offline().is_empty()
     }
 
     /// Returns the segment files that a repair set aside, each with its start position and original

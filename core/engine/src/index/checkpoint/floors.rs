@@ -35,9 +35,14 @@ impl Floors {
         let page = disk.read(&path)?.unwrap_or_default();
         let half = page.len() / 2;
         let [first, second] = halves(&page);
-        let position = |table: &Option<OffsetTable>| table.as_ref().map(|table| table.position);
-        let next = if position(&first) > position(&second) { half } else { 0 };
-        let mut floors = Self { path, half, next, kept: first.filter(|_| second.is_none()) };
+        // The next table replaces a missing one, or else the older one.
+        let next = match (&first, &second) {
+            (Some(_), None) => half,
+            (Some(first), Some(second)) if first.position > second.position => half,
+            _ => 0,
+        };
+        let kept = if second.is_none() { first } else { None };
+        let mut floors = Self { path, half, next, kept };
         if half == 0
             && let Err(error) = floors.keep(disk, Position::ZERO, &NextOffsets::new(), 1)
         {
@@ -63,8 +68,11 @@ impl Floors {
         ends: &NextOffsets,
         len: usize,
     ) -> Result<()> {
-        let is_kept = |kept: &OffsetTable| kept.position <= position && kept.covers(ends);
-        if self.kept.as_ref().is_some_and(is_kept) && 2 * len <= self.half {
+        if let Some(kept) = &self.kept
+            && kept.position <= position
+            && kept.covers(ends)
+            && 2 * len <= self.half
+        {
             return Ok(());
         }
         let table = OffsetTable::of_ends(position, ends);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
-use crate::base::sync::{Mutex, RwLock};
+use crate::base::sync::RwLock;
 use crate::base::watermark::Published;
 use crate::disk::{
     Access, Disk, Entry, EntryKind, File, Limits, Map, check_access, is_out_of_resources,
@@ -37,9 +37,18 @@ const READ_ENTRIES: u64 = 4096;
 pub struct EntryFiles {
     pub(super) storage: Arc<QueueStorage>,
     pub(super) dir: PathBuf,
-    segments: RwLock<SegmentList>,
+    /// No file is read or written while it is locked.
+    state: RwLock<FileState>,
+}
+
+/// What is known about the files of a queue.
+#[derive(Debug, Default)]
+struct FileState {
+    segments: SegmentList,
     /// The first offset and the bytes of the last short read. Cleared after each change of a file.
-    cached: Mutex<Option<(u64, Arc<[u8]>)>>,
+    cached: Option<(u64, Arc<[u8]>)>,
+    /// How often `cached` was cleared. A read during which this changes may be stale.
+    changes: u64,
 }
 
 /// Opens the files of a queue on first use. It has the log, from which bad ones are rebuilt.
@@ -112,11 +121,16 @@ impl EntryFiles {
         file: &mut Option<EntryFile>,
         offset: u64,
     ) -> Result<Option<IndexEntry>> {
-        if let Some(entry) = file.as_ref().map_or(Ok(None), |file| file.get(offset))? {
+        if let Some(file) = file
+            && let Some(entry) = file.get(offset)?
+        {
             return Ok(Some(entry));
         }
         *file = self.file_of(offset)?;
-        file.as_ref().map_or(Ok(None), |file| file.get(offset))
+        match file {
+            Some(file) => file.get(offset),
+            None => Ok(None),
+        }
     }
 
     fn file_of(&self, offset: u64) -> Result<Option<EntryFile>> {
@@ -151,15 +165,15 @@ impl EntryFiles {
             }
         }
         found.sort_unstable();
-        let is_hole = |pair: &[(Position, u64)]| pair[0].0 + storage.file_len < pair[1].0;
-        if let Some(at) = found.windows(2).position(is_hole)
+        let hole = found.windows(2).position(|pair| pair[0].0 + storage.file_len < pair[1].0);
+        if let Some(at) = hole
             && (found[at].0 + storage.file_len).get() / INDEX_ENTRY_BYTES >= durable
         {
             self.remove_unlisted(&found.split_off(at + 1))?;
         }
         check_contiguous(dir, &found, storage.file_len)?;
         let segments = found.into_iter().map(|(base, _)| self.existing(base));
-        *self.segments.write() = SegmentList::new(segments.collect());
+        self.state.write().segments = SegmentList::new(segments.collect());
         Ok(())
     }
 
@@ -176,7 +190,7 @@ impl EntryFiles {
 
     /// Empties the list of files.
     pub(super) fn forget(&self) {
-        *self.segments.write() = SegmentList::default();
+        self.state.write().segments = SegmentList::default();
         self.clear_cache();
     }
 
@@ -196,7 +210,9 @@ impl EntryFiles {
     }
 
     fn clear_cache(&self) {
-        *self.cached.lock() = None;
+        let mut state = self.state.write();
+        state.cached = None;
+        state.changes += 1;
     }
 
     /// Adds files that another process has created after the last one, and closes files that it has
@@ -212,12 +228,14 @@ impl EntryFiles {
         let mut found: Vec<_> = whole.filter_map(|entry| parse_file_base(&entry)).collect();
         found.sort_unstable();
         let Some(&first) = found.first() else { return Ok(()) };
-        self.segments.write().remove_before(first);
+        self.state.write().segments.remove_before(first);
         for base in found {
-            let end = self.snapshot().last().map(|last| last.end());
-            if end.is_none_or(|end| end == base) {
-                self.segments.write().push(self.existing(base));
+            if let Some(last) = self.snapshot().last()
+                && last.end() != base
+            {
+                continue;
             }
+            self.state.write().segments.push(self.existing(base));
         }
         Ok(())
     }
@@ -225,7 +243,7 @@ impl EntryFiles {
     /// Creates a queue without files.
     pub(super) fn empty(storage: &Arc<QueueStorage>, dir: PathBuf) -> Self {
         let storage = Arc::clone(storage);
-        Self { storage, dir, segments: RwLock::default(), cached: Mutex::default() }
+        Self { storage, dir, state: RwLock::default() }
     }
 
     /// Returns the length of the log's segments in bytes.
@@ -235,7 +253,7 @@ impl EntryFiles {
     }
 
     fn snapshot(&self) -> SegmentList {
-        self.segments.read().clone()
+        self.state.read().segments.clone()
     }
 
     fn location(&self, base: Position) -> SegmentLocation {
@@ -334,31 +352,30 @@ impl EntryFiles {
     /// the offset after them.
     fn visit_unmapped(&self, from: u64, to: u64, visit: &mut dyn FnMut(u64, &[u8])) -> Result<u64> {
         let count = (to - from).min(READ_ENTRIES);
-        let range_in = |first: u64| {
-            let start = (from.checked_sub(first)? * INDEX_ENTRY_BYTES) as usize;
-            Some(start..start + (count * INDEX_ENTRY_BYTES) as usize)
-        };
-        // Locked during the read, so that a concurrent change clears its result.
-        let mut cached = self.cached.lock();
-        if let Some((first, bytes)) = cached.clone()
-            && let Some(entries) = range_in(first).and_then(|range| bytes.get(range))
+        let len = (count * INDEX_ENTRY_BYTES) as usize;
+        let state = self.state.read();
+        let cached = state.cached.clone();
+        let changes = state.changes;
+        drop(state);
+        if let Some((first, bytes)) = cached
+            && first <= from
         {
-            drop(cached);
-            visit(from, entries);
-            return Ok(from + count);
+            let start = ((from - first) * INDEX_ENTRY_BYTES) as usize;
+            if let Some(entries) = bytes.get(start..start + len) {
+                visit(from, entries);
+                return Ok(from + count);
+            }
         }
         let mut bytes = Vec::new();
         self.read(from, count.max(CACHED_ENTRIES), &mut bytes)?;
         if count <= CACHED_ENTRIES {
-            // Another process may still replace the other entries.
-            let is_final =
-                |entry: &&[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
-            let len =
-                bytes.chunks(INDEX_ENTRY_BYTES as usize).take_while(is_final).flatten().count();
-            *cached = Some((from, bytes[..len].into()));
+            let entries = final_entries(&bytes).into();
+            let mut state = self.state.write();
+            if state.changes == changes {
+                state.cached = Some((from, entries));
+            }
         }
-        drop(cached);
-        bytes.truncate((count * INDEX_ENTRY_BYTES) as usize);
+        bytes.truncate(len);
         visit(from, &bytes);
         Ok(from + count)
     }
@@ -432,7 +449,10 @@ impl EntryFiles {
     /// Like [`EntryFiles::write`], and flushes the files, but not the names of new ones.
     pub(super) fn write_durably(&self, offset: u64, entries: &[u8]) -> Result<()> {
         for segment in self.write(offset, entries)? {
-            let synced = segment.file().and_then(|file| file.sync());
+            let synced = match segment.file() {
+                Ok(file) => file.sync(),
+                Err(error) => Err(error),
+            };
             segment.close_file();
             synced?;
         }
@@ -451,7 +471,7 @@ impl EntryFiles {
             let segment = Arc::new(Segment::created(disk, budget, self.location(base), file));
             segment.link()?;
             segment.close_file();
-            self.segments.write().insert(Arc::clone(&segment));
+            self.state.write().segments.insert(Arc::clone(&segment));
             segment.sync_name()?;
         }
         Ok(())
@@ -501,7 +521,7 @@ impl EntryFiles {
         file.link(&location.path)?;
         let QueueStorage { disk, budget, .. } = &*self.storage;
         let segment = Arc::new(Segment::created(disk, budget, location, file));
-        self.segments.write().push(Arc::clone(&segment));
+        self.state.write().segments.push(Arc::clone(&segment));
         Ok(segment)
     }
 
@@ -510,7 +530,7 @@ impl EntryFiles {
     pub(super) fn truncate(&self, end: u64) -> Result<()> {
         self.clear_cache();
         let end = Position::new(end * INDEX_ENTRY_BYTES);
-        let removed = self.segments.write().remove_after(end);
+        let removed = self.state.write().segments.remove_after(end);
         for segment in removed.iter().rev() {
             segment.remove()?;
         }
@@ -583,11 +603,24 @@ impl EntryFiles {
             // One at a time, or a power failure could leave a hole between two files.
             pair[0].remove_durably()?;
             // Only now, so that a removal that failed is repeated before the next one.
-            self.segments.write().remove_before(pair[1].base());
+            self.state.write().segments.remove_before(pair[1].base());
             count += 1;
         }
         Ok(count)
     }
+}
+
+/// Returns the entries before the first filler or unwritten one. Another process may still replace
+/// the others.
+fn final_entries(bytes: &[u8]) -> &[u8] {
+    let mut len = 0;
+    for chunk in bytes.chunks(INDEX_ENTRY_BYTES as usize) {
+        match IndexEntry::decode(chunk) {
+            Some(entry) if !entry.is_filler() => len += chunk.len(),
+            _ => break,
+        }
+    }
+    &bytes[..len]
 }
 
 /// Number of fillers per write.
@@ -609,23 +642,24 @@ fn parse_file_base(entry: &Entry) -> Option<Position> {
 
 /// Checks that all files have the same length and that none between two others is missing.
 fn check_contiguous(dir: &Path, found: &[(Position, u64)], file_len: u64) -> Result<()> {
-    let corrupt = |base: Position, message: &str| {
-        Error::new(ErrorKind::Corrupt, message).at(&dir.join(segment_name(base)))
-    };
     for &(base, len) in found {
         if len != file_len {
-            let error = corrupt(base, "unexpected queue file length");
+            let error = corrupt_file(dir, base, "unexpected queue file length");
             return Err(error.with_offset(len).with_limit(file_len));
         }
         if base.get() % file_len != 0 {
-            return Err(corrupt(
-                base,
-                "the name of the queue file is not a multiple of its length",
-            ));
+            let text = "the name of the queue file is not a multiple of its length";
+            return Err(corrupt_file(dir, base, text));
         }
     }
-    match found.windows(2).find(|pair| pair[0].0 + file_len != pair[1].0) {
-        Some(pair) => Err(corrupt(pair[1].0, "the queue file before this one is missing")),
-        None => Ok(()),
+    for pair in found.windows(2) {
+        if pair[0].0 + file_len != pair[1].0 {
+            return Err(corrupt_file(dir, pair[1].0, "the queue file before this one is missing"));
+        }
     }
+    Ok(())
+}
+
+fn corrupt_file(dir: &Path, base: Position, text: &str) -> Error {
+    Error::new(ErrorKind::Corrupt, text).at(&dir.join(segment_name(base)))
 }

@@ -435,8 +435,10 @@ impl ConsumeQueue {
     /// Like [`ConsumeQueue::first_at`], with the entry at that offset unless the queue ends there.
     fn search(&self, start: Position) -> Result<(u64, Option<IndexEntry>)> {
         let bounds = self.entry_bounds();
-        let (_, first) = self.bracket(start, bounds.min.get())?;
-        Ok(first.map_or((bounds.max.get(), None), |(offset, entry)| (offset, Some(entry))))
+        match self.bracket(start, bounds.min.get())?.1 {
+            Some((offset, entry)) => Ok((offset, Some(entry))),
+            None => Ok((bounds.max.get(), None)),
+        }
     }
 
     /// Returns the entry at `offset` if it is in a mapped file. `file` caches the file that was
@@ -459,11 +461,14 @@ impl ConsumeQueue {
         let mut found = None;
         while from < to && found.is_none() {
             let end = to.min(from + step);
-            let mut check = |offset: QueueOffset, entry: Option<IndexEntry>| {
-                let entry = entry.filter(|entry| !entry.is_filler());
-                found = found.or(entry.map(|entry| (offset.get(), entry)));
-            };
-            self.visit(QueueOffset::new(from), QueueOffset::new(end), &mut check)?;
+            self.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |offset, entry| {
+                if found.is_none()
+                    && let Some(entry) = entry
+                    && !entry.is_filler()
+                {
+                    found = Some((offset.get(), entry));
+                }
+            })?;
             from = end;
             step = (step * 2).min(4096);
         }

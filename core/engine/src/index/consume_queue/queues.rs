@@ -31,12 +31,12 @@ pub struct Queues {
     /// The directory that contains the queues of batch topics instead.
     batch_dir: PathBuf,
     batch_topics: BTreeSet<String>,
-    /// On a case-insensitive file system, the topics by their names in lower case.
-    pub(super) spellings: Option<Mutex<BTreeMap<String, String>>>,
+    /// False if the file system takes `a` and `A` for the same name.
+    pub(super) is_case_sensitive: bool,
     /// The delay levels, which determine the tag codes in RocketMQ's delay topic.
     pub(super) delay_levels: Vec<Duration>,
     pub(super) storage: Arc<QueueStorage>,
-    table: QueueTable,
+    pub(super) table: QueueTable,
     /// Recovery has not looked for files, so a queue that is new to the table may have some.
     is_deferred: AtomicBool,
     /// Held while the files of a queue are opened on first use. Has the time and the error of the
@@ -45,28 +45,40 @@ pub struct Queues {
     /// The start of the log to which the minimum offsets of all queues were raised.
     start: AtomicU64,
     times: Mutex<Times>,
-    gap_limit: Mutex<GapLimit>,
-    /// The offsets below which messages were deleted with their topics.
-    pub(super) deletions: Mutex<BTreeMap<(String, u32), u64>>,
-    /// Queues with entries that are not visible yet.
-    pub(super) unpublished: Mutex<Vec<Arc<ConsumeQueue>>>,
-    /// Queues with visible entries that are not durable yet.
-    pub(super) changed: Mutex<Vec<Arc<ConsumeQueue>>>,
-    /// Queues with new entries whose waiters were not notified yet.
-    pub(super) grown: Mutex<Vec<Arc<ConsumeQueue>>>,
+    pub(super) worklists: Mutex<Worklists>,
     /// The number of queues whose entries could not be written.
     pub(super) failures: AtomicUsize,
-    /// Directories whose own names are durable. Locked while queues are made durable. A directory
-    /// that already existed is synced once, too: the process that created it may have been killed.
-    pub(super) synced_dirs: Mutex<BTreeSet<PathBuf>>,
-    /// Opens `file_system`, when the first of many queues is written.
+    /// Opens `Syncing::file_system`, when the first of many queues is written.
     pub(super) watching: Once,
-    /// The file system of `dir`, until a flush of it fails.
-    pub(super) file_system: Mutex<Option<FileSystem>>,
+    /// Held during a flush of the file system.
+    pub(super) syncing: Mutex<Syncing>,
     /// A flush failed, and it is not known which entries are durable.
     pub(super) has_flush_failed: AtomicBool,
     /// A file has become inaccessible, and may lack entries.
     pub(super) has_lost_file: AtomicBool,
+}
+
+/// The queues whose new entries still need work, by the kind of work.
+#[derive(Debug, Default)]
+pub(super) struct Worklists {
+    /// Limits the fillers that records read from the log may add to `unpublished` queues.
+    gap_limit: GapLimit,
+    /// Queues with entries that are not visible yet.
+    pub(super) unpublished: Vec<Arc<ConsumeQueue>>,
+    /// Queues with visible entries that are not durable yet.
+    pub(super) changed: Vec<Arc<ConsumeQueue>>,
+    /// Queues with new entries whose waiters were not notified yet.
+    pub(super) grown: Vec<Arc<ConsumeQueue>>,
+}
+
+/// What [`Queues::sync`] keeps from one call to the next.
+#[derive(Debug, Default)]
+pub(super) struct Syncing {
+    /// The file system of the queues, until a flush of it fails.
+    pub(super) file_system: Option<FileSystem>,
+    /// Directories whose own names are durable. A directory that already existed is synced once,
+    /// too: the process that created it may have been killed.
+    pub(super) durable_dirs: BTreeSet<PathBuf>,
 }
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.
@@ -92,7 +104,7 @@ impl Queues {
             dir: dir.to_owned(),
             batch_dir: PathBuf::new(),
             batch_topics: BTreeSet::new(),
-            spellings: None,
+            is_case_sensitive: true,
             delay_levels: Vec::new(),
             storage,
             table: QueueTable::default(),
@@ -100,15 +112,10 @@ impl Queues {
             opening: Mutex::default(),
             start: AtomicU64::new(0),
             times: Mutex::default(),
-            gap_limit: Mutex::default(),
-            unpublished: Mutex::default(),
-            changed: Mutex::default(),
-            grown: Mutex::default(),
+            worklists: Mutex::default(),
             failures: AtomicUsize::new(0),
-            deletions: Mutex::default(),
-            synced_dirs: Mutex::default(),
             watching: Once::new(),
-            file_system: Mutex::default(),
+            syncing: Mutex::default(),
             has_flush_failed: AtomicBool::new(false),
             has_lost_file: AtomicBool::new(false),
         }
@@ -163,23 +170,25 @@ impl Queues {
     /// Includes entries that are not written yet.
     pub(crate) fn file_bytes(&self) -> u64 {
         let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
-        let entries = |queue: &Arc<ConsumeQueue>| {
+        let mut entries = 0;
+        for queue in self.all() {
             let (first, end) = queue.files.covered();
             let of_min = queue.entry_bounds().min.get() / file_entries * file_entries;
-            queue.next().saturating_sub(if first < end { first } else { of_min })
-        };
-        self.all().iter().map(entries).sum::<u64>() * INDEX_ENTRY_BYTES
+            entries += queue.next().saturating_sub(if first < end { first } else { of_min });
+        }
+        entries * INDEX_ENTRY_BYTES
     }
 
     /// Returns the queue, and creates it if it does not exist. Files are created when its first
     /// entries are written.
     #[must_use]
     pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
-        self.find(topic, id).unwrap_or_else(|| {
-            let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
-            let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
-            self.table.insert(queue)
-        })
+        if let Some(queue) = self.find(topic, id) {
+            return queue;
+        }
+        let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+        let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
+        self.table.insert(queue)
     }
 
     fn unopened(&self, topic: &str, id: u32, bounds: Bounds) -> ConsumeQueue {
@@ -208,7 +217,7 @@ impl Queues {
     /// with [`Queues::publish`].
     pub(crate) fn add(&self, queue: &Arc<ConsumeQueue>, first: u64, entries: &[IndexEntry]) {
         if queue.add(first, entries, true, &mut GapLimit::UNLIMITED.clone()) {
-            self.unpublished.lock().push(Arc::clone(queue));
+            self.worklists.lock().unpublished.push(Arc::clone(queue));
         }
     }
 
@@ -224,7 +233,7 @@ impl Queues {
         let position = view.position();
         let end = position + u64::from(view.size());
         self.times().add(std::iter::once((position, end, view.store_ms())));
-        let mut gap_limit = self.gap_limit.lock();
+        let Worklists { gap_limit, unpublished, .. } = &mut *self.worklists.lock();
         gap_limit.advance(position, end);
         if !view.has_index_entry() {
             return;
@@ -232,8 +241,8 @@ impl Queues {
         let queue = self.find_or_create(view.topic(), view.queue());
         let has_checksum = view.has_record_checksum();
         let entry = IndexEntry::of(view, &self.delay_levels);
-        if queue.add(view.queue_offset().get(), &[entry], has_checksum, &mut gap_limit) {
-            self.unpublished.lock().push(Arc::clone(queue));
+        if queue.add(view.queue_offset().get(), &[entry], has_checksum, gap_limit) {
+            unpublished.push(Arc::clone(queue));
         }
     }
 
@@ -246,7 +255,8 @@ impl Queues {
     /// Drops the error of a file that has become inaccessible, so that one queue does not stop the
     /// checkpoints and the cleaning of all others.
     pub(super) fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
-        outcome.or_else(|error| self.lose_file_if(is_inaccessible(&error), error))
+        let Err(error) = outcome else { return Ok(()) };
+        self.lose_file_if(is_inaccessible(&error), error)
     }
 
     /// Likewise for a file that cannot be read for any lasting reason, or that `queue` could not
@@ -255,11 +265,10 @@ impl Queues {
         if !queue.is_open() && self.has_lost_file() {
             return Ok(());
         }
-        outcome.or_else(|error| {
-            let disk = self.storage.disk.as_ref();
-            let is_unreadable = error.path().is_some_and(|path| is_unreadable(disk, path));
-            self.lose_file_if(is_unreadable || is_inaccessible(&error), error)
-        })
+        let Err(error) = outcome else { return Ok(()) };
+        let disk = self.storage.disk.as_ref();
+        let is_unreadable = error.path().is_some_and(|path| is_unreadable(disk, path));
+        self.lose_file_if(is_unreadable || is_inaccessible(&error), error)
     }
 
     fn lose_file_if(&self, is_lost: bool, error: Error) -> Result<()> {
@@ -289,8 +298,14 @@ impl Queues {
     }
 
     fn each_bounds(&self, of: impl Fn(&ConsumeQueue) -> Bounds) -> BTreeMap<(String, u32), Bounds> {
-        let row = |queue: &Arc<ConsumeQueue>| ((queue.topic().to_owned(), queue.id()), of(queue));
-        self.all().iter().map(row).filter(|(_, bounds)| bounds.max > QueueOffset::ZERO).collect()
+        let mut rows = Vec::new();
+        for queue in self.all() {
+            let bounds = of(&queue);
+            if bounds.max > QueueOffset::ZERO {
+                rows.push(((queue.topic().to_owned(), queue.id()), bounds));
+            }
+        }
+        BTreeMap::from_iter(rows)
     }
 
     /// Opens the queues with these offsets. Requires: their entries were durable. Cleaning may
@@ -497,8 +512,12 @@ impl Queues {
 
     pub(super) fn directories(&self, dir: &Path) -> Result<Vec<String>> {
         let disk = &self.storage.disk;
-        let list = || if disk.stat(dir)?.is_some() { disk.list(dir) } else { Ok(Vec::new()) };
-        let entries = match list() {
+        let listed = match disk.stat(dir) {
+            Ok(Some(_)) => disk.list(dir),
+            Ok(None) => return Ok(Vec::new()),
+            Err(error) => Err(error),
+        };
+        let entries = match listed {
             // The queues in it are rebuilt in memory.
             Err(error) if is_inaccessible(&error) => return Ok(Vec::new()),
             entries => entries?.into_iter(),
@@ -539,8 +558,13 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
     let mut is_live = false;
     let mut is_past_end = false;
     files.visit(first, end, &mut |offset, entry: Option<IndexEntry>| {
-        is_past_end |= entry.is_none();
-        let Some(entry) = entry.filter(|_| !is_past_end && !is_live) else { return };
+        if is_past_end || is_live {
+            return;
+        }
+        let Some(entry) = entry else {
+            is_past_end = true;
+            return;
+        };
         is_live = !entry.is_filler() && entry.position >= start;
         written = offset + 1;
         if !entry.is_filler() && !is_live {

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::sync::Mutex;
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::queue::ConsumeQueue;
@@ -14,11 +13,15 @@ impl Queues {
     /// Enables [`Queues::claim`] if the file system of the store's `root` is case-insensitive.
     pub(crate) fn detect_case(&mut self, disk: &dyn Disk, root: &Path) -> Result<()> {
         let Some(upper) = disk.stat(&root.join("LOCK"))? else { return Ok(()) };
-        if disk.stat(&root.join("lock"))?.is_none_or(|lower| lower.inode != upper.inode) {
+        let Some(lower) = disk.stat(&root.join("lock"))? else { return Ok(()) };
+        if lower.inode != upper.inode {
             return Ok(());
         }
-        self.spellings = Some(Mutex::default());
-        self.directories(&self.dir)?.iter().try_for_each(|topic| self.claim(topic))
+        self.is_case_sensitive = false;
+        for topic in self.directories(&self.dir)? {
+            self.claim(&topic)?;
+        }
+        Ok(())
     }
 
     /// Reserves the directory of a topic for this spelling.
@@ -26,7 +29,10 @@ impl Queues {
     /// # Errors
     /// `Invalid` if it belongs to another spelling.
     pub fn claim(&self, topic: &str) -> Result<()> {
-        let Some(mut spellings) = self.spellings.as_ref().map(Mutex::lock) else { return Ok(()) };
+        if self.is_case_sensitive {
+            return Ok(());
+        }
+        let spellings = &mut self.table.lock().spellings;
         let first = spellings.entry(topic.to_lowercase()).or_insert_with(|| topic.to_owned());
         if first == topic {
             return Ok(());

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use rustc_hash::FxBuildHasher;
 
-use crate::base::sync::Mutex;
+use crate::base::sync::{Mutex, MutexGuard};
 use crate::index::consume_queue::queue::ConsumeQueue;
 
 /// Number of slots in the first array. Each later one has twice as many.
@@ -29,14 +29,19 @@ pub(super) struct QueueTable {
     /// Index of the array that has all queues.
     current: AtomicUsize,
     count: AtomicUsize,
-    /// Its lock is held while a queue is added.
+    /// Its lock is held while a queue is added. No other lock is taken then.
     lists: Mutex<Lists>,
 }
 
+/// What changes only when queues are created or topics are deleted.
 #[derive(Debug, Default)]
-struct Lists {
+pub(super) struct Lists {
     by_number: Vec<Arc<ConsumeQueue>>,
     by_name: BTreeMap<(Arc<str>, u32), Arc<ConsumeQueue>>,
+    /// On a case-insensitive file system, the topics by their names in lower case.
+    pub(super) spellings: BTreeMap<String, String>,
+    /// The offsets below which messages were deleted with their topics.
+    pub(super) deletions: BTreeMap<(String, u32), u64>,
 }
 
 impl Lists {
@@ -54,21 +59,28 @@ impl QueueTable {
         search(slots, topic, id).ok()
     }
 
+    /// Locks the lists. Of the other methods, only `find` and `count` may be called meanwhile.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Lists> {
+        self.lists.lock()
+    }
+
     /// Adds `queue` unless one with its name exists. Returns the queue that is in the table.
     pub(super) fn insert(&self, mut queue: ConsumeQueue) -> &Arc<ConsumeQueue> {
         let mut lists = self.lists.lock();
         let slots = self.slots_for_one_more(&lists.by_number);
-        search(slots, queue.topic(), queue.id()).unwrap_or_else(|slot| {
-            if let Some(sibling) = lists.of_topic(&queue.topic).next() {
-                queue.join_topic_of(sibling);
-            }
-            queue.number = u32::try_from(lists.by_number.len()).expect("fewer than 2^32 queues");
-            let queue = Arc::new(queue);
-            lists.by_name.insert((Arc::clone(&queue.topic), queue.id()), Arc::clone(&queue));
-            lists.by_number.push(Arc::clone(&queue));
-            self.count.store(lists.by_number.len(), Ordering::Release);
-            slot.get_or_init(|| queue)
-        })
+        let slot = match search(slots, queue.topic(), queue.id()) {
+            Ok(existing) => return existing,
+            Err(slot) => slot,
+        };
+        if let Some(sibling) = lists.of_topic(&queue.topic).next() {
+            queue.join_topic_of(sibling);
+        }
+        queue.number = u32::try_from(lists.by_number.len()).expect("fewer than 2^32 queues");
+        let queue = Arc::new(queue);
+        lists.by_name.insert((Arc::clone(&queue.topic), queue.id()), Arc::clone(&queue));
+        lists.by_number.push(Arc::clone(&queue));
+        self.count.store(lists.by_number.len(), Ordering::Release);
+        slot.get_or_init(|| queue)
     }
 
     /// Returns the current array, which contains `queues`. Replaces it if it is crowded.

@@ -185,7 +185,7 @@ fn implausible_offsets_are_ignored() {
     assert!(queue.add(7, &[entry], false, gap_limit));
     assert!(!queue.add(8 + (1 << 20) + 1, &[entry], false, gap_limit));
     assert!(!queue.add(u64::MAX / 80, &[entry], true, gap_limit));
-    queues.unpublished.lock().push(Arc::clone(queue));
+    queues.worklists.lock().unpublished.push(Arc::clone(queue));
     write(&queues);
     assert_eq!(queue.bounds().max.get(), 8);
 }

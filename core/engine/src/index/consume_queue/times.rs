@@ -103,7 +103,9 @@ impl Times {
     fn add_step(&mut self, position: Position) {
         let last = self.steps.last();
         debug_assert!(last.is_none_or(|(last, _)| *last < position), "steps are in log order");
-        if last.is_some_and(|(last, _)| position.since(*last) < self.min_distance) {
+        if let Some((last, _)) = last
+            && position.since(*last) < self.min_distance
+        {
             return;
         }
         self.steps.push((position, self.high_ms));
@@ -122,8 +124,8 @@ impl Times {
     #[must_use]
     pub(crate) fn around(&self, time_ms: i64) -> (Option<Position>, Option<Position>) {
         let reached = self.steps.partition_point(|(_, high_ms)| *high_ms < time_ms);
-        let at = |number: usize| self.steps.get(number).map(|(position, _)| *position);
-        (reached.checked_sub(1).and_then(at), at(reached))
+        let (before, after) = self.steps.split_at(reached);
+        (before.last().map(|step| step.0), after.first().map(|step| step.0))
     }
 
     fn step_back(&mut self, start: Position, end: Position, store_ms: i64) {
@@ -143,9 +145,8 @@ impl Times {
 
     /// Merges the two runs with the shortest distance between them.
     fn merge_nearest(&mut self) {
-        let gap = |pair: &[TimeRun]| pair[1].start.since(pair[0].end);
-        let nearest = self.runs.windows(2).enumerate().min_by_key(|(_, pair)| gap(pair));
-        let Some(at) = nearest.map(|(at, _)| at) else { return };
+        let gaps = self.runs.windows(2).map(|pair| pair[1].start.since(pair[0].end));
+        let Some((at, _)) = gaps.enumerate().min_by_key(|&(_, gap)| gap) else { return };
         let later = self.runs.remove(at + 1);
         let run = &mut self.runs[at];
         run.end = later.end;
@@ -164,8 +165,7 @@ impl Times {
     /// of the run have earlier times although they were stored later.
     #[must_use]
     pub(crate) fn high_before(&self, range: Range<Position>, now_ms: i64) -> Option<i64> {
-        let overlaps = |run: &&TimeRun| run.start < range.end && range.start < run.end;
-        let runs = self.runs.iter().filter(overlaps);
+        let runs = self.runs.iter().filter(|run| run.start < range.end && range.start < run.end);
         runs.map(|run| run.high_ms).filter(|&high_ms| high_ms <= now_ms).max()
     }
 

@@ -72,7 +72,8 @@ impl Backlog {
         hashes: &[u32],
     ) {
         let mut records = records.peekable();
-        if records.peek().is_none_or(|first| first.position < self.end) {
+        let Some(first) = records.peek() else { return };
+        if first.position < self.end {
             return;
         }
         self.compact();
@@ -157,8 +158,8 @@ impl Backlog {
     }
 
     fn discard_below(&mut self, position: Position) {
-        while let Some(&record) =
-            self.records.get(self.consumed).filter(|record| record.position < position)
+        while let Some(&record) = self.records.get(self.consumed)
+            && record.position < position
         {
             self.consume(record);
         }

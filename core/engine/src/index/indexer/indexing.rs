@@ -70,8 +70,8 @@ impl Indexing {
 
     /// Skips received records below `position`, which were read from the log.
     fn skip_below(&mut self, position: Position) {
-        while let Some(record) =
-            self.received.get(self.consumed).filter(|record| record.position < position)
+        while let Some(record) = self.received.get(self.consumed)
+            && record.position < position
         {
             self.consumed_hashes += record.hashes as usize;
             self.consumed += 1;
@@ -130,7 +130,7 @@ impl Indexing {
     #[inline]
     fn add_entry(&mut self, queues: &Queues, record: RecordInfo) {
         let Some(number) = record.queue.map(|number| number as usize) else { return };
-        if self.runs.get(number).is_none_or(Option::is_none) {
+        if number >= self.runs.len() || self.runs[number].is_none() {
             self.runs.resize_with(self.runs.len().max(number + 1), || None);
             let queue = queues.by_number(number);
             self.runs[number] = Some(Run { queue, first: 0, entries: Vec::new() });

@@ -59,7 +59,9 @@ impl Indexer {
     /// `end`. Returns true if that is a change.
     pub(crate) fn restore_last(&self, end: Position, last: (Position, i64)) -> bool {
         let mut current = self.last.lock();
-        if current.is_some_and(|(position, _)| position >= end) {
+        if let Some((position, _)) = *current
+            && position >= end
+        {
             return false;
         }
         current.replace(last) != Some(last)

@@ -159,7 +159,9 @@ impl Active {
         let high = (position.get() >> 32) as u32;
         let low = position.get() as u32;
         let is_first = number == 1;
-        while let Some(&hash) = hashes.get(*next).filter(|_| number < self.file.shape.entries) {
+        while let Some(&hash) = hashes.get(*next)
+            && number < self.file.shape.entries
+        {
             self.insert_one(number, hash, [high, low, seconds as u32])?;
             self.unsaved_ms = Some(store_ms);
             number += 1;

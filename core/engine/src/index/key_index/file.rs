@@ -63,7 +63,7 @@ impl Shape {
         let slots = len.checked_sub(INDEX_HEADER_BYTES)? / (SLOT_BYTES + 4 * ENTRY_BYTES);
         let slots = u32::try_from(slots).ok().filter(|&slots| slots > 0)?;
         let shape = Self { slots, entries: slots.checked_mul(4)? };
-        (shape.file_len() == len).then_some(shape)
+        if shape.file_len() == len { Some(shape) } else { None }
     }
 
     /// Returns the shape of the complete entries in a file with this length and `slots` slots.
@@ -260,10 +260,12 @@ impl IndexFile {
         }
         let first = self.entry(&map, 1)?;
         let last = self.entry(&map, count - 1)?;
-        let is_consistent = first.position == begin && last.position == end && begin <= end;
+        if first.position != begin || last.position != end || begin > end {
+            return Ok(None);
+        }
         let begin = Position::new(begin);
         let end = Position::new(end);
-        Ok(is_consistent.then_some(Summary { number: self.number, count, begin, end }))
+        Ok(Some(Summary { number: self.number, count, begin, end }))
     }
 
     /// Reads an entry. Requires: the file has room for an entry with this number.

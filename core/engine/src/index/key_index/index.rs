@@ -182,11 +182,12 @@ impl KeyIndex {
 
     /// Returns the space that the sparse files take at most, in bytes.
     pub(crate) fn file_bytes(&self) -> u64 {
-        let bytes = |file: &Arc<IndexFile>| {
+        let mut bytes = 0;
+        for file in self.files().iter() {
             let written = file.shape.entry_at(file.count.load(Ordering::Relaxed));
-            (written + ENTRY_CHUNK_BYTES).min(file.shape.file_len())
-        };
-        self.files().iter().map(bytes).sum()
+            bytes += (written + ENTRY_CHUNK_BYTES).min(file.shape.file_len());
+        }
+        bytes
     }
 
     /// Returns true if keys are added to the index.
@@ -235,8 +236,12 @@ impl KeyIndex {
         if !self.is_native {
             return foreign_sources(live, range);
         }
-        let rest = (indexed < range.end).then(|| Source::Log(indexed..range.end));
-        rest.into_iter().chain(live.cloned().map(Source::File)).collect()
+        let mut sources = Vec::new();
+        if indexed < range.end {
+            sources.push(Source::Log(indexed..range.end));
+        }
+        sources.extend(live.cloned().map(Source::File));
+        sources
     }
 
     /// Returns the records with this hash in a file, newest first. Returns `None` if the file was
@@ -363,13 +368,15 @@ impl KeyIndex {
 
     /// Returns true if the index has an entry with this hash for the record at `position`.
     pub(crate) fn contains(&self, hash: u32, position: Position) -> Result<bool> {
-        let covers = |file: &&Arc<IndexFile>| {
+        for file in self.files().iter() {
             let Summary { begin, end, .. } = file.summary();
-            (begin..=end).contains(&position)
-        };
-        for file in self.files().iter().filter(covers) {
+            if !(begin..=end).contains(&position) {
+                continue;
+            }
             let Some(mut chain) = Self::chain(file, hash)? else { continue };
-            while let Some(found) = chain.next()?.filter(|found| *found >= position) {
+            while let Some(found) = chain.next()?
+                && found >= position
+            {
                 if found == position {
                     return Ok(true);
                 }

@@ -15,7 +15,10 @@ const LAST_MS: i64 = 253_402_300_799_999;
 /// greater than `before`.
 pub(super) fn index_number(now_ms: i64, before: Option<u64>) -> u64 {
     let now = digits_of(now_ms.clamp(0, LAST_MS) as u64);
-    before.map_or(now, |before| now.max(before + 1))
+    match before {
+        Some(before) => now.max(before + 1),
+        None => now,
+    }
 }
 
 /// Returns a time as in RFC 3339, for people.
@@ -36,7 +39,7 @@ pub fn index_name(number: u64) -> String {
 #[must_use]
 pub(crate) fn parse_index_name(name: &str) -> Option<u64> {
     let is_valid = name.len() == NAME_DIGITS && name.bytes().all(|byte| byte.is_ascii_digit());
-    name.parse().ok().filter(|_| is_valid)
+    if is_valid { name.parse().ok() } else { None }
 }
 
 /// Returns the date and time as one decimal number. Years start in March, so that the leap day

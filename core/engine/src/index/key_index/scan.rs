@@ -123,16 +123,17 @@ impl FileScan {
         let is_final = is_closed && !self.has_later_entries()?;
         let summary = &self.summary;
         let used = self.newest.iter().filter(|&&number| number != 0).count();
-        let ms = |ms: Option<i64>| ms.map(i64::cast_unsigned);
+        let begin = if summary.count > 1 { Some(summary.begin.get()) } else { None };
         // The fields of the first entry do not change when entries are added. The other fields do.
         let fields = [
-            (BEGIN_MS, ms(self.first_ms), true),
-            (END_MS, ms(self.last_ms), is_final),
-            (BEGIN, (summary.count > 1).then_some(summary.begin.get()), true),
+            (BEGIN_MS, self.first_ms.map(i64::cast_unsigned), true),
+            (END_MS, self.last_ms.map(i64::cast_unsigned), is_final),
+            (BEGIN, begin, true),
             (END, Some(summary.end.get()), is_final),
         ];
         for (at, value, is_stable) in fields {
-            if is_stable && value.is_some_and(|value| value != self.map.load_u64(at)) {
+            let Some(value) = value else { continue };
+            if is_stable && value != self.map.load_u64(at) {
                 report(at..at + 8, BAD_HEADER);
             }
         }

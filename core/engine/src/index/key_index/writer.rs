@@ -52,8 +52,10 @@ impl KeyWriter<'_> {
     /// After an error, the call can be repeated. It skips the entries that were already added.
     #[inline]
     pub(crate) fn add(&mut self, position: Position, store_ms: i64, hashes: &[u32]) -> Result<()> {
-        let (last, added) =
-            self.active.as_ref().map_or((Position::ZERO, 0), |active| active.partial);
+        let (last, added) = match &*self.active {
+            Some(active) => active.partial,
+            None => (Position::ZERO, 0),
+        };
         if position < self.index.indexed().max(last) {
             return Ok(());
         }

@@ -25,17 +25,21 @@ impl Queues {
     /// Returns the offsets below which messages were deleted, by topic and number. None is 0.
     #[must_use]
     pub fn deletions(&self) -> BTreeMap<(String, u32), u64> {
-        self.deletions.lock().clone()
+        self.table.lock().deletions.clone()
     }
 
     /// Sets [`ConsumeQueue::deleted_below`] of all queues.
     pub(crate) fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
-        let mut current = self.deletions.lock();
+        // Creating a queue takes the lock, too.
+        let queues: Vec<_> =
+            deletions.keys().map(|(topic, id)| self.find_or_create(topic, *id)).collect();
+        let current = &mut self.table.lock().deletions;
         for (topic, id) in current.keys().filter(|queue| !deletions.contains_key(queue)) {
-            self.find_or_create(topic, *id).deleted_below.store(0, Ordering::Release);
+            let queue = self.find(topic, *id).expect("no queue is ever removed");
+            queue.deleted_below.store(0, Ordering::Release);
         }
-        for ((topic, id), &end) in deletions {
-            self.find_or_create(topic, *id).deleted_below.store(end, Ordering::Release);
+        for (queue, &end) in queues.into_iter().zip(deletions.values()) {
+            queue.deleted_below.store(end, Ordering::Release);
         }
         current.clone_from(deletions);
         current.retain(|_, end| *end > 0);
@@ -44,7 +48,7 @@ impl Queues {
     /// Returns true if the message was deleted with its topic.
     #[must_use]
     pub fn is_deleted(&self, view: &MessageView<'_>) -> bool {
-        let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
-        queue.is_some_and(|queue| view.queue_offset().get() < queue.deleted_below())
+        let Some(queue) = self.find(view.topic(), view.queue()) else { return false };
+        view.has_index_entry() && view.queue_offset().get() < queue.deleted_below()
     }
 }

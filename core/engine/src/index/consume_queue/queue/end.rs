@@ -18,14 +18,18 @@ impl ConsumeQueue {
     pub fn end_in_files(&self, limit: Position) -> Result<Option<QueueOffset>> {
         self.open()?;
         let first = self.state.0.lock().end().max(self.files.covered().0);
-        let last = first.checked_sub(1).map_or(Ok(None), |last| self.files.get(last))?;
-        let mut position =
-            last.filter(|last| !last.is_filler()).map_or(Position::ZERO, IndexEntry::end);
+        let mut position = match self.entry_before(first)? {
+            Some(last) if !last.is_filler() => last.end(),
+            _ => Position::ZERO,
+        };
         let mut end = first;
         loop {
             let stop = end + CHUNK_ENTRIES;
             self.files.visit(end, stop, &mut |offset, entry| {
-                let Some(entry) = entry.filter(|_| offset == end) else { return };
+                if offset != end {
+                    return;
+                }
+                let Some(entry) = entry else { return };
                 let is_record = u64::from(entry.size) >= MIN_RECORD_BYTES;
                 if entry.is_filler() {
                     end += 1;
@@ -35,9 +39,14 @@ impl ConsumeQueue {
                 }
             })?;
             if end < stop {
-                return Ok((end > first).then(|| QueueOffset::new(end)));
+                return Ok(if end > first { Some(QueueOffset::new(end)) } else { None });
             }
         }
+    }
+
+    /// Returns the entry that the files have just before `offset`.
+    fn entry_before(&self, offset: u64) -> Result<Option<IndexEntry>> {
+        if offset == 0 { Ok(None) } else { self.files.get(offset - 1) }
     }
 
     /// Returns the offset after the last one that was indexed or reserved.
@@ -85,8 +94,10 @@ impl ConsumeQueue {
         let state = self.state.0.lock();
         let end = state.end();
         if self.is_empty(&state) {
-            let last = end.checked_sub(1).map_or(Ok(None), |last| self.files.get(last))?;
-            let is_deleted = last.is_some_and(|last| last.is_filler() || last.position < start);
+            let is_deleted = match self.entry_before(end)? {
+                Some(last) => last.is_filler() || last.position < start,
+                None => false,
+            };
             if end < floor.get() || !is_deleted {
                 return self.files.truncate(0);
             }
@@ -104,9 +115,13 @@ impl ConsumeQueue {
     /// Returns true if the files do not show where the queue continues.
     fn lacks_last_entry(&self) -> bool {
         let Bounds { min, max } = self.entry_bounds();
-        let is_uncovered =
-            || self.open().is_ok() && self.in_memory() == 0 && self.files.covered().1 < max.get();
-        max < self.reserved_end() || min == max && is_uncovered()
+        if max < self.reserved_end() {
+            return true;
+        }
+        min == max
+            && self.open().is_ok()
+            && self.in_memory() == 0
+            && self.files.covered().1 < max.get()
     }
 
     /// Adds fillers up to the end of the reserved offsets. Returns true if the queue must be listed
@@ -131,14 +146,16 @@ impl Queues {
     /// messages were deleted or lost.
     #[must_use]
     pub(crate) fn reservations(&self) -> NextOffsets {
-        let reservation = |queue: &Arc<ConsumeQueue>| {
+        let mut reservations = NextOffsets::new();
+        for queue in self.all() {
             let Bounds { min, max } = queue.entry_bounds();
             let end = queue.reserved_end();
             let is_last_lost = queue.reserved.load(Ordering::Acquire) == max.get();
-            let is_reserved = end > max || (min == max || is_last_lost) && max > QueueOffset::ZERO;
-            is_reserved.then(|| ((queue.topic().to_owned(), queue.id()), end))
-        };
-        self.all().iter().filter_map(reservation).collect()
+            if end > max || (min == max || is_last_lost) && max > QueueOffset::ZERO {
+                reservations.insert((queue.topic().to_owned(), queue.id()), end);
+            }
+        }
+        reservations
     }
 
     /// Returns true if the files of a queue do not show where it continues.
@@ -151,7 +168,7 @@ impl Queues {
     pub(crate) fn fill_reserved(&self, filler: IndexEntry) {
         for queue in self.all().iter().filter(|queue| queue.lacks_last_entry()) {
             if queue.fill_reserved(filler) {
-                self.unpublished.lock().push(Arc::clone(queue));
+                self.worklists.lock().unpublished.push(Arc::clone(queue));
             }
         }
         self.publish(Position::ZERO);

@@ -29,12 +29,18 @@ impl ConsumeQueue {
             let (mut from, next) = self.bracket(gap.start, low)?;
             if from == first && at == 0 {
                 // No message precedes these offsets. Retention may have deleted their messages.
-                let max = self.entry_bounds().max.get();
-                let kept = next.map_or(max, |(offset, _)| offset);
+                let kept = match next {
+                    Some((offset, _)) => offset,
+                    None => self.entry_bounds().max.get(),
+                };
                 from = if start == Position::ZERO { 0 } else { kept };
             }
-            let is_in_gap = next.is_some_and(|(_, entry)| entry.position < gap.end);
-            let after = if is_in_gap { self.bracket(gap.end, from.max(low))?.1 } else { next };
+            let after = match next {
+                Some((_, entry)) if entry.position < gap.end => {
+                    self.bracket(gap.end, from.max(low))?.1
+                }
+                _ => next,
+            };
             let to = after.map_or(end, |(offset, _)| offset);
             if from < to {
                 found.push((at, from..to));

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use crate::base::offsets::Position;
 use crate::disk::{Access, Clock, is_out_of_resources};
@@ -32,10 +32,12 @@ impl ConsumeQueue {
         if self.is_open() {
             return Ok(());
         }
-        match self.files.storage.opener.get().and_then(Weak::upgrade) {
-            Some(opener) => opener.open_queue(&self.topic, self.id),
-            None => self.open_files(Position::ZERO),
+        if let Some(opener) = self.files.storage.opener.get()
+            && let Some(opener) = opener.upgrade()
+        {
+            return opener.open_queue(&self.topic, self.id);
         }
+        self.open_files(Position::ZERO)
     }
 
     /// Lists the files, and checks that they contain the entries that are not in memory. Cleaning
@@ -60,6 +62,17 @@ impl ConsumeQueue {
         Ok(())
     }
 
+    /// Opens the files unless they are open. Returns true if they have to be rebuilt.
+    fn has_bad_files(&self, start: Position) -> bool {
+        if self.is_open() {
+            return false;
+        }
+        match self.open_files(start) {
+            Ok(()) => false,
+            Err(error) => needs_rebuild(&error),
+        }
+    }
+
     /// Returns true if all entries of the queue are in memory.
     fn needs_no_files(&self) -> bool {
         self.min.load(Ordering::Acquire) >= self.written.load(Ordering::Acquire)
@@ -73,22 +86,24 @@ impl ConsumeQueue {
         let mut offsets = self.min.load(Ordering::Acquire).min(state.first)..state.first;
         if log.start.get() >= self.min_until.load(Ordering::Acquire) {
             // Cleaning has deleted messages, and `min` was not raised yet.
-            offsets.start = found.range(offsets.clone()).next().map_or(offsets.end, |(&at, _)| at);
+            offsets.start = match found.range(offsets.clone()).next() {
+                Some((&first, _)) => first,
+                None => offsets.end,
+            };
         }
         let missing = offsets.end - offsets.start - found.range(offsets.clone()).count() as u64;
         if !GapLimit::default().allows(1, missing, true) {
             let text = "the log lacks the messages of the queue: reopen the store";
             return Err(Error::new(ErrorKind::Corrupt, text).at(&self.files.dir));
         }
-        let entry = |offset| match found.range(offset..).next() {
+        let segment_len = self.files.segment_len();
+        let end_of_log = IndexEntry { position: log.end, ..IndexEntry::FILLER };
+        let entries = offsets.clone().map(|offset| match found.range(offset..).next() {
             Some((&at, &entry)) if at == offset => entry,
-            next => {
-                let last = IndexEntry { position: log.end, ..IndexEntry::FILLER };
-                let next = next.map_or(last, |(_, &entry)| entry);
-                IndexEntry::filler_before(next, self.files.segment_len())
-            }
-        };
-        state.entries.splice(..0, offsets.clone().flat_map(|offset| entry(offset).encode()));
+            Some((_, &next)) => IndexEntry::filler_before(next, segment_len),
+            None => IndexEntry::filler_before(end_of_log, segment_len),
+        });
+        state.entries.splice(..0, entries.flat_map(|entry| entry.encode()));
         state.first = offsets.start;
         state.rebuilt_end = Some(offsets.end);
         self.files.forget();
@@ -116,10 +131,10 @@ impl Queues {
         walk: Walk<'_>,
     ) -> Result<()> {
         let mut failed = self.opening.lock();
-        let open = |queue: &ConsumeQueue| {
-            if queue.is_open() { Ok(()) } else { queue.open_files(start) }
-        };
-        let damage = match open(queue) {
+        if queue.is_open() {
+            return Ok(());
+        }
+        let damage = match queue.open_files(start) {
             Err(error) if needs_rebuild(&error) => error,
             outcome => return outcome,
         };
@@ -127,26 +142,24 @@ impl Queues {
             log::warn!("discarding the files of the queue: {damage}");
             return self.replace_files(queue, &BTreeMap::new(), &(start..start));
         }
-        let refusal = |error: &Error| {
-            let text = format!("cannot rebuild the queue: {error}");
-            Error::new(error.kind(), text).at(&queue.files.dir)
-        };
         if let Some((failed_ms, error)) = &*failed
             && failed_ms.abs_diff(clock.steady_ms()) < REBUILD_PAUSE_MS
         {
-            return Err(refusal(error));
+            return Err(rebuild_error(queue, error));
         }
         log::warn!("rebuilding the queue: {damage}");
-        let mut bad = self.all();
-        bad.retain(|other| {
-            Arc::ptr_eq(other, queue) || open(other).is_err_and(|error| needs_rebuild(&error))
-        });
+        let mut bad = Vec::new();
+        for other in self.all() {
+            if Arc::ptr_eq(&other, queue) || other.has_bad_files(start) {
+                bad.push(other);
+            }
+        }
         let error = match self.rebuild(&bad, walk) {
             Err(error) if !is_out_of_resources(&error) => error,
             outcome => return outcome,
         };
         self.has_lost_file.store(true, Ordering::Release);
-        let outcome = if queue.is_open() { Ok(()) } else { Err(refusal(&error)) };
+        let outcome = if queue.is_open() { Ok(()) } else { Err(rebuild_error(queue, &error)) };
         *failed = Some((clock.steady_ms(), error));
         outcome
     }
@@ -156,8 +169,10 @@ impl Queues {
         let mut found: BTreeMap<_, _> =
             queues.iter().map(|queue| (queue.number, BTreeMap::new())).collect();
         let log = walk(&mut |view| {
-            let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
-            if let Some(entries) = queue.and_then(|queue| found.get_mut(&queue.number)) {
+            if view.has_index_entry()
+                && let Some(queue) = self.find(view.topic(), view.queue())
+                && let Some(entries) = found.get_mut(&queue.number)
+            {
                 let entry = IndexEntry::of(view, &self.delay_levels);
                 entries.entry(view.queue_offset().get()).or_insert(entry);
             }
@@ -177,8 +192,12 @@ impl Queues {
         log: &Range<Position>,
     ) -> Result<()> {
         if queue.rebuild(found, log)? {
-            self.changed.lock().push(Arc::clone(queue));
+            self.worklists.lock().changed.push(Arc::clone(queue));
         }
         Ok(())
     }
+}
+
+fn rebuild_error(queue: &ConsumeQueue, cause: &Error) -> Error {
+    Error::new(cause.kind(), format!("cannot rebuild the queue: {cause}")).at(&queue.files.dir)
 }

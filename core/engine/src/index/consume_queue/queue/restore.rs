@@ -17,7 +17,10 @@ impl ConsumeQueue {
     ) -> Result<(u64, Vec<Option<IndexEntry>>)> {
         let from = self.bracket(segment.start, self.first_in_files()?)?.0;
         let to = self.bracket(segment.end, from)?.0;
-        let offsets = new.map_or(from..to, |new| from.min(new.start)..to.max(new.end));
+        let offsets = match new {
+            Some(new) => from.min(new.start)..to.max(new.end),
+            None => from..to,
+        };
         let mut entries = vec![None; (offsets.end - offsets.start) as usize];
         let first = QueueOffset::new(offsets.start);
         self.visit(first, QueueOffset::new(offsets.end), &mut |offset, entry| {
@@ -42,15 +45,20 @@ impl ConsumeQueue {
             let text = format!("cannot write entries of queue {}/{}: {why}", self.topic, self.id);
             return Err(Error::new(ErrorKind::Io, text));
         }
-        let filler_before = |next| IndexEntry::filler_before(next, self.files.segment_len());
+        let segment_len = self.files.segment_len();
         let mut next = IndexEntry { position: segment.end, ..IndexEntry::FILLER };
         let mut new = Vec::with_capacity(entries.len());
         for entry in entries.iter().rev() {
-            new.push(entry.unwrap_or_else(|| filler_before(next)));
-            next = entry.unwrap_or(next);
+            match *entry {
+                Some(entry) => {
+                    new.push(entry);
+                    next = entry;
+                }
+                None => new.push(IndexEntry::filler_before(next, segment_len)),
+            }
         }
         new.reverse();
-        self.files.extend_down_to(first, filler_before(next))?;
+        self.files.extend_down_to(first, IndexEntry::filler_before(next, segment_len))?;
         // An entry stays a filler while its position changes, so that neither a reader nor a crash
         // finds half of a change.
         let mut steps: Vec<_> = new.iter().map(|entry| entry.to_filler()).collect();
@@ -60,10 +68,11 @@ impl ConsumeQueue {
                 steps[at] = if old == new[at] { old } else { old.to_filler() };
             }
         })?;
-        [steps, new].iter().try_for_each(|entries| {
+        for entries in [steps, new] {
             let bytes: Vec<_> = entries.iter().flat_map(|entry| entry.encode()).collect();
-            self.files.write_durably(first, &bytes)
-        })
+            self.files.write_durably(first, &bytes)?;
+        }
+        Ok(())
     }
 
     /// Writes `entry` durably if the files have another one at `offset`. Returns true if they did.

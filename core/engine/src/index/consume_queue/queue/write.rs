@@ -4,7 +4,7 @@
 //! memory, and written once a queue has many of them, or when the checkpoint step asks for it.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -13,6 +13,7 @@ use crate::base::offsets::Position;
 use crate::disk::{Access, FileSystem};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
+use crate::index::consume_queue::queues::Worklists;
 use crate::index::consume_queue::{ConsumeQueue, INDEX_ENTRY_BYTES, IndexEntry, Queues};
 
 const ENTRY_BYTES: usize = INDEX_ENTRY_BYTES as usize;
@@ -57,9 +58,11 @@ impl ConsumeQueue {
             return;
         }
         state.needs_own_flush |= !is_watched;
-        let outcome = opened.and_then(|()| self.write_below(&mut state, limit));
+        let outcome = if opened.is_ok() { self.write_below(&mut state, limit) } else { opened };
         let failure = outcome.err().map(|error| error.to_string());
-        if let Some(why) = failure.as_ref().filter(|_| failure != state.failure) {
+        if let Some(why) = &failure
+            && failure != state.failure
+        {
             log::warn!(
                 "queue {}/{}: cannot write index entries, keeping them in memory: {why}",
                 self.topic,
@@ -79,8 +82,13 @@ impl ConsumeQueue {
             self.files.write_durably(state.first, &state.entries[..others])?;
             state.rebuilt_end = None;
         }
-        let is_below = |entry: &&[u8]| IndexEntry::decode(entry).is_none_or(|e| e.position < limit);
-        let count = state.entries.chunks(ENTRY_BYTES).take_while(is_below).count();
+        let mut count = 0;
+        for bytes in state.entries.chunks(ENTRY_BYTES) {
+            match IndexEntry::decode(bytes) {
+                Some(entry) if entry.position >= limit => break,
+                _ => count += 1,
+            }
+        }
         if count == 0 {
             return Ok(());
         }
@@ -152,7 +160,10 @@ impl ConsumeQueue {
     /// Takes the files for which a flush of the file system is enough.
     fn take_watched(&self) -> Option<Vec<Arc<Segment>>> {
         let mut state = self.state.0.lock();
-        (!state.needs_own_flush).then(|| std::mem::take(&mut state.dirty))
+        if state.needs_own_flush {
+            return None;
+        }
+        Some(std::mem::take(&mut state.dirty))
     }
 
     /// Makes the written entries durable, but not the names of new files.
@@ -200,9 +211,9 @@ impl Queues {
     /// If the files of a queue cannot be written, its entries are read from memory until a retry
     /// succeeds. Other queues are not affected.
     pub(crate) fn publish(&self, limit: Position) {
-        let mut unpublished = self.unpublished.lock();
-        // A checkpoint that sees the new end of a queue has to find it in this list.
-        let mut changed = self.changed.lock();
+        // A checkpoint that sees the new end of a queue has to find it in `changed`.
+        let mut worklists = self.worklists.lock();
+        let Worklists { unpublished, changed, grown, .. } = &mut *worklists;
         // A reader can only evict what the writer has written, and its list never shrinks.
         let sharing = if self.storage.access == Access::Write { changed.len().max(1) } else { 1 };
         let share = (SHARED_BYTES / sharing).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
@@ -214,13 +225,13 @@ impl Queues {
             }
             // Both marks are taken.
             if queue.interest.take() | queue.topic_interest().take() {
-                self.grown.lock().push(Arc::clone(&queue));
+                grown.push(Arc::clone(&queue));
             }
             if bytes >= share {
                 large.push(queue);
             }
         }
-        drop((changed, unpublished));
+        drop(worklists);
         for queue in large {
             if self.storage.access == Access::Write {
                 self.write_queue(&queue, limit, false);
@@ -232,23 +243,30 @@ impl Queues {
 
     /// Returns the queues that have grown since the last call, unless no caller waits for them.
     pub(crate) fn take_grown(&self) -> Vec<Arc<ConsumeQueue>> {
-        std::mem::take(&mut self.grown.lock())
+        std::mem::take(&mut self.worklists.lock().grown)
+    }
+
+    /// Returns the queues with entries that are not durable.
+    fn changed_queues(&self) -> Vec<Arc<ConsumeQueue>> {
+        self.worklists.lock().changed.clone()
     }
 
     /// Writes the visible entries of the records below `limit`, unless the store is read-only.
     /// Includes queues whose files could not be written before if `retry` is true.
     pub(crate) fn write(&self, limit: Position, retry: bool) {
         if self.storage.access == Access::Write {
-            let changed = self.changed.lock().clone();
-            changed.iter().for_each(|queue| self.write_queue(queue, limit, retry));
+            for queue in self.changed_queues() {
+                self.write_queue(&queue, limit, retry);
+            }
         }
     }
 
     /// Like [`Queues::write`], but only for the queues whose files could not be written before.
     pub(crate) fn write_failed(&self, limit: Position) {
-        let changed = self.changed.lock().clone();
-        for queue in changed.iter().filter(|queue| queue.failure().is_some()) {
-            self.write_queue(queue, limit, true);
+        for queue in self.changed_queues() {
+            if queue.failure().is_some() {
+                self.write_queue(&queue, limit, true);
+            }
         }
     }
 
@@ -258,7 +276,10 @@ impl Queues {
             && !self.is_batch_topic(queue.topic());
         if is_watched {
             // A flush of the file system only reports the errors since it was opened.
-            self.watching.call_once(|| *self.file_system.lock() = self.open_file_system());
+            self.watching.call_once(|| {
+                let file_system = self.open_file_system();
+                self.syncing.lock().file_system = file_system;
+            });
         }
         queue.write(limit, retry, &self.failures, is_watched);
     }
@@ -270,19 +291,18 @@ impl Queues {
 
     /// Closes the file system. Each file is flushed from then on.
     pub(crate) fn close_file_system(&self) {
-        *self.file_system.lock() = None;
+        self.syncing.lock().file_system = None;
     }
 
     /// Returns the number of queues with entries that are only in memory.
     pub(crate) fn unwritten(&self) -> usize {
-        let changed = self.changed.lock().clone();
-        changed.iter().filter(|queue| queue.in_memory() > 0).count()
+        self.changed_queues().iter().filter(|queue| queue.in_memory() > 0).count()
     }
 
     /// Returns the number of queues with entries that are not durable.
     #[must_use]
     pub(crate) fn changed(&self) -> usize {
-        self.changed.lock().len()
+        self.worklists.lock().changed.len()
     }
 
     /// Returns true if the entries of a queue could not be written.
@@ -300,15 +320,15 @@ impl Queues {
         Ok(())
     }
 
-    /// Makes all written entries durable, and then the names of new files.
+    /// Makes all written entries durable, and then the names of new files. Requires: the checkpoint
+    /// lock is held, so that no call returns while another one still flushes the files it took.
     ///
     /// # Errors
     /// `Poisoned` if an earlier flush of a file failed. Such a file must not be flushed again: the
     /// entries are rebuilt when the store is reopened.
     pub(crate) fn sync(&self) -> Result<()> {
         self.check_flushable()?;
-        let mut synced_dirs = self.synced_dirs.lock();
-        let mut changed = self.changed.lock().clone();
+        let mut changed = self.changed_queues();
         let unnamed = unnamed_files(&changed);
         if changed.len() > self.storage.limits.flushed_queues {
             changed = self.sync_file_system(changed);
@@ -316,17 +336,17 @@ impl Queues {
         for queue in &changed {
             self.isolate_inaccessible(queue.sync(&self.has_flush_failed))?;
         }
-        self.sync_names(&unnamed_files(&changed), &mut synced_dirs)?;
+        self.sync_names(&unnamed_files(&changed))?;
         unnamed.iter().for_each(|file| file.set_name_durable());
-        self.changed.lock().retain(|queue| queue.stays_changed());
+        self.worklists.lock().changed.retain(|queue| queue.stays_changed());
         Ok(())
     }
 
     /// Tries to make the files of these queues and their names durable with one call. Returns the
     /// queues that still have to be flushed.
     fn sync_file_system(&self, queues: Vec<Arc<ConsumeQueue>>) -> Vec<Arc<ConsumeQueue>> {
-        let mut file_system = self.file_system.lock();
-        let Some(opened) = file_system.as_ref() else { return queues };
+        let mut syncing = self.syncing.lock();
+        let Some(opened) = &syncing.file_system else { return queues };
         let taken: Vec<_> = queues.iter().map(|queue| queue.take_watched()).collect();
         // The directory may be a link to another disk, and its own name may be new.
         if opened.sync() && self.storage.disk.sync_dir(parent(&self.dir)).is_ok() {
@@ -334,7 +354,7 @@ impl Queues {
             return others.map(|(queue, _)| queue).collect();
         }
         // A second flush could succeed although entries are lost.
-        *file_system = None;
+        syncing.file_system = None;
         for (queue, dirty) in queues.iter().zip(taken) {
             queue.state.0.lock().dirty.extend(dirty.unwrap_or_default());
         }
@@ -343,15 +363,19 @@ impl Queues {
 
     /// Makes the names of these files durable, and those of the directories above them. Creating a
     /// queue does not do that, since nothing on disk refers to it earlier.
-    fn sync_names(&self, files: &[Arc<Segment>], synced: &mut BTreeSet<PathBuf>) -> Result<()> {
+    fn sync_names(&self, files: &[Arc<Segment>]) -> Result<()> {
         let dirs: BTreeSet<&Path> = files.iter().map(|file| parent(file.path())).collect();
         let above = dirs.iter().flat_map(|dir| dir.ancestors().take(LEVELS));
-        let new: BTreeSet<&Path> = above.filter(|dir| !synced.contains(*dir)).collect();
+        let syncing = self.syncing.lock();
+        let new: BTreeSet<&Path> =
+            above.filter(|dir| !syncing.durable_dirs.contains(*dir)).collect();
+        // The index step may need the lock, and must not wait for these flushes.
+        drop(syncing);
         let changed: BTreeSet<&Path> = new.iter().map(|dir| parent(dir)).chain(dirs).collect();
         for dir in changed {
             self.isolate_inaccessible(self.storage.disk.sync_dir(dir))?;
         }
-        synced.extend(new.into_iter().map(Path::to_owned));
+        self.syncing.lock().durable_dirs.extend(new.into_iter().map(Path::to_owned));
         Ok(())
     }
 }

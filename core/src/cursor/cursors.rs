@@ -96,10 +96,13 @@ impl Cursors {
         let mut old = std::mem::take(&mut *entries);
         for ((topic, name), mut state) in saved? {
             state.time.update(self.engine.clock());
-            let entry = old.remove(&(topic.as_str().into(), name.as_str().into()));
-            let journal = Arc::clone(&self.journal);
-            let new = || Arc::new(Entry::new(journal, &topic, &name, CursorState::default()));
-            let entry = entry.unwrap_or_else(new);
+            let entry = match old.remove(&(topic.as_str().into(), name.as_str().into())) {
+                Some(entry) => entry,
+                None => {
+                    let journal = Arc::clone(&self.journal);
+                    Arc::new(Entry::new(journal, &topic, &name, CursorState::default()))
+                }
+            };
             entry.load(state);
             entries.insert(entry.key(), entry);
         }
@@ -230,15 +233,16 @@ impl Cursors {
         if skew_ms.abs_diff(self.skew_ms.load(Ordering::Relaxed)) < MIN_STEP_MS {
             return;
         }
-        let save = |entry: &Arc<Entry>| {
+        // After an error, the next call tries again.
+        let Ok(entries) = self.all() else { return };
+        for entry in &entries {
             let mut state = entry.state();
             state.time.update(self.engine.clock());
-            if state.time.has_stepped() { entry.save(&mut state) } else { Ok(()) }
-        };
-        // After an error, the next call tries again.
-        if self.all().and_then(|all| all.iter().try_for_each(save)).is_ok() {
-            self.skew_ms.store(skew_ms, Ordering::Relaxed);
+            if state.time.has_stepped() && entry.save(&mut state).is_err() {
+                return;
+            }
         }
+        self.skew_ms.store(skew_ms, Ordering::Relaxed);
     }
 
     /// Wakes the consumers that wait, because messages that they have skipped may be back, or the
@@ -352,22 +356,26 @@ impl Hold for Cursors {
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
         // Otherwise the cursors would not hold messages that were just appended.
-        let stuck_at = engine.index_appended().is_err().then(|| engine.indexed());
+        let stuck_at = match engine.index_appended() {
+            Ok(_) => None,
+            Err(_) => Some(engine.indexed()),
+        };
         let Ok(mut entries) = self.all_current() else {
             return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
         };
         entries.retain(|entry| entry.state().holds());
         let states: Vec<_> = entries.iter().map(|entry| entry.saved_state()).collect();
         let is_durable = entries.is_empty() || self.journal.flush().is_ok();
-        let of = |(entry, state): (&Arc<Entry>, Result<CursorState>)| {
-            // If the progress cannot be saved, all messages are kept.
-            let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| CursorState {
-                fixed_queues: false,
-                ..entry.state().without_queues()
-            });
-            holder(engine, &entry.topic, &entry.name, &state, stuck_at)
-        };
-        entries.iter().zip(states).filter_map(of).collect()
+        let mut holders = Vec::new();
+        for (entry, saved) in entries.iter().zip(states) {
+            let state = match saved {
+                Ok(state) if is_durable => state,
+                // If the progress cannot be saved, all messages are kept.
+                _ => CursorState { fixed_queues: false, ..entry.state().without_queues() },
+            };
+            holders.extend(holder(engine, &entry.topic, &entry.name, &state, stuck_at));
+        }
+        holders
     }
 }
 

@@ -86,7 +86,7 @@ impl Member {
         let [oldest, _, ..] = snapshot.segments() else { return None };
         let queue = engine.queues().find(self.topic(), lease.queue)?;
         let position = queue.position_from(lease.offset).ok()??;
-        (position < oldest.end()).then(|| oldest.end())
+        if position < oldest.end() { Some(oldest.end()) } else { None }
     }
 
     /// Returns true if a letter from the job's segment was discarded, and the store is still full.
@@ -98,13 +98,13 @@ impl Member {
 
     fn move_exhausted(&self, lease: Lease) -> Result<()> {
         let _moving = self.entry.moving.lock();
-        let found = self.entry.state().queues.get(&lease.queue).and_then(|progress| {
-            let reason = progress.reason(lease.offset.get()).map(str::to_owned);
-            Some((progress.last_delivery(lease)?.attempts, reason))
-        });
+        let state = self.entry.state();
+        let Some(progress) = state.queues.get(&lease.queue) else { return Ok(()) };
         // Otherwise another poll moves it, because moving the messages before it took too long.
-        let Some((attempts, reason)) = found else { return Ok(()) };
-        self.move_message(lease, attempts, reason.as_deref())
+        let Some(last) = progress.last_delivery(lease) else { return Ok(()) };
+        let reason = progress.reason(lease.offset.get()).map(str::to_owned);
+        drop(state);
+        self.move_message(lease, last.attempts, reason.as_deref())
     }
 
     /// Requires: `Entry::moving` is held.
@@ -115,8 +115,9 @@ impl Member {
             // A letter is larger than its job, so no reserve suffices for a backlog that fails.
             // Forced cleaning deletes letters, and the job must not hold space more strongly.
             let lacks_space = error.kind() == ErrorKind::Full && !is_out_of_resources(&error);
-            let Some(end) = self.blocked_segment_end(lease).filter(|_| lacks_space) else {
-                return Err(error);
+            let end = match self.blocked_segment_end(lease) {
+                Some(end) if lacks_space => end,
+                _ => return Err(error),
             };
             if self.entry.discarded_end.swap(end.get(), Ordering::Relaxed) != end.get() {
                 log::warn!(
@@ -149,9 +150,11 @@ impl Member {
         let attempts = attempts.to_string();
         let origin = ORIGIN.into_iter().zip([self.topic(), &id, self.topic(), &id]);
         let origin = origin.filter(|(name, _)| view.property(name).is_none());
-        let kept = view.stored_properties().filter(|(name, _)| !REPLACED.contains(name));
-        let mark = view.verify().is_err().then_some((CORRUPT, "true"));
-        let kept: Vec<_> = kept.chain(mark).collect();
+        let mut kept: Vec<_> =
+            view.stored_properties().filter(|(name, _)| !REPLACED.contains(name)).collect();
+        if view.verify().is_err() {
+            kept.push((CORRUPT, "true"));
+        }
         let essential = [(SOURCE, &*source), (ATTEMPTS, &*attempts)];
         let added = essential.into_iter().chain(reason.map(|text| (REASON, text))).chain(origin);
         let properties: Vec<_> = kept.iter().copied().chain(added).collect();
@@ -162,16 +165,18 @@ impl Member {
             .properties(&properties)
             .reconsume_times(view.reconsume_times().saturating_add(1));
         // The journal keeps the acknowledgement from becoming durable before the copy.
-        let append = |message| (self.cursors.append_dead_letter)(&message, stored.position());
-        let mut outcome = append(message.clone());
+        let append = &self.cursors.append_dead_letter;
+        let mut outcome = append(&message, stored.position());
         // The message may have no room for all that is added.
         let marked = (kept.len(), source_mark(self.topic(), queue));
         for (len, prepared_position) in [(kept.len() + essential.len(), 0), marked] {
-            if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::TooLarge) {
+            if let Err(error) = &outcome
+                && error.kind() == ErrorKind::TooLarge
+            {
                 let properties = &properties[..len];
                 let mut message = message.clone().properties(properties);
                 message.prepared_position = prepared_position;
-                outcome = append(message);
+                outcome = append(&message, stored.position());
             }
         }
         outcome?;

@@ -233,10 +233,12 @@ impl Delivery {
         let max_messages = self.limits.max_messages.saturating_sub(len + self.missed.len());
         let max_bytes = self.limits.max_bytes.saturating_sub(bytes);
         let is_full = max_messages == 0 || (max_bytes == 0 && !self.is_empty());
-        (!is_full && !self.is_closed).then(|| {
-            ReadLimits::new()
-                .max_messages(len + max_messages.div_ceil(queues))
-                .max_bytes(bytes + max_bytes.max(1).div_ceil(queues as u64))
-        })
+        if is_full || self.is_closed {
+            return None;
+        }
+        let goal = ReadLimits::new()
+            .max_messages(len + max_messages.div_ceil(queues))
+            .max_bytes(bytes + max_bytes.max(1).div_ceil(queues as u64));
+        Some(goal)
     }
 }

@@ -183,10 +183,8 @@ impl Entry {
         // A map, so that each key is changed once.
         let mut changes: BTreeMap<_, _> = self.removals(state).into_iter().collect();
         changes.insert(self.settings_key.clone(), Some(encode_settings(&new)));
-        changes.insert(
-            self.time_key(),
-            (new.time != CursorTime::default()).then(|| new.time.encode()),
-        );
+        let time = if new.time == CursorTime::default() { None } else { Some(new.time.encode()) };
+        changes.insert(self.time_key(), time);
         changes.extend(self.changes(&new));
         self.write(&mut Vec::from_iter(changes))?;
         new.queues.set_saved();

@@ -19,10 +19,14 @@ impl Member {
         batch: &mut Batch,
         offsets: &Range<u64>,
     ) -> Vec<(QueueOffset, u32)> {
-        let mut expired = batch.remove_expired(self.engine.clock());
-        expired.retain(|offset| offsets.contains(&offset.get()));
-        let attempts = |offset| progress.pending().get(&offset).map_or(0, |old| old.attempts);
-        expired.into_iter().map(|offset| (offset, attempts(offset.get()))).collect()
+        let mut expired = Vec::new();
+        for offset in batch.remove_expired(self.engine.clock()) {
+            if offsets.contains(&offset.get()) {
+                let attempts = progress.pending().get(&offset.get()).map_or(0, |old| old.attempts);
+                expired.push((offset, attempts));
+            }
+        }
+        expired
     }
 
     /// Counts the expired messages that the poll has passed over. If the cursor has dead letters,

@@ -1,7 +1,6 @@
 //! The hold of a cursor: which segments it keeps, and when it releases one.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
@@ -26,26 +25,32 @@ pub fn holder(
         return None;
     }
     let start = engine.log().start();
-    let first = |queue: &Arc<ConsumeQueue>| {
+    let mut first_letter = None;
+    // The jobs that are sent back must not displace the letters that are still to be sent.
+    if state.is_redriving
+        && let Some(letters) = engine.queues().find(&dead_letter_topic(name), 0)
+    {
+        first_letter =
+            letters.position_from(QueueOffset::new(state.dead_from)).unwrap_or(Some(start));
+    }
+    let mut needed = Vec::from_iter(first_letter);
+    for queue in engine.queues().of_topic(topic) {
         let floor = match state.queues.get(&queue.id()) {
             Some(progress) => progress.floor(),
-            None if state.fixed_queues => return None,
+            None if state.fixed_queues => continue,
             None => 0,
         };
         match queue.position_from(QueueOffset::new(floor)) {
-            Ok(None) if queue.has_unindexed() => stuck_at,
-            Ok(first) => first,
-            Err(_) => Some(start),
+            Ok(Some(first)) => needed.push(first),
+            Ok(None) if queue.has_unindexed() => needed.extend(stuck_at),
+            Ok(None) => {}
+            Err(_) => needed.push(start),
         }
-    };
-    // The jobs that are sent back must not displace the letters that are still to be sent.
-    let letters = engine.queues().find(&dead_letter_topic(name), 0).filter(|_| state.is_redriving);
-    let first_letter = letters.and_then(|queue| {
-        queue.position_from(QueueOffset::new(state.dead_from)).unwrap_or(Some(start))
-    });
+    }
+    let from = needed.into_iter().min()?;
     Some(Holder {
         reason: Reason::KeptForCursor { topic: topic.into(), cursor: name.into() },
-        from: engine.queues().of_topic(topic).iter().filter_map(first).chain(first_letter).min()?,
+        from,
         max_age_ms: state.hold_age_ms,
         max_bytes: state.hold_bytes,
     })
@@ -63,11 +68,15 @@ pub fn note_finished(engine: &Engine, topic: &str, queue: u32, offsets: Range<u6
     let Some(end) = engine.log().snapshot().segments().first().map(|first| first.end()) else {
         return;
     };
-    let is_in_oldest = |offset| {
-        let position = queue.position_from(QueueOffset::new(offset)).unwrap_or_default();
-        position.is_some_and(|position| position < end)
-    };
-    if is_in_oldest(offsets.start) && !is_in_oldest(offsets.end) {
+    if is_before(queue, offsets.start, end) && !is_before(queue, offsets.end, end) {
         engine.note_released();
+    }
+}
+
+/// Returns true if the first message from `offset` on is known to be before `end`.
+fn is_before(queue: &ConsumeQueue, offset: u64, end: Position) -> bool {
+    match queue.position_from(QueueOffset::new(offset)) {
+        Ok(Some(position)) => position < end,
+        Ok(None) | Err(_) => false,
     }
 }

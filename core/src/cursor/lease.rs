@@ -43,8 +43,11 @@ impl Lease {
 /// Returns [`Lease::cursor`]: a hash (FNV-1a) that is the same in every process and release.
 pub fn cursor_id(store: u64, topic: &str, name: &str) -> u64 {
     let text = format!("{store:x}/{topic}/{name}");
-    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3);
-    text.bytes().fold(0xCBF2_9CE4_8422_2325, add)
+    let mut hash: u64 = 0xCBF2_9CE4_8422_2325;
+    for byte in text.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3);
+    }
+    hash
 }
 
 impl fmt::Display for Lease {

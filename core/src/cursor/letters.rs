@@ -85,7 +85,10 @@ pub fn read_letters(
     let all = TagFilter::all();
     let batch = read_where(engine, queue, first, &all, is_wanted, ReadLimits::new())?;
     *from = batch.next().max(first).get();
-    Ok((batch.next() > first).then_some(batch))
+    if batch.next() <= first {
+        return Ok(None);
+    }
+    Ok(Some(batch))
 }
 
 /// Calls `append` with the job that a dead letter contains. Returns false for a corrupt one.
@@ -94,8 +97,10 @@ pub fn send_back(
     (topic, name): (&str, &str),
     append: impl Fn(&Message<'_>) -> Result<()>,
 ) -> Result<bool> {
-    let is_intact = letter.verify().is_ok() && letter.property(CORRUPT).is_none();
-    let Some(queue) = source_queue(letter, topic).filter(|_| is_intact) else { return Ok(false) };
+    if letter.verify().is_err() || letter.property(CORRUPT).is_some() {
+        return Ok(false);
+    }
+    let Some(queue) = source_queue(letter, topic) else { return Ok(false) };
     let recipient = format!("{topic}/{name}");
     let kept = letter.stored_properties().filter(|(name, _)| is_sent_back(name));
     let properties: Vec<_> = kept.chain([(RECIPIENT, &*recipient)]).collect();
@@ -132,11 +137,13 @@ pub fn is_for_another(message: &MessageView<'_>, name: &str) -> bool {
         return recipient.is_some_and(|value| value != checksum(name.as_bytes()));
     }
     // A program that forwards the properties of such a message does not address its own.
-    message.reconsume_times() > 0
-        && message
-            .property(RECIPIENT)
-            .and_then(|recipient| recipient.split_once('/'))
-            .is_some_and(|(topic, recipient)| topic == message.topic() && recipient != name)
+    if message.reconsume_times() > 0
+        && let Some(address) = message.property(RECIPIENT)
+        && let Some((topic, recipient)) = address.split_once('/')
+    {
+        return topic == message.topic() && recipient != name;
+    }
+    false
 }
 
 /// Like [`is_for_another`], for any message of a batch. Usually reads only their headers.

@@ -155,8 +155,9 @@ impl Member {
     pub fn nack(&self, lease: Lease, delay: Duration, reason: Option<&str>) -> Result<()> {
         let settings = self.settings();
         self.change_leased(lease, &|progress, time| {
-            let last = progress.last_delivery(lease);
-            if last.is_some_and(|pending| settings.is_exhausted(&pending)) {
+            if let Some(last) = progress.last_delivery(lease)
+                && settings.is_exhausted(&last)
+            {
                 progress.give_back(lease, Stage::Rejected, 0, reason.and_then(clean_reason))
             } else {
                 progress.give_back(lease, Stage::Rejected, self.time_after(time, delay), None)
@@ -181,8 +182,12 @@ impl Member {
     #[cfg(test)]
     pub(crate) fn lease_of(&self, queue: u32, offset: QueueOffset) -> Lease {
         let state = self.entry.state();
-        let pending = state.queues.get(&queue).and_then(|all| all.pending().get(&offset.get()));
-        let delivery = pending.map_or(0, |pending| pending.delivery);
+        let mut delivery = 0;
+        if let Some(progress) = state.queues.get(&queue)
+            && let Some(pending) = progress.pending().get(&offset.get())
+        {
+            delivery = pending.delivery;
+        }
         Lease { cursor: self.cursor_id, delivery, queue, offset }
     }
 
@@ -237,13 +242,20 @@ impl Member {
         let result = apply(progress, &time)?;
         let finished = floor..progress.floor();
         // Waiting polls sleep until the time that was the next one before.
-        let is_sooner =
-            progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
+        let is_sooner = match (due_ms, progress.next_due_ms()) {
+            (Some(before), Some(after)) => after < before,
+            (None, Some(_)) => true,
+            (_, None) => false,
+        };
         let is_back = progress.counts(now_ms).ready > due_count;
         let has_room = progress.in_hand() < in_hand && mem::take(&mut progress.lacks_room);
-        // `None` is less than any time: the queue can deliver new messages.
-        let is_unblocked =
-            progress.all_due_ms() < all_due_ms && (state.is_ordered || state.settings.ordered());
+        let is_all_due_sooner = match (all_due_ms, progress.all_due_ms()) {
+            (Some(before), Some(after)) => after < before,
+            // The queue can deliver new messages.
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
+        let is_unblocked = is_all_due_sooner && (state.is_ordered || state.settings.ordered());
         let outcome = self.entry.save(&mut state);
         drop(state);
         self.unflushed.add(term);
@@ -333,12 +345,13 @@ impl Member {
             progress.abandon(self.id..=self.id);
         }
         // Closing does not wait for followers.
-        self.engine.check_open().and_then(|()| self.entry.flush()).or_else(|error| {
-            match error.kind() {
-                ErrorKind::Closed | ErrorKind::NotLeader => Ok(()),
-                _ => Err(error),
+        let flushed = self.engine.check_open().and_then(|()| self.entry.flush());
+        match flushed {
+            Err(error) if matches!(error.kind(), ErrorKind::Closed | ErrorKind::NotLeader) => {
+                Ok(())
             }
-        })
+            outcome => outcome,
+        }
     }
 }
 
@@ -359,7 +372,10 @@ impl Drop for Member {
 /// the text of an exception, which must not make the call fail.
 pub fn clean_reason(reason: &str) -> Option<String> {
     let start = (0..=MAX_REASON_BYTES.min(reason.len())).rev().find_map(|len| reason.get(..len))?;
-    (!start.is_empty()).then(|| start.replace(['\0', '\x01', '\x02'], " "))
+    if start.is_empty() {
+        return None;
+    }
+    Some(start.replace(['\0', '\x01', '\x02'], " "))
 }
 
 /// Returns the state of a new cursor.

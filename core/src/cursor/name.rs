@@ -31,7 +31,9 @@ pub fn dead_letter_topic(name: &str) -> String {
     if check_topic(&topic).is_ok() {
         return topic;
     }
-    let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '_' };
-    let kept: String = name.chars().take(KEPT_CHARACTERS).map(plain).collect();
+    let mut kept = String::new();
+    for character in name.chars().take(KEPT_CHARACTERS) {
+        kept.push(if character.is_ascii_alphanumeric() { character } else { '_' });
+    }
     format!("%DLQ%{kept}%{:08x}", checksum(name.as_bytes()))
 }

@@ -144,31 +144,20 @@ impl Member {
     ) -> (Vec<Arc<ConsumeQueue>>, bool) {
         let settings = delivery.settings;
         let mut is_stuck = false;
-        let mut is_ready = |state: &mut CursorState, queue: &ConsumeQueue| {
-            let progress = state.queues.entry(queue.id()).or_default();
-            let end = progress.next().saturating_add(1);
-            // Reading one such queue reports the error. Indexing the others would only repeat it.
-            let has_failed = !is_stuck
-                && self.engine.index_queue(queue, end).is_err()
-                && settings.free_slots(progress) > 0;
-            is_stuck |= has_failed;
-            self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
-            self.requeue_restored(queue, progress);
-            has_failed
-                || self.has_new_messages(queue, progress, settings)
-                || settings.is_due(progress, now_ms)
-        };
         let all = self.engine.queues();
         let are_many = self.options.queues.is_none() && self.entry.queues.are_many(all);
         // Only indexing tells which of many queues have grown.
         if !are_many || self.engine.index_appended().is_err() {
             let mut queues = self.queues();
-            queues.retain(|queue| is_ready(state, queue));
+            queues.retain(|queue| self.is_ready(state, delivery, queue, now_ms, &mut is_stuck));
             sort_queues(&mut queues, settings, state.served);
             return (queues, false);
         }
         state.queues.activate(now_ms, |seen| self.entry.queues.grown_since(all, seen));
-        let served = state.served.filter(|_| !settings.by_priority()).unwrap_or(u32::MAX);
+        let served = match state.served {
+            Some(served) if !settings.by_priority() => served,
+            _ => u32::MAX,
+        };
         let later = served.checked_add(1).map(|first| first..=u32::MAX);
         let mut queues = Vec::new();
         for mut ids in later.into_iter().chain([0..=served]) {
@@ -176,9 +165,13 @@ impl Member {
                 if queues.len() >= count.max(MIN_READY_QUEUES) && !settings.by_priority() {
                     return (queues, true);
                 }
-                let queue = all.find(self.topic(), id);
-                queues.extend(queue.filter(|queue| is_ready(state, queue)).cloned());
-                let end = queue.map_or(0, |queue| queue.bounds().max.get());
+                let mut end = 0;
+                if let Some(queue) = all.find(self.topic(), id) {
+                    if self.is_ready(state, delivery, queue, now_ms, &mut is_stuck) {
+                        queues.push(Arc::clone(queue));
+                    }
+                    end = queue.bounds().max.get();
+                }
                 state.queues.deactivate_if_served(id, end, now_ms);
                 if id == *ids.end() {
                     break;
@@ -190,6 +183,31 @@ impl Member {
             queues.reverse();
         }
         (queues, false)
+    }
+
+    /// Updates the progress in `queue`, and returns true if there is a message to deliver or an
+    /// error to report. Sets `is_stuck` in the latter case.
+    fn is_ready(
+        &self,
+        state: &mut CursorState,
+        delivery: &mut Delivery,
+        queue: &ConsumeQueue,
+        now_ms: i64,
+        is_stuck: &mut bool,
+    ) -> bool {
+        let settings = delivery.settings;
+        let progress = state.queues.entry(queue.id()).or_default();
+        let end = progress.next().saturating_add(1);
+        // Reading one such queue reports the error. Indexing the others would only repeat it.
+        let has_failed = !*is_stuck
+            && self.engine.index_queue(queue, end).is_err()
+            && settings.free_slots(progress) > 0;
+        *is_stuck |= has_failed;
+        self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
+        self.requeue_restored(queue, progress);
+        has_failed
+            || self.has_new_messages(queue, progress, settings)
+            || settings.is_due(progress, now_ms)
     }
 
     /// Returns true if the queue has a new message, and room to deliver it.

@@ -88,11 +88,13 @@ impl ProgressMap {
     /// Makes a queue inactive if all messages below `end` were delivered, and none is due.
     pub(super) fn deactivate_if_served(&mut self, id: u32, end: u64, now_ms: i64) {
         let Some(tracked) = &mut self.tracked else { return };
-        let progress = self.all.get(&id);
-        let due_ms = progress.and_then(Progress::next_due_ms);
-        let has_work = progress.is_some_and(|one| one.next() < end || one.has_lost());
-        if has_work || due_ms.is_some_and(|due_ms| due_ms <= now_ms) {
-            return;
+        let mut due_ms = None;
+        if let Some(progress) = self.all.get(&id) {
+            due_ms = progress.next_due_ms();
+            let is_due = due_ms.is_some_and(|due_ms| due_ms <= now_ms);
+            if progress.next() < end || progress.has_lost() || is_due {
+                return;
+            }
         }
         if tracked.active.remove(&id)
             && let Some(due_ms) = due_ms

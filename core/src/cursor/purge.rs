@@ -15,7 +15,7 @@ use crate::cursor::lease::Lease;
 use crate::cursor::letters::{end_of_letters, read_letters, send_back};
 use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress::{Pending, Skipped, Stage};
+use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::Sum;
 use crate::cursor::view::sum_of_restored;
@@ -38,23 +38,31 @@ impl Cursors {
         }
         let state = entry.state();
         let Some(most) = state.settings.max_attempts() else { return Ok(()) };
-        let has_failed = |one: &Pending| one.stage == Stage::Rejected && one.attempts >= most;
         let mut failed = Vec::new();
         for (&queue, progress) in state.queues.iter() {
             // Such a job is due at the time 0.
-            let pending = progress.due(0).filter(|(_, one)| has_failed(one));
-            failed.extend(pending.map(|(at, one)| (queue, QueueOffset::new(at), one.delivery)));
+            for (offset, pending) in progress.due(0) {
+                if pending.stage == Stage::Rejected && pending.attempts >= most {
+                    failed.push((queue, QueueOffset::new(offset), pending.delivery));
+                }
+            }
         }
         if failed.is_empty() {
             return Ok(());
         }
-        let queues = state.fixed_queues.then(|| state.queues.keys().copied().collect());
+        let mut queues = None;
+        if state.fixed_queues {
+            queues = Some(state.queues.keys().copied().collect());
+        }
         drop(state);
         let options = CursorOptions { queues, ..CursorOptions::new() };
         let member = Member::open(self, &entry.topic, &entry.name, options)?;
         let cursor = member.cursor_id;
-        let lease = |(queue, offset, delivery)| Lease { cursor, delivery, queue, offset };
-        member.move_dead_letters(&failed.into_iter().map(lease).collect::<Vec<_>>(), true);
+        let mut leases = Vec::new();
+        for (queue, offset, delivery) in failed {
+            leases.push(Lease { cursor, delivery, queue, offset });
+        }
+        member.move_dead_letters(&leases, true);
         Ok(())
     }
 
@@ -120,7 +128,9 @@ impl Cursors {
         let outcome = redrive.run(&self.engine);
         entry.state().is_redriving = false;
         self.engine.note_released();
-        outcome.and_then(|()| entry.make_durable()).map(|()| redrive.sent)
+        outcome?;
+        entry.make_durable()?;
+        Ok(redrive.sent)
     }
 
     /// Calls `delete`, which deletes the messages of the cursors' topic, and empties the cursors.
@@ -150,21 +160,13 @@ impl Cursors {
 
     /// Deletes a cursor that is no longer open, if its topic was deleted and not used again.
     pub(super) fn remove_if_deleted(&self, entry: &Entry) {
-        let is_unused = || {
-            self.engine.index_topic(&entry.topic).is_ok()
-                && self
-                    .engine
-                    .queues()
-                    .of_topic(&entry.topic)
-                    .iter()
-                    .all(|queue| queue.is_deleted())
-        };
         let is_deleted = entry.state().is_deleted;
-        if is_deleted
-            && !entry.is_open()
-            && is_unused()
-            && let Err(error) = self.remove(&entry.topic, &entry.name)
-        {
+        if !is_deleted || entry.is_open() || self.engine.index_topic(&entry.topic).is_err() {
+            return;
+        }
+        let is_unused =
+            self.engine.queues().of_topic(&entry.topic).iter().all(|queue| queue.is_deleted());
+        if is_unused && let Err(error) = self.remove(&entry.topic, &entry.name) {
             log::debug!("cannot delete cursor {} of a deleted topic: {error}", entry.name);
         }
     }
@@ -215,8 +217,9 @@ impl Redrive<'_> {
             if *next >= self.end || self.sent == self.max {
                 return Ok(());
             }
-            let append = |job: &Message<'_>| self.appender.append(job, stored.position());
-            if stored.decode().map_or(Ok(false), |letter| send_back(&letter, cursor, append))? {
+            if let Ok(letter) = stored.decode()
+                && send_back(&letter, cursor, |job| self.appender.append(job, stored.position()))?
+            {
                 self.sent += 1;
             } else {
                 log::warn!("not sending back the corrupt dead letter at {}", stored.position());

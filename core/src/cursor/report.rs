@@ -87,12 +87,10 @@ pub struct CursorReport {
 
 impl Lag {
     pub(super) fn add(self, other: Self) -> Self {
-        let age_ms = self.age_ms.unwrap_or(0).max(other.age_ms.unwrap_or(0));
-        let has_age = self.age_ms.is_some() || other.age_ms.is_some();
-        Self {
-            messages: self.messages + other.messages,
-            bytes: self.bytes + other.bytes,
-            age_ms: has_age.then_some(age_ms),
-        }
+        let age_ms = match (self.age_ms, other.age_ms) {
+            (Some(ours), Some(theirs)) => Some(ours.max(theirs)),
+            (age_ms, None) | (None, age_ms) => age_ms,
+        };
+        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes, age_ms }
     }
 }

@@ -54,32 +54,41 @@ pub fn targets(
     queues: &[Arc<ConsumeQueue>],
     seek: Seek,
 ) -> Result<Vec<(u32, u64)>> {
-    let each = |offset: &dyn Fn(&ConsumeQueue) -> Result<QueueOffset>| {
-        let target = |queue: &Arc<ConsumeQueue>| Ok((queue.id(), offset(queue)?.get()));
-        queues.iter().map(target).collect()
-    };
+    let mut targets = Vec::new();
     match seek {
-        Seek::Start => each(&|queue| Ok(queue.bounds().min)),
-        Seek::End => each(&|queue| {
-            engine.index_queue(queue, u64::MAX)?;
-            Ok(queue.bounds().max)
-        }),
+        Seek::Start => {
+            for queue in queues {
+                targets.push((queue.id(), queue.bounds().min.get()));
+            }
+        }
+        Seek::End => {
+            for queue in queues {
+                engine.index_queue(queue, u64::MAX)?;
+                targets.push((queue.id(), queue.bounds().max.get()));
+            }
+        }
         Seek::Time { time_ms } => {
             engine.clock().check_unit("the time", time_ms)?;
-            each(&|queue| offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower))
+            for queue in queues {
+                let offset = offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower)?;
+                targets.push((queue.id(), offset.get()));
+            }
         }
         Seek::Offset { queue, offset } => {
             let is_listed = queues.iter().any(|listed| listed.id() == queue);
-            let found = engine.queues().find(topic, queue).filter(|_| is_listed);
-            let found = found.ok_or_else(|| {
-                let text = format!("the cursor has no queue {queue} of topic {topic}");
-                Error::new(ErrorKind::Invalid, text)
-            })?;
+            let found = match engine.queues().find(topic, queue) {
+                Some(found) if is_listed => found,
+                _ => {
+                    let text = format!("the cursor has no queue {queue} of topic {topic}");
+                    return Err(Error::new(ErrorKind::Invalid, text));
+                }
+            };
             engine.index_queue(found, offset.get())?;
             check_within(found, offset)?;
-            Ok(vec![(queue, offset.get())])
+            targets.push((queue, offset.get()));
         }
     }
+    Ok(targets)
 }
 
 fn check_within(queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {

@@ -76,8 +76,12 @@ impl Settings {
             return progress.due(now_ms).take(count).collect();
         }
         // Only the first, so that the others keep their attempts if it fails again.
-        let first = progress.pending().first_key_value().filter(|_| self.is_due(progress, now_ms));
-        first.map(|(&offset, &pending)| (offset, pending)).into_iter().collect()
+        if let Some((&offset, &pending)) = progress.pending().first_key_value()
+            && self.is_due(progress, now_ms)
+        {
+            return vec![(offset, pending)];
+        }
+        Vec::new()
     }
 
     /// Returns true if options can have these values.

@@ -91,9 +91,9 @@ impl CursorState {
     /// Returns the settings, and the position in each queue without its pending messages.
     #[must_use]
     pub fn floors(&self) -> Self {
-        let floor =
-            |(&queue, progress): (&u32, &Progress)| (queue, Progress::new(progress.floor()));
-        Self { queues: self.queues.iter().map(floor).collect(), ..self.without_queues() }
+        let floors =
+            self.queues.iter().map(|(&id, progress)| (id, Progress::new(progress.floor())));
+        Self { queues: floors.collect(), ..self.without_queues() }
     }
 }
 

@@ -65,16 +65,17 @@ impl Tally {
     pub fn undelivered(&mut self, queue: &ConsumeQueue, next: u64) -> Result<Sum> {
         let bounds = queue.bounds();
         let new = next.clamp(bounds.min.get(), bounds.max.get())..bounds.max.get();
-        let is_useful = |(old, _): &(Range<u64>, Sum)| {
-            (bounds.min.get()..=new.start).contains(&old.start)
-                && (new.start..=new.end).contains(&old.end)
-                && new.start - old.start < old.end - new.start
-        };
-        let sum = match self.undelivered.remove(&queue.id()).filter(is_useful) {
-            Some((old, sum)) => sum
-                .minus(Sum::of(queue, old.start..new.start)?)
-                .plus(Sum::of(queue, old.end..new.end)?),
-            None => Sum::of(queue, new.clone())?,
+        // The last sum is updated if that reads fewer entries than a new sum.
+        let sum = if let Some((old, sum)) = self.undelivered.remove(&queue.id())
+            && (bounds.min.get()..=new.start).contains(&old.start)
+            && (new.start..=new.end).contains(&old.end)
+            && new.start - old.start < old.end - new.start
+        {
+            let delivered = Sum::of(queue, old.start..new.start)?;
+            let appended = Sum::of(queue, old.end..new.end)?;
+            sum.minus(delivered).plus(appended)
+        } else {
+            Sum::of(queue, new.clone())?
         };
         // Otherwise retention may have deleted entries before they were read.
         if queue.bounds().min == bounds.min {

@@ -51,8 +51,10 @@ impl CursorTime {
     /// Returns the end of a time span that starts now. Requires: the time was updated.
     pub fn after(&self, clock: &Clock, span_ms: u64) -> i64 {
         let base_ms = self.base_ms.expect("the time was updated");
-        let later_ms = || base_ms.saturating_add(clock.steady_ms_rounded_up());
-        let start_ms = if span_ms == 0 { self.now_ms } else { later_ms() };
+        if span_ms == 0 {
+            return self.now_ms;
+        }
+        let start_ms = base_ms.saturating_add(clock.steady_ms_rounded_up());
         start_ms.saturating_add_unsigned(span_ms)
     }
 

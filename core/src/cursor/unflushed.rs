@@ -20,10 +20,13 @@ impl Unflushed {
     /// Calls `flush` with the term. It is kept after an error, unless that reports the loss.
     pub fn flush(&self, flush: impl FnOnce(u64) -> Result<()>) -> Result<()> {
         let term = self.0.swap(0, Ordering::Relaxed);
-        flush(term).inspect_err(|error| {
-            if term != 0 && error.kind() != ErrorKind::LeaseLost {
-                self.0.store(term, Ordering::Relaxed);
-            }
-        })
+        let outcome = flush(term);
+        if let Err(error) = &outcome
+            && term != 0
+            && error.kind() != ErrorKind::LeaseLost
+        {
+            self.0.store(term, Ordering::Relaxed);
+        }
+        outcome
     }
 }

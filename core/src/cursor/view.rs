@@ -153,11 +153,14 @@ impl CursorView<'_> {
             let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored);
             let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(queue)?);
             let first = excerpt.sample.first().copied().unwrap_or(excerpt.next.max(min));
-            let oldest = queue.next_entry(first, bounds.max.get())?.filter(|_| messages > 0);
-            let age_ms = oldest.and_then(|(offset, _)| self.age_ms(id, offset));
-            lag = Lag { messages, bytes, age_ms };
-            let position: Option<Position> = oldest.map(|(_, entry)| entry.position);
-            report.position = report.position.into_iter().chain(position).min();
+            lag = Lag { messages, bytes, age_ms: None };
+            if let Some((offset, oldest)) = queue.next_entry(first, bounds.max.get())?
+                && messages > 0
+            {
+                lag.age_ms = self.age_ms(id, offset);
+                let earliest: &mut Position = report.position.get_or_insert(oldest.position);
+                *earliest = oldest.position.min(*earliest);
+            }
             report.counts.ready += waiting.messages + excerpt.pending.ready;
             report.counts.running += excerpt.pending.running;
             report.counts.delayed += excerpt.pending.delayed;
@@ -215,10 +218,13 @@ impl CursorView<'_> {
         let time = self.state.lock().time;
         let mut jobs = Vec::new();
         for (offset, pending) in pending {
-            let due_ms = (state != JobState::Ready && pending.due_ms != NEVER)
-                .then(|| time.to_wall_ms(pending.due_ms));
-            let job = self.read_jobs(id, state, offset..offset + 1, 1)?.pop();
-            jobs.extend(job.map(|job| JobReport { attempts: pending.attempts, due_ms, ..job }));
+            let Some(mut job) = self.read_jobs(id, state, offset..offset + 1, 1)?.pop() else {
+                continue;
+            };
+            let has_time = state != JobState::Ready && pending.due_ms != NEVER;
+            job.due_ms = if has_time { Some(time.to_wall_ms(pending.due_ms)) } else { None };
+            job.attempts = pending.attempts;
+            jobs.push(job);
         }
         if state == JobState::Ready {
             jobs.extend(self.read_jobs(id, state, next..u64::MAX, max - jobs.len())?);

@@ -147,21 +147,23 @@ impl ParkingState {
     fn due_times(&self, block: (u64, u64)) -> BlockTimes {
         let offsets: Vec<_> = self.set.offsets(block).collect();
         let mut times = [Some(i64::MIN); 64];
-        let read = |offsets: &[u64], times: &mut [_; 64]| {
-            read_parked(&self.engine, block.0, offsets, |stored| {
-                let due_ms = parked_ms(&stored.decode()?, self.levels()).unwrap_or(i64::MIN);
-                times[(stored.queue_offset().get() % 64) as usize] = Some(due_ms);
-                Ok(())
-            })
-        };
-        if let Err(error) = read(&offsets, &mut times) {
+        if let Err(error) = self.read_times(block.0, &offsets, &mut times) {
             log::warn!("cannot read a delayed message: {error}");
             for &offset in &offsets {
-                if read(&[offset], &mut times).is_err() {
+                if self.read_times(block.0, &[offset], &mut times).is_err() {
                     times[(offset % 64) as usize] = None;
                 }
             }
         }
         BlockTimes::new(self.set.bits(block), &times)
+    }
+
+    /// Reads the delivery times of the messages at `offsets`, which are in one block.
+    fn read_times(&self, lane: u64, offsets: &[u64], times: &mut [Option<i64>; 64]) -> Result<()> {
+        read_parked(&self.engine, lane, offsets, |stored| {
+            let due_ms = parked_ms(&stored.decode()?, self.levels()).unwrap_or(i64::MIN);
+            times[(stored.queue_offset().get() % 64) as usize] = Some(due_ms);
+            Ok(())
+        })
     }
 }

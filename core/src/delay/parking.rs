@@ -9,7 +9,6 @@ use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::background::Step;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::{Hold, VacateRequest};
 use spanlog_engine::record::Message;
@@ -95,10 +94,11 @@ impl Parking {
 
     /// Returns the offsets below which retention has deleted the records of the parking topics.
     pub fn starts(&self) -> NextOffsets {
-        let start = |(_, queue): (u64, &Arc<ConsumeQueue>)| {
-            ((queue.topic().to_owned(), queue.id()), queue.bounds().min)
-        };
-        lanes(&self.engine).map(start).collect()
+        let mut starts = NextOffsets::new();
+        for (_, queue) in lanes(&self.engine) {
+            starts.insert((queue.topic().to_owned(), queue.id()), queue.bounds().min);
+        }
+        starts
     }
 
     /// Ends the messages that are parked below `starts` without a record, by deleting them.
@@ -106,15 +106,21 @@ impl Parking {
     pub fn end_before(&self, starts: &NextOffsets) -> Result<()> {
         let mut state = self.lock();
         let local = self.starts();
-        let is_later = |(queue, start): &(_, _)| local.get(*queue).is_some_and(|min| min < *start);
-        let later: Vec<_> = starts.iter().filter(is_later).collect();
+        let mut later = Vec::new();
+        for (queue, start) in starts.iter() {
+            if let Some(min) = local.get(queue)
+                && min < start
+            {
+                later.push((queue.clone(), start.get()));
+            }
+        }
         if later.is_empty() {
             return Ok(());
         }
         remove_snapshot(&self.engine)?;
         state.stop_delivering();
         let mut ends = self.engine.queues().deletions();
-        ends.extend(later.into_iter().map(|(queue, start)| (queue.clone(), start.get())));
+        ends.extend(later);
         self.engine.set_deletions(ends)
     }
 

@@ -78,10 +78,18 @@ pub fn is_parked(record: &MessageView<'_>) -> bool {
 
 fn timer_ms(record: &MessageView<'_>) -> Option<i64> {
     let [slot, exact, cancels] = record.property_values([SLOT_MS, DELIVER_MS, CANCELS]);
-    let slot: i64 = slot.filter(|_| cancels.is_none())?.parse().ok()?;
-    let times = slot..=slot.saturating_add(SLOT_LEN_MS);
-    let exact = exact.and_then(|time| time.parse().ok()).filter(|time| times.contains(time));
-    Some(exact.unwrap_or(*times.end()))
+    if cancels.is_some() {
+        return None;
+    }
+    let slot: i64 = slot?.parse().ok()?;
+    let slot_end = slot.saturating_add(SLOT_LEN_MS);
+    if let Some(exact) = exact
+        && let Ok(exact) = exact.parse()
+        && (slot..=slot_end).contains(&exact)
+    {
+        return Some(exact);
+    }
+    Some(slot_end)
 }
 
 /// Returns the unique id of the message that `record` cancels. Some brokers write the topic

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustc_hash::FxBuildHasher;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::options::OnDamage;
@@ -58,11 +58,19 @@ pub fn read_snapshot(engine: &Engine) -> Result<Option<ParkedSet>> {
         Err(_) if is_unreadable(engine.disk().as_ref(), &path) => None,
         other => other?,
     };
-    let end = |(topic, id)| engine.queues().find(topic, id).map_or(0, |queue| queue.next());
-    Ok(bytes.and_then(|bytes| ParkedSet::decode(&bytes)).filter(|set| {
-        set.position <= engine.indexed()
-            && (0..=HALF).all(|lane| set.next(lane) <= end(queue_of(lane)))
-    }))
+    let Some(bytes) = bytes else { return Ok(None) };
+    let Some(set) = ParkedSet::decode(&bytes) else { return Ok(None) };
+    if set.position > engine.indexed() {
+        return Ok(None);
+    }
+    for lane in 0..=HALF {
+        let (topic, id) = queue_of(lane);
+        let end = engine.queues().find(topic, id).map_or(0, |queue| queue.next());
+        if set.next(lane) > end {
+            return Ok(None);
+        }
+    }
+    Ok(Some(set))
 }
 
 /// Removes a snapshot that is ahead of a truncated log, before appends make it look valid again.
@@ -93,7 +101,10 @@ impl ParkedSet {
     pub fn replay(mut self, engine: &Engine) -> Result<Self> {
         self.remove_deleted(engine);
         let end = engine.indexed();
-        let mut from = self.oldest(engine)?.map_or(end, |(oldest, _)| oldest.max(self.position));
+        let mut from = match self.oldest(engine)? {
+            Some((oldest, _)) => oldest.max(self.position),
+            None => end,
+        };
         // The parked messages by a hash of their id. Built when the first record needs it.
         let mut by_id = None;
         // Closing interrupts a replay, except for the one that its hand-over needs.
@@ -107,19 +118,23 @@ impl ParkedSet {
             let mut outcome = Ok(());
             let skipped = engine.log().walk(from..to, &mut |view| {
                 if outcome.is_ok() {
-                    outcome = engine
-                        .log()
-                        .raw()
-                        .check_repaired(view)
-                        .and_then(|()| self.apply(engine, view, &mut by_id));
+                    outcome = engine.log().raw().check_repaired(view);
+                }
+                if outcome.is_ok() {
+                    outcome = self.apply(engine, view, &mut by_id);
                 }
             })?;
             // A range that will come back may contain deliveries and cancellations.
-            let is_temporary = |error: &Error| match error.kind() {
-                ErrorKind::Corrupt => engine.log().raw().expects_repair(),
-                kind => kind == ErrorKind::Offline,
-            };
-            skipped.into_iter().find(is_temporary).map_or(outcome, Err)?;
+            for error in skipped {
+                let is_temporary = match error.kind() {
+                    ErrorKind::Corrupt => engine.log().raw().expects_repair(),
+                    kind => kind == ErrorKind::Offline,
+                };
+                if is_temporary {
+                    return Err(error);
+                }
+            }
+            outcome?;
             from = to;
         }
         self.position = end;
@@ -147,12 +162,19 @@ impl ParkedSet {
                 self.mark(offset);
             }
         } else if may_end(view) {
-            let index = by_id.take().map_or_else(|| self.index(engine), Ok)?;
-            self.apply_end(engine, view, by_id.insert(index))?;
+            let index = match by_id {
+                Some(index) => index,
+                None => by_id.insert(self.index(engine)?),
+            };
+            self.apply_end(engine, view, index)?;
         }
-        if let Some(lane) = lane_of(view.topic(), view.queue()).filter(|_| view.has_index_entry()) {
+        if let Some(lane) = lane_of(view.topic(), view.queue())
+            && view.has_index_entry()
+        {
             self.apply_parked(engine, lane, view);
-            if let Some(index) = by_id.as_mut().filter(|_| is_parked(view)) {
+            if let Some(index) = by_id
+                && is_parked(view)
+            {
                 index.insert([hashes(view)[0], lane, view.queue_offset().get()]);
             }
         }
@@ -224,6 +246,8 @@ fn visit_intact(
 /// some messages without one, and delivering them adds it.
 fn hashes(view: &MessageView<'_>) -> [u64; 2] {
     let without_id = FxBuildHasher.hash_one((view.born_ms(), view.body_checksum()));
-    let id = canceled_id(view).or_else(|| view.unique_id());
-    [id.map_or(without_id, |id| FxBuildHasher.hash_one(id)), without_id]
+    match canceled_id(view).or_else(|| view.unique_id()) {
+        Some(id) => [FxBuildHasher.hash_one(id), without_id],
+        None => [without_id, without_id],
+    }
 }

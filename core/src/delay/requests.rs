@@ -152,30 +152,67 @@ impl ParkingState {
         self.engine.check_writable()?;
         self.wait_acknowledged(self.last_copy_end)?;
         self.refresh()?;
-        let scan = |offsets: &[u64]| {
-            let mut found = Vec::new();
-            read_parked(&self.engine, lane, offsets, |stored| {
-                let message =
-                    ParkedMessage::of(&stored.decode()?, self.levels()).filter(&is_wanted);
-                found.extend(message.map(|_| stored.queue_offset().get()));
-                Ok(())
-            })?;
-            Ok(found)
-        };
-        let all = || self.set.ids(lane..=lane).map(|(_, offset)| offset);
-        let by_index = || scan(&self.look_up(lane, key)?);
-        let by_scan = || scan(&all().collect::<Vec<_>>());
+        let has_many = self.engine.options().key_index
+            && self.set.ids(lane..=lane).nth(SCANNED_MESSAGES).is_some();
         // Each way can fail because of an unreadable record that the other one does not need.
-        let has_many = self.engine.options().key_index && all().nth(SCANNED_MESSAGES).is_some();
         let found = if has_many {
-            by_index().or_else(|_| by_scan())?
+            match self.find_by_index(lane, key, &is_wanted) {
+                Ok(found) => found,
+                Err(_) => self.find_by_scan(lane, &is_wanted)?,
+            }
         } else {
-            by_scan().or_else(|_| by_index())?
+            match self.find_by_scan(lane, &is_wanted) {
+                Ok(found) => found,
+                Err(_) => self.find_by_index(lane, key, &is_wanted)?,
+            }
         };
         // The key index omits offline records, whose messages are still parked.
-        let is_offline =
-            || self.engine.directories().all().iter().any(|directory| !directory.is_online());
-        if found.is_empty() && is_offline() { by_scan() } else { Ok(found) }
+        if found.is_empty()
+            && self.engine.directories().all().iter().any(|directory| !directory.is_online())
+        {
+            return self.find_by_scan(lane, &is_wanted);
+        }
+        Ok(found)
+    }
+
+    /// Like [`Self::find`], but reads only the messages that the key index lists.
+    fn find_by_index(
+        &self,
+        lane: u64,
+        key: &str,
+        is_wanted: impl Fn(&ParkedMessage) -> bool,
+    ) -> Result<Vec<u64>> {
+        let offsets = self.look_up(lane, key)?;
+        self.find_among(lane, &offsets, is_wanted)
+    }
+
+    /// Like [`Self::find`], but reads all parked messages of the lane.
+    fn find_by_scan(
+        &self,
+        lane: u64,
+        is_wanted: impl Fn(&ParkedMessage) -> bool,
+    ) -> Result<Vec<u64>> {
+        let offsets: Vec<_> = self.set.ids(lane..=lane).map(|(_, offset)| offset).collect();
+        self.find_among(lane, &offsets, is_wanted)
+    }
+
+    /// Reads the messages at `offsets`, and returns the offsets of the wanted ones.
+    fn find_among(
+        &self,
+        lane: u64,
+        offsets: &[u64],
+        is_wanted: impl Fn(&ParkedMessage) -> bool,
+    ) -> Result<Vec<u64>> {
+        let mut found = Vec::new();
+        read_parked(&self.engine, lane, offsets, |stored| {
+            if let Some(message) = ParkedMessage::of(&stored.decode()?, self.levels())
+                && is_wanted(&message)
+            {
+                found.push(stored.queue_offset().get());
+            }
+            Ok(())
+        })?;
+        Ok(found)
     }
 
     /// Returns the parked offsets that may have a key or id, in order.

@@ -10,7 +10,6 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::rebuilding_bad_files;
-use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::options::OnDamage;
@@ -122,9 +121,8 @@ impl ParkingState {
 
     /// Returns true if messages were parked that are not acknowledged yet.
     pub(super) fn awaits_acks(&self) -> bool {
-        let is_behind =
-            |(lane, queue): (u64, &Arc<ConsumeQueue>)| self.set.next(lane) < queue.next();
-        self.engine.log().acks().are_required() && lanes(&self.engine).any(is_behind)
+        self.engine.log().acks().are_required()
+            && lanes(&self.engine).any(|(lane, queue)| self.set.next(lane) < queue.next())
     }
 
     fn replay(&mut self) -> Result<()> {
@@ -162,8 +160,11 @@ impl ParkingState {
         {
             return;
         }
-        let write = |()| engine.disk().replace(&snapshot_path(engine), &self.set.encode());
-        match engine.log().flush_to(position).and_then(write) {
+        let mut saved = engine.log().flush_to(position);
+        if saved.is_ok() {
+            saved = engine.disk().replace(&snapshot_path(engine), &self.set.encode());
+        }
+        match saved {
             Ok(()) => self.replayed_from = position,
             Err(error) => log::debug!("cannot save the parked messages: {error}"),
         }
@@ -179,8 +180,8 @@ impl ParkingState {
         self.set.position = position;
         let snapshot = self.set.encode();
         let disk = self.engine.disk().as_ref();
-        let write = || disk.replace(&snapshot_path(&self.engine), &snapshot);
-        rebuilding_bad_files(disk, self.engine.root(), write)?;
+        let path = snapshot_path(&self.engine);
+        rebuilding_bad_files(disk, self.engine.root(), || disk.replace(&path, &snapshot))?;
         self.saved_bytes = snapshot.len() as u64;
         self.set.is_dirty = false;
         Ok(())

@@ -30,12 +30,15 @@ pub struct BlockTimes {
 impl BlockTimes {
     /// Sorts the messages in `bits`. A time is `None` if the record is unreadable.
     pub fn new(bits: u64, times: &[Option<i64>; 64]) -> Self {
-        let entry = |offset: usize| {
-            let time_ms = times[offset]?.clamp(i64::MIN >> OFFSET_BITS, i64::MAX >> OFFSET_BITS);
-            Some(time_ms << OFFSET_BITS | offset as i64)
-        };
-        let offsets = (0..64).filter(|offset| bits >> offset & 1 == 1);
-        let mut entries: Vec<_> = offsets.filter_map(entry).collect();
+        let mut entries = Vec::new();
+        for (offset, &time_ms) in times.iter().enumerate() {
+            if bits >> offset & 1 == 1
+                && let Some(time_ms) = time_ms
+            {
+                let time_ms = time_ms.clamp(i64::MIN >> OFFSET_BITS, i64::MAX >> OFFSET_BITS);
+                entries.push(time_ms << OFFSET_BITS | offset as i64);
+            }
+        }
         entries.sort_unstable_by(|a, b| b.cmp(a));
         let has_unreadable = entries.len() < bits.count_ones() as usize;
         Self { bits, entries, rest_ms: i64::MAX, has_unreadable }

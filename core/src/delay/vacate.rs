@@ -57,7 +57,7 @@ impl ParkingState {
             return Ok(None);
         }
         let end = self.occupancy(request.limit)?.worthwhile_end(request);
-        self.futile = question.filter(|_| end <= start);
+        self.futile = if end <= start { question } else { None };
         Ok(Some(end))
     }
 
@@ -65,20 +65,23 @@ impl ParkingState {
     fn occupancy(&self, limit: Position) -> Result<Occupancy> {
         let mut occupancy = Occupancy::new(self.engine.options().segment_size);
         for (lane, queue) in lanes(&self.engine) {
-            let cost = |entry: IndexEntry| match lane {
-                // Messages with a delay level are never moved, only delivered.
-                _ if lane < TIMER => 0,
-                HALF => u64::from(entry.size) + MARKER_BYTES,
-                _ => entry.size.into(),
-            };
-            let mut add = |offset: QueueOffset, entry: Option<IndexEntry>| {
-                if let Some(entry) = entry.filter(|_| self.set.contains((lane, offset.get()))) {
-                    occupancy.add(entry.position, cost(entry));
-                }
-            };
             let end = queue.first_at(limit + 1)?;
             for (_, first) in self.set.blocks(lane..=lane).take_while(|block| block.1 < end) {
-                queue.visit(QueueOffset::new(first), QueueOffset::new(first + 64), &mut add)?;
+                let from = QueueOffset::new(first);
+                let to = QueueOffset::new(first + 64);
+                queue.visit(from, to, &mut |offset: QueueOffset, entry: Option<IndexEntry>| {
+                    let Some(entry) = entry else { return };
+                    if !self.set.contains((lane, offset.get())) {
+                        return;
+                    }
+                    let cost = match lane {
+                        // Messages with a delay level are never moved, only delivered.
+                        _ if lane < TIMER => 0,
+                        HALF => u64::from(entry.size) + MARKER_BYTES,
+                        _ => entry.size.into(),
+                    };
+                    occupancy.add(entry.position, cost);
+                })?;
             }
         }
         Ok(occupancy)
@@ -96,9 +99,11 @@ impl ParkingState {
             return Ok(None);
         }
         self.refresh()?;
-        let oldest = self.set.oldest(&self.engine)?.filter(|&(position, _)| position < end);
-        let first = oldest.and_then(|(_, lane)| self.set.ids(lane..=lane).next());
-        let Some(id @ (lane, offset)) = first else { return Ok(None) };
+        let Some((position, lane)) = self.set.oldest(&self.engine)? else { return Ok(None) };
+        if position >= end {
+            return Ok(None);
+        }
+        let Some(id @ (_, offset)) = self.set.ids(lane..=lane).next() else { return Ok(None) };
         if lane >= TIMER {
             let len = self.end(id, append_delivered_or_moved)?;
             self.last_copy_end = self.changed_to;
@@ -107,8 +112,12 @@ impl ParkingState {
         // Moving a message with a delay level would postpone it.
         let mut is_due = true;
         read_parked(&self.engine, lane, &[offset], |stored| {
-            is_due =
-                parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock().now_ms());
+            let due_ms = parked_ms(&stored.decode()?, self.levels());
+            let now_ms = self.engine.clock().now_ms();
+            is_due = match due_ms {
+                Some(due_ms) => due_ms <= now_ms,
+                None => true,
+            };
             Ok(())
         })?;
         if !is_due {

@@ -4,7 +4,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+#[cfg(doc)]
+use spanlog_engine::error::Error;
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::ReadLimits;
 
 use crate::cursor::{CursorReport, Delivery, Lag, Lease, Member, Seek, clean_reason};
@@ -345,10 +347,10 @@ impl Cursor {
     /// `Io` or `Full` if the flush fails. The cursor is closed nevertheless.
     pub fn close(self) -> Result<()> {
         if Arc::strong_count(&self.0) > 1 {
-            let is_closed = |error: &Error| error.kind() == ErrorKind::Closed;
-            return self
-                .flush()
-                .or_else(|error| if is_closed(&error) { Ok(()) } else { Err(error) });
+            return match self.flush() {
+                Err(error) if error.kind() == ErrorKind::Closed => Ok(()),
+                outcome => outcome,
+            };
         }
         match self.0.close() {
             Some(Local(member)) => member.close(),

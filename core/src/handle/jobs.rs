@@ -152,7 +152,9 @@ impl Cursor {
     }
 
     fn store(&self) -> Result<Store> {
-        let closed = || Error::new(ErrorKind::Closed, "the store was closed");
-        self.1.upgrade().map(Store).ok_or_else(closed)
+        match self.1.upgrade() {
+            Some(store) => Ok(Store(store)),
+            None => Err(Error::new(ErrorKind::Closed, "the store was closed")),
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::iter;
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, Stored};
 use spanlog_engine::record::MessageView;
 
@@ -25,11 +25,11 @@ pub struct OwnedMessage {
 impl OwnedMessage {
     pub(super) fn new(stored: &Stored<'_>) -> Result<Self> {
         let view = stored.decode_verified()?;
-        let decompressed = view.is_compressed().then(|| view.body()).transpose()?;
+        let decompressed = if view.is_compressed() { Some(Vec::from(view.body()?)) } else { None };
         Ok(Self {
             record: view.bytes().to_vec(),
             body_range: view.body_range(),
-            decompressed: decompressed.map(Vec::from),
+            decompressed,
             queue_offset: stored.queue_offset(),
         })
     }
@@ -73,7 +73,9 @@ impl Iterator for Messages {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(stored) = self.batch.as_ref().and_then(|batch| batch.get(self.returned)) {
+            if let Some(batch) = &self.batch
+                && let Some(stored) = batch.get(self.returned)
+            {
                 self.returned += 1;
                 return Some(OwnedMessage::new(&stored));
             }
@@ -83,7 +85,9 @@ impl Iterator for Messages {
             let from = self.next.take()?;
             match self.store.read(&self.topic, self.queue, from, ReadLimits::new()) {
                 Ok(batch) => {
-                    self.next = Some(batch.next()).filter(|&next| next > from);
+                    if batch.next() > from {
+                        self.next = Some(batch.next());
+                    }
                     self.batch = Some(batch);
                 }
                 Err(error) => return Some(Err(error)),
@@ -146,7 +150,9 @@ pub fn read_next(
 pub(super) fn until_closed<T>(
     mut wait: impl FnMut() -> Result<Option<T>>,
 ) -> impl Iterator<Item = Result<T>> {
-    let is_closed = |error: &Error| error.kind() == ErrorKind::Closed;
     let items = iter::repeat_with(move || wait().transpose()).flatten();
-    items.take_while(move |item| !item.as_ref().is_err_and(is_closed))
+    items.take_while(|item| match item {
+        Ok(_) => true,
+        Err(error) => error.kind() != ErrorKind::Closed,
+    })
 }

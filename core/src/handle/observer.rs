@@ -108,8 +108,10 @@ impl Observer {
             }
         }
         self.has_read_files = true;
-        let open = || Store::open(&self.root, options.clone().read_only(true).shared(false));
-        let store = self.files.take().map_or_else(open, Ok)?;
+        let store = match self.files.take() {
+            Some(store) => store,
+            None => Store::open(&self.root, options.clone().read_only(true).shared(false))?,
+        };
         of_files(self.files.insert(store))
     }
 }

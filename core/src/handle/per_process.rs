@@ -83,7 +83,7 @@ impl<T> PerProcess<T> {
     /// Returns the value of this process, but does not create it.
     pub fn existing(&self) -> Option<&T> {
         let last = self.last();
-        (last.process == process_number()).then(|| last.value())
+        if last.process == process_number() { Some(last.value()) } else { None }
     }
 
     /// Prevents reopening. Returns the value that this process has to close, if there is one.
@@ -113,8 +113,12 @@ impl<T: Send + Sync + 'static> PerProcess<T> {
             return Ok(PerProcess::new(value));
         }
         let parent = Arc::downgrade(self);
-        let closed = || Error::new(ErrorKind::Closed, "the handle was closed");
-        Ok(PerProcess::shared(value, move || open(parent.upgrade().ok_or_else(closed)?.get()?)))
+        Ok(PerProcess::shared(value, move || {
+            let Some(parent) = parent.upgrade() else {
+                return Err(Error::new(ErrorKind::Closed, "the handle was closed"));
+            };
+            open(parent.get()?)
+        }))
     }
 }
 

@@ -122,7 +122,9 @@ impl Content {
             self.bytes = 0;
             return;
         }
-        self.bytes += value.as_ref().map_or(0, |new| change_bytes(key, new));
+        if let Some(new) = value {
+            self.bytes += change_bytes(key, new);
+        }
         *value = match value.take() {
             Some(new) => match self.values.get_mut(key) {
                 Some(old) => Some(mem::replace(old, new)),
@@ -130,7 +132,9 @@ impl Content {
             },
             None => self.values.remove(key),
         };
-        self.bytes -= value.as_ref().map_or(0, |old| change_bytes(key, old));
+        if let Some(old) = value {
+            self.bytes -= change_bytes(key, old);
+        }
     }
 
     /// Like [`Content::apply`], for a change that the log lacks.

@@ -32,10 +32,15 @@ pub(super) fn decode_deletions(values: &Values) -> Deletions {
 /// Returns the changes that turn the entries for `old` into those for `new`.
 pub(super) fn changes_between(old: &Deletions, new: &Deletions) -> Vec<Change> {
     let queues: BTreeSet<_> = old.keys().chain(new.keys()).collect();
-    let change = |queue @ (topic, id): &(String, u32)| {
-        (format!("{DELETED}{topic}/{id}"), new.get(queue).map(|end| end.to_be_bytes().to_vec()))
-    };
-    queues.into_iter().filter(|queue| old.get(queue) != new.get(queue)).map(change).collect()
+    let mut changes = Vec::new();
+    for queue @ (topic, id) in queues {
+        let end = new.get(queue);
+        if old.get(queue) != end {
+            let value = end.map(|end| end.to_be_bytes().to_vec());
+            changes.push((format!("{DELETED}{topic}/{id}"), value));
+        }
+    }
+    changes
 }
 
 /// Makes the engine hide exactly these messages, durably, as far as their queues reach.

@@ -142,7 +142,10 @@ impl JournalFile {
     /// Appends changes to the current half, of which the log has the first `logged`. Returns false
     /// if a new half is needed instead.
     pub fn append(&mut self, moment: Moment, changes: &[Change], logged: usize) -> Result<bool> {
-        let Some(file) = self.file.as_ref().filter(|_| !self.is_stale) else { return Ok(false) };
+        if self.is_stale {
+            return Ok(false);
+        }
+        let Some(file) = &self.file else { return Ok(false) };
         self.frame.clear();
         self.frame.shrink_to(self.limits.journal_half_bytes);
         put_frame(&mut self.frame, self.header_crc, moment, |out| {
@@ -186,7 +189,10 @@ impl JournalFile {
         // Until the new half and the log before it are durable, recovery needs the current one.
         flush_log(self.first.position);
         if self.flushed < self.begun {
-            file.sync().inspect_err(|_| self.file = None)?;
+            if let Err(error) = file.sync() {
+                self.file = None;
+                return Err(error);
+            }
             self.flushed = self.written;
         }
         let start = half - self.start;
@@ -203,9 +209,10 @@ impl JournalFile {
     /// Returns true if a map of this length should get another file. It still has room when this
     /// becomes true.
     pub fn wants_successor(&self, bytes: usize) -> bool {
-        let Some(file) = self.file.as_ref().filter(|_| !self.has_tried_successor) else {
+        if self.has_tried_successor {
             return false;
-        };
+        }
+        let Some(file) = &self.file else { return false };
         let len = file.len_bytes();
         self.is_too_long || len < 4 * bytes.min(MAX_HALF_BYTES / 2) as u64
     }
@@ -221,7 +228,10 @@ impl JournalFile {
         self.number += 1;
         let image = content.image(self.number);
         let half = half_bytes(image.len() * 4 / 3, self.limits);
-        let predecessor = self.file.clone().filter(|_| image.len() <= half)?;
+        if image.len() > half {
+            return None;
+        }
+        let predecessor = self.file.clone()?;
         let position = content.moment.position;
         Some(Successor { predecessor, image, position, len_bytes: 2 * half as u64 })
     }
@@ -234,12 +244,13 @@ impl JournalFile {
         file: Arc<dyn File>,
         content: &Content,
     ) -> Result<bool> {
-        let is_current = |current| Arc::ptr_eq(current, &successor.predecessor);
         let image = content.image(self.number + 1);
         let half = successor.len_bytes / 2;
-        if !is_long_enough(file.as_ref(), image.len())
-            || !self.file.as_ref().is_some_and(is_current)
-        {
+        if !is_long_enough(file.as_ref(), image.len()) {
+            return Ok(false);
+        }
+        let Some(current) = &self.file else { return Ok(false) };
+        if !Arc::ptr_eq(current, &successor.predecessor) {
             return Ok(false);
         }
         file.write_at(half, &image)?;
@@ -330,17 +341,21 @@ impl JournalFile {
         if self.is_stale || self.file.is_none() && self.flushed < self.written {
             self.start_half(content, flush_log)?;
         }
-        let file = self.file.clone().filter(|_| self.flushed < self.written);
-        if file.is_some() {
-            self.gauge.count_flush();
+        if self.flushed >= self.written {
+            return Ok(None);
         }
-        Ok(file.map(|file| (file, self.written)))
+        let Some(file) = self.file.clone() else { return Ok(None) };
+        self.gauge.count_flush();
+        Ok(Some((file, self.written)))
     }
 
     /// Records the outcome of a flush that began after `written` writes.
     pub fn end_flush(&mut self, written: u64, outcome: Result<()>) -> Result<()> {
-        // The system may have discarded the changes.
-        outcome.inspect_err(|_| self.file = None)?;
+        if let Err(error) = outcome {
+            // The system may have discarded the changes.
+            self.file = None;
+            return Err(error);
+        }
         if self.file.is_none() && self.flushed < written {
             // It reports an error to only one of the concurrent flushes.
             return Err(Error::new(ErrorKind::Io, "cannot flush the journal").at(&self.path));
@@ -389,7 +404,10 @@ fn whole_file(mut image: Vec<u8>, path: &Path, limits: Limits) -> Result<Vec<u8>
 
 /// Returns a writer for a part of the file, if it cannot fail.
 fn writer(file: &dyn File, part: Range<u64>) -> Option<MapWriter> {
-    let map = file.overwrites_in_place().then(|| file.map(Access::Write).ok())??;
+    if !file.overwrites_in_place() {
+        return None;
+    }
+    let map = file.map(Access::Write).ok()?;
     map.populate(part, Access::Write).ok()?;
     map.writer()
 }

@@ -22,13 +22,14 @@ use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::Deletions;
-use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, Moment, Values, change_bytes};
 use crate::journal::policy::{
     POLICY, apply_policy, encode_options, encode_policy, has_group_options,
 };
 use crate::journal::reading::load_file;
-use crate::journal::records::{INCOMPLETE, Incoming, next_offset};
+#[cfg(feature = "replication")]
+use crate::journal::records::INCOMPLETE;
+use crate::journal::records::{Incoming, next_offset};
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::options::Options;
 
@@ -57,8 +58,8 @@ pub struct Journal {
     adopts_policy: AtomicBool,
     /// A change of the options has begun, and is not durable yet.
     is_changing_policy: AtomicBool,
-    /// The map cannot be used, or it or the file on the disk has the entry [`INCOMPLETE`]. Only
-    /// kept in a node.
+    /// The map cannot be used, or it or the file on the disk has the entry
+    /// [`records::INCOMPLETE`](crate::journal::records::INCOMPLETE). Only kept in a node.
     is_incomplete: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
@@ -391,7 +392,11 @@ impl Journal {
     /// Makes the file durable, and returns the position up to which it needs the log.
     fn flush_file(&self) -> Result<Position> {
         let _one_at_a_time = self.flushing.lock();
-        self.try_flush_file().inspect_err(|_| drop(self.flush_later()))
+        let outcome = self.try_flush_file();
+        if outcome.is_err() {
+            drop(self.flush_later());
+        }
+        outcome
     }
 
     fn try_flush_file(&self) -> Result<Position> {
@@ -401,9 +406,10 @@ impl Journal {
             was_incomplete = state.is_incomplete();
             let State { content, file, needs_flush, .. } = state;
             *needs_flush = false;
-            let flush_log = |position| try_flush_log(engine, position);
-            let begin = |file: &mut JournalFile| file.begin_flush(content, &flush_log);
-            Ok((content.moment.position, file.as_mut().map_or(Ok(None), begin)?))
+            let position = content.moment.position;
+            let Some(file) = file else { return Ok((position, None)) };
+            let unflushed = file.begin_flush(content, &|end| try_flush_log(engine, end))?;
+            Ok((position, unflushed))
         })?;
         if let Some((file, written)) = unflushed {
             let outcome = file.sync();
@@ -445,14 +451,16 @@ impl Journal {
         let engine = &self.engine;
         let _one_at_a_time = self.flushing.lock();
         let planned = self.with(|State { content, file, .. }| {
-            Ok(file.as_mut().and_then(|file| file.plan_successor(content)))
+            let Some(file) = file else { return Ok(None) };
+            Ok(file.plan_successor(content))
         })?;
         let Some(successor) = planned else { return Ok(()) };
         let created = successor.create(engine.disk().as_ref(), engine.root())?;
         // There will be no older half to which recovery could return.
         flush_log(engine, successor.position)?;
         let has_switched = self.with(|State { content, file, .. }| {
-            file.as_mut().map_or(Ok(false), |file| file.switch_to(&successor, created, content))
+            let Some(file) = file else { return Ok(false) };
+            file.switch_to(&successor, created, content)
         })?;
         if has_switched && let Err(error) = engine.disk().sync_dir(&private_dir(engine.root())) {
             return self.with(|state| {
@@ -642,8 +650,11 @@ impl Journal {
         let Ok(State { content, file: Some(mut file), .. }) = state else { return Ok(()) };
         let flush_log = |position| try_flush_log(&self.engine, position);
         let compacted = file.compact(&content, &flush_log);
-        let unflushed = file.begin_flush(&content, &flush_log)?;
-        compacted.and(unflushed.map_or(Ok(()), |(file, _)| file.sync()))
+        let synced = match file.begin_flush(&content, &flush_log)? {
+            Some((unflushed, _)) => unflushed.sync(),
+            None => Ok(()),
+        };
+        compacted.and(synced)
     }
 }
 
@@ -652,8 +663,12 @@ fn bytes_after(content: &Content, changes: &[Change]) -> usize {
     let last: BTreeMap<_, _> = changes.iter().map(|(key, value)| (key, value.as_ref())).collect();
     let mut bytes = content.bytes();
     for (key, value) in last {
-        bytes += value.map_or(0, |value| change_bytes(key, value));
-        bytes -= content.values().get(key).map_or(0, |old| change_bytes(key, old));
+        if let Some(new) = value {
+            bytes += change_bytes(key, new);
+        }
+        if let Some(old) = content.values().get(key) {
+            bytes -= change_bytes(key, old);
+        }
     }
     bytes
 }
@@ -683,17 +698,17 @@ impl Hold for Journal {
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
         let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Vec::new() };
-        let save = || {
-            self.with(|state| {
-                self.refresh(state)?;
-                if engine.log().acks().are_required() {
-                    state.save_next();
-                }
-                Ok(())
-            })?;
-            self.flush()
-        };
-        if engine.options().read_only || save().is_ok() {
+        if engine.options().read_only {
+            return Vec::new();
+        }
+        let refreshed = self.with(|state| {
+            self.refresh(state)?;
+            if engine.log().acks().are_required() {
+                state.save_next();
+            }
+            Ok(())
+        });
+        if refreshed.is_ok() && self.flush().is_ok() {
             return Vec::new();
         }
         let first = queue.position_from(QueueOffset::ZERO).unwrap_or(Some(Position::ZERO));

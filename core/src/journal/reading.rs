@@ -38,20 +38,29 @@ impl Seen {
     /// Returns true if the file has a later half or a further frame.
     fn has_more(&self, disk: &dyn Disk, path: &Path) -> Result<bool> {
         let file = disk.open(path, Access::Read)?;
-        let read = |at: u64, len: usize| {
-            let mut bytes = vec![0; len];
-            file.read_at(at, &mut bytes).map(|()| bytes)
-        };
         let half = file.len_bytes() / 2;
-        let current = read(self.start, HEADER_BYTES)?;
-        let other = read(if self.start == 0 { half } else { 0 }, HEADER_BYTES)?;
-        if current != header(self.number) || read_i64(&other, 8) > Some(self.number) {
+        let mut current = vec![0; HEADER_BYTES];
+        file.read_at(self.start, &mut current)?;
+        let mut other = [0; HEADER_BYTES];
+        file.read_at(if self.start == 0 { half } else { 0 }, &mut other)?;
+        if current != header(self.number) {
             return Ok(true);
         }
-        let len = read_i32(&read(self.end, PREFIX_BYTES)?, 0).unwrap_or(-1);
-        let Some(len) = u64::try_from(len).ok().filter(|len| *len < half) else { return Ok(false) };
-        let next = [current, read(self.end, PREFIX_BYTES + len as usize)?].concat();
-        Ok(frames(&next).next().flatten().is_some())
+        if let Some(number) = read_i64(&other, 8)
+            && number > self.number
+        {
+            return Ok(true);
+        }
+        let mut prefix = [0; PREFIX_BYTES];
+        file.read_at(self.end, &mut prefix)?;
+        let len = match u64::try_from(read_i32(&prefix, 0).unwrap_or(-1)) {
+            Ok(len) if len < half => len,
+            _ => return Ok(false),
+        };
+        // The checksum of a frame also covers the header of its half.
+        current.resize(HEADER_BYTES + PREFIX_BYTES + len as usize, 0);
+        file.read_at(self.end, &mut current[HEADER_BYTES..])?;
+        Ok(frames(&current).next().flatten().is_some())
     }
 }
 
@@ -79,12 +88,17 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Values> {
 
 /// Like [`Content::load`], for the file at `path`, which may be open or missing.
 pub(super) fn load_file(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
-    let load = || {
-        let Some(bytes) = read_bytes(disk, path)? else { return Ok(None) };
-        Content::load(&bytes, end).map(Some).map_err(|error| error.at(path))
-    };
+    if let Ok(loaded) = load_once(disk, path, end) {
+        return Ok(loaded);
+    }
     // Another process may have changed both halves during the read.
-    load().or_else(|_| load())
+    load_once(disk, path, end)
+}
+
+fn load_once(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
+    let Some(bytes) = read_bytes(disk, path)? else { return Ok(None) };
+    let loaded = Content::load(&bytes, end).map_err(|error| error.at(path))?;
+    Ok(Some(loaded))
 }
 
 /// Returns the values of a corrupt file. If neither half is valid, they come from the intact

@@ -102,10 +102,6 @@ impl Incoming {
         }
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::new();
-        let gap = || {
-            let is_node = engine.log().acks().are_required();
-            Vec::from_iter(is_node.then(|| (INCOMPLETE.to_owned(), Some(Vec::new()))))
-        };
         while self.next < end {
             let from = QueueOffset::new(self.next);
             let batch = match read_queue(engine, (JOURNAL_TOPIC, 0), from, limits) {
@@ -113,7 +109,7 @@ impl Incoming {
                     if limits.max_messages == 1 {
                         log::warn!("skipping changes of cursors and state: {error}");
                         *self = Self::at(self.next + 1);
-                        apply(gap(), self.next);
+                        apply(gap(engine), self.next);
                     }
                     limits.max_messages = 1;
                     continue;
@@ -123,20 +119,20 @@ impl Incoming {
             for stored in &batch {
                 let offset = stored.queue_offset().get();
                 if offset > self.next {
-                    apply(gap(), offset);
+                    apply(gap(engine), offset);
                 }
                 match self.add(&stored) {
                     Ok(None) => {}
                     Ok(Some(changes)) => apply(changes, self.next),
                     Err(error) => {
                         log::warn!("skipping changes of cursors and state: {error}");
-                        apply(gap(), self.next);
+                        apply(gap(engine), self.next);
                     }
                 }
             }
             if self.next < batch.next().get() {
                 *self = Self::at(batch.next().get());
-                apply(gap(), self.next);
+                apply(gap(engine), self.next);
             }
             if self.next == from.get() {
                 // The rest is not visible yet.
@@ -149,12 +145,18 @@ impl Incoming {
     /// Adds a record, and returns the group that it completes.
     fn add(&mut self, stored: &Stored<'_>) -> Result<Option<Vec<Change>>> {
         let offset = stored.queue_offset().get();
-        let earlier = self.parts.take().filter(|_| offset == self.next);
+        let earlier = self.parts.take();
+        let is_consecutive = offset == self.next;
         self.next = offset + 1;
         let view = stored.decode_verified()?;
         let Some((&flags, part)) = view.stored_body().split_first() else { return Ok(None) };
-        let parts = if flags & FIRST == 0 { earlier } else { Some(Vec::new()) };
-        let Some(mut parts) = parts else { return Ok(None) };
+        let mut parts = if flags & FIRST != 0 {
+            Vec::new()
+        } else if is_consecutive && let Some(earlier) = earlier {
+            earlier
+        } else {
+            return Ok(None);
+        };
         parts.extend(part);
         if flags & LAST == 0 {
             self.parts = Some(parts);
@@ -162,4 +164,12 @@ impl Incoming {
         }
         Ok(decode_changes(&parts))
     }
+}
+
+/// Returns the changes that take the place of missing ones. Only a node records the gap.
+fn gap(engine: &Engine) -> Vec<Change> {
+    if !engine.log().acks().are_required() {
+        return Vec::new();
+    }
+    vec![(INCOMPLETE.to_owned(), Some(Vec::new()))]
 }

@@ -1,6 +1,5 @@
 //! Changes the options of an open queue.
 
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use spanlog_engine::base::offsets::Position;
@@ -18,15 +17,14 @@ impl RecordQueue {
         self.check_writable()?;
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
         let mut made = self.change_options(changes, origin)?;
-        let unsupported = |path: &Path| {
-            let text = "a queue reuses its files, so a directory cannot become read-only";
-            Err(Error::new(ErrorKind::Invalid, text).at(path))
-        };
         made.extend(self.directories.configure(
             &changes.directories,
             |directory| self.directories.add(directory),
             |path, role| match role {
-                Role::ReadOnly => unsupported(path),
+                Role::ReadOnly => {
+                    let text = "a queue reuses its files, so a directory cannot become read-only";
+                    Err(Error::new(ErrorKind::Invalid, text).at(path))
+                }
                 _ => self.directories.set_role(path, role, |_| false),
             },
         )?);

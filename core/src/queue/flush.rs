@@ -62,7 +62,10 @@ impl RecordQueue {
         let end = self.end_boundary().position;
         self.status.check_not(LogState::Poisoned)?;
         let failures = self.failed_flushes.load(Ordering::Relaxed);
-        self.persist_before(end).inspect_err(|_| self.note_failed_flush())?;
+        if let Err(error) = self.persist_before(end) {
+            self.note_failed_flush();
+            return Err(error);
+        }
         // This flush says nothing about one of another thread that has failed meanwhile.
         let order = Ordering::Relaxed;
         let _ = self.failed_flushes.compare_exchange(failures, 0, order, order);
@@ -245,7 +248,10 @@ impl RecordQueue {
         if is_due || is_throttled || end.saturating_sub(self.flushed_boundary().number) >= records {
             match self.live.durability() {
                 QueueDurability::None => {
-                    self.sync_meta_if_needed().inspect_err(|_| self.note_failed_flush())?;
+                    if let Err(error) = self.sync_meta_if_needed() {
+                        self.note_failed_flush();
+                        return Err(error);
+                    }
                 }
                 _ => self.persist()?,
             }

@@ -267,8 +267,10 @@ impl RecordQueue {
 
     fn corrupt_range(&self, from: Position, to: Position) -> Finding {
         let segment = self.ring.get(self.ring.number_of(from));
-        let path = segment.as_ref().map_or(&*self.root, |segment| segment.path());
-        let base = segment.as_ref().map_or(from, |segment| segment.base());
+        let (path, base) = match &segment {
+            Some(segment) => (segment.path(), segment.base()),
+            None => (&*self.root, from),
+        };
         Finding::new(FindingKind::Record, path, "no valid record at this position")
             .repairable_if(false)
             .with_bytes(from - base..to - base)

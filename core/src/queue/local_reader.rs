@@ -56,9 +56,13 @@ impl LocalReader {
         let progress = meta.progress(&self.reader)?;
         let acknowledged = progress.acknowledged;
         let mut known = progress.skipped.iter().chain([&progress.next, &acknowledged, &start]);
-        let found = known.find(|boundary| boundary.position == end).copied();
-        let is_done = end < acknowledged.max(start).position;
-        Ok(found.or(is_done.then_some(acknowledged)))
+        if let Some(&found) = known.find(|boundary| boundary.position == end) {
+            return Ok(Some(found));
+        }
+        if end < acknowledged.max(start).position {
+            return Ok(Some(acknowledged));
+        }
+        Ok(None)
     }
 
     /// Reads the boundary at `end`, which must be the end of a popped record.

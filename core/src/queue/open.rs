@@ -90,8 +90,10 @@ pub fn open_read_only(
     let disk: Arc<dyn Disk> = ReadOnlyDisk::new(disk);
     let options = given.clone().create(false).background(false).capacity(0);
     let root = find_root(disk.as_ref(), root, &options)?;
-    let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
-    let opened = retry_reading(|| load(new()?, None))?;
+    let opened = retry_reading(|| {
+        let queue = RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone())?;
+        load(queue, None)
+    })?;
     opened.queue.directories.warn_of_ignored(&given);
     Ok(opened)
 }

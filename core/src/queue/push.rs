@@ -49,10 +49,13 @@ impl RecordQueue {
         let (start, pushed) = match self.try_push(bodies, first_checksum) {
             Err(error) if error.kind() == ErrorKind::Full => {
                 let pushed = self.push_when_full(bodies, first_checksum, max_wait, error);
-                pushed.inspect_err(|error| self.signal_refusal(bodies, error))
+                if let Err(error) = &pushed {
+                    self.signal_refusal(bodies, error);
+                }
+                pushed?
             }
-            pushed => pushed,
-        }?;
+            pushed => pushed?,
+        };
         if self.readable.has_waiters() {
             let appended = self.appended.load();
             self.readable.notify(|reader| reader.check(appended));
@@ -187,11 +190,15 @@ impl RecordQueue {
         if self.flushed.load() < tail.opened_at {
             self.flush_before(tail.boundary())?;
         }
-        let segments = || tail.open.iter().map(|open| &open.segment);
-        segments().try_for_each(|segment| segment.file().map(drop))?;
-        if !segments().all(|segment| segment.is_name_durable()) {
-            self.ring.sync_names(|id| segments().any(|segment| segment.directory() == id))?;
-            segments().for_each(|segment| segment.set_name_durable());
+        for open in &tail.open {
+            open.segment.file()?;
+        }
+        if tail.open.iter().any(|open| !open.segment.is_name_durable()) {
+            self.ring
+                .sync_names(|id| tail.open.iter().any(|open| open.segment.directory() == id))?;
+            for open in &tail.open {
+                open.segment.set_name_durable();
+            }
         }
         Ok(())
     }
@@ -200,14 +207,14 @@ impl RecordQueue {
     /// search for it. `bodies` were written at the end of `tail`.
     fn save_first_records(&self, tail: &mut QueueTail, bodies: &[&[u8]]) {
         debug_assert!(self.live.drops_oldest(), "no other policy needs them");
-        let number_of = |first: &RecordBoundary| self.ring.number_of(first.position);
-        let mut last = tail.first_records.back().map(number_of);
+        let mut last = tail.first_records.back().map(|first| self.ring.number_of(first.position));
         let mut at = tail.boundary();
         for body in bodies {
             let start = frame_start(at.position.get(), self.options.segment_size);
             at.position = Position::new(start);
-            if last < Some(number_of(&at)) {
-                last = Some(number_of(&at));
+            let segment = self.ring.number_of(at.position);
+            if last.is_none_or(|last| last < segment) {
+                last = Some(segment);
                 tail.first_records.push_back(at);
             }
             at.position += frame_bytes(body.len() as u64);

@@ -34,10 +34,10 @@ impl RecordQueue {
         let (segment, map) = frames.current.as_ref().expect("loaded above");
         let readable = visible.relative_to(segment.base());
         let from = start - segment.base();
-        let head_bytes = map.bytes(from..from + FRAME_HEAD_BYTES, readable);
-        let Some(head) = head_bytes.and_then(|bytes| FrameHead::decode(bytes, start.get())) else {
+        let Some(head_bytes) = map.bytes(from..from + FRAME_HEAD_BYTES, readable) else {
             return Ok(None);
         };
+        let Some(head) = FrameHead::decode(head_bytes, start.get()) else { return Ok(None) };
         if visible.end().since(start) < head.frame_bytes() {
             return Ok(None);
         }
@@ -45,20 +45,18 @@ impl RecordQueue {
         // In a read-only queue, the file may be reused at any time: only a copy stays valid.
         if body.end > segment_len || self.options.read_only {
             let head_bytes: [u8; FRAME_HEAD_BYTES as usize] =
-                head_bytes.and_then(|bytes| bytes.try_into().ok()).expect("checked by decode");
+                head_bytes.try_into().expect("checked by decode");
             let is_valid = self.gather_body(frames, &head, visible)?
                 && head.is_valid(self.seed, &head_bytes, checksum(&frames.gathered));
             frames.body_at = None;
-            return Ok(is_valid.then_some(head));
+            return Ok(if is_valid { Some(head) } else { None });
         }
         let bytes = map.bytes(body.clone(), readable).expect("below the checked end");
         // The record after the next one, if they are as long as this one.
         map.prefetch(from + 2 * head.frame_bytes(), head.len + FRAME_HEAD_BYTES as u32);
-        let body_checksum = checksum(bytes);
-        let is_valid =
-            head_bytes.is_some_and(|found| head.is_valid(self.seed, found, body_checksum));
+        let is_valid = head.is_valid(self.seed, head_bytes, checksum(bytes));
         frames.body_at = Some(body.start);
-        Ok(is_valid.then_some(head))
+        Ok(if is_valid { Some(head) } else { None })
     }
 
     /// Collects a body that continues in later segments. Returns false if one of them is

@@ -47,7 +47,8 @@ impl Reader {
     }
 
     fn polled_event(&self) -> Option<&EventFd> {
-        self.event.get().filter(|_| self.is_polled.load(Ordering::SeqCst))
+        let event = self.event.get()?;
+        if self.is_polled.load(Ordering::SeqCst) { Some(event) } else { None }
     }
 
     pub fn raise(&self) {

@@ -214,10 +214,12 @@ impl Ring {
     /// If the file cannot be renamed. It is unchanged then.
     pub fn recycle(&self, below: u64, to: u64) -> Result<Option<Arc<Segment>>> {
         let mut files = self.files.lock();
-        let is_ready = |number| self.is_ready(&files, number);
-        let mapped = files.oldest_unused_mapped(below, is_ready);
-        let found = mapped.or_else(|| files.oldest_unused(below, is_ready));
-        found.map(|number| self.rename(&mut files, number, to)).transpose()
+        let mut found = files.oldest_unused_mapped(below, |number| self.is_ready(&files, number));
+        if found.is_none() {
+            found = files.oldest_unused(below, |number| self.is_ready(&files, number));
+        }
+        let Some(number) = found else { return Ok(None) };
+        self.rename(&mut files, number, to).map(Some)
     }
 
     /// Like [`Ring::recycle`], but only for files that are still mapped.

@@ -144,9 +144,11 @@ impl QueueTail {
     /// Returns the first record that starts at or after `position`, or the end of the queue.
     /// Returns None if that is unknown because this process did not push all of these records.
     pub fn first_record_from(&self, position: Position) -> Option<RecordBoundary> {
+        if position < self.opened_at.max(self.first_records_from) {
+            return None;
+        }
         let at = self.first_records.partition_point(|first| first.position < position);
-        let first = self.first_records.get(at).copied().unwrap_or_else(|| self.boundary());
-        (position >= self.opened_at.max(self.first_records_from)).then_some(first)
+        Some(self.first_records.get(at).copied().unwrap_or_else(|| self.boundary()))
     }
 
     /// Starts the list of first records again, because the pushes so far were not entered.

@@ -44,8 +44,12 @@ impl Replica {
         if self.engine.options().read_only {
             return Ok(());
         }
-        // Otherwise closing the store could append, or write the files of parked messages.
-        self.check_alone().inspect_err(|_| (self.set_fenced)(true))
+        let outcome = self.check_alone();
+        if outcome.is_err() {
+            // Otherwise closing the store could append, or write the files of parked messages.
+            (self.set_fenced)(true);
+        }
+        outcome
     }
 
     pub fn start(&self, _: Option<Infallible>) -> Result<Option<Rewind>> {

@@ -178,7 +178,7 @@ impl Upstream<'_> {
             Err(error) if error.kind() == ErrorKind::Invalid => true,
             Err(error) => return Err(error),
         };
-        Ok(differs.then_some(last))
+        Ok(if differs { Some(last) } else { None })
     }
 
     /// Has the log discarded because the record at `position` is wrong, and fails.
@@ -199,9 +199,10 @@ impl Upstream<'_> {
         let mut offsets = NextOffsets::new();
         loop {
             let Bytes(bytes) = self.peer.call(Request::Offsets(start, offsets.len()))?;
-            let invalid =
-                || Error::new(ErrorKind::Corrupt, "the leader's queue offsets are invalid");
-            let queues = OffsetTable::decode(bytes).ok_or_else(invalid)?.queues;
+            let Some(OffsetTable { queues, .. }) = OffsetTable::decode(bytes) else {
+                let text = "the leader's queue offsets are invalid";
+                return Err(Error::new(ErrorKind::Corrupt, text));
+            };
             let known = offsets.len();
             offsets.extend(queues.into_iter().map(|(queue, bounds)| (queue, bounds.max)));
             if offsets.len() == known {

@@ -68,15 +68,19 @@ impl Followers {
         let Some(in_sync) = &self.in_sync else {
             let mut positions = self.positions_by_name(|_| true);
             positions.sort_unstable_by(|a, b| b.cmp(a));
-            let last = self.min_followers.checked_sub(1);
-            return last
-                .map_or(Position::MAX_STORED, |at| positions.get(at).copied().unwrap_or_default());
+            if self.min_followers == 0 {
+                return Position::MAX_STORED;
+            }
+            return positions.get(self.min_followers - 1).copied().unwrap_or_default();
         };
         if in_sync.len() < self.min_followers {
             return Position::ZERO;
         }
-        let position = |&incarnation| self.position_of(incarnation).unwrap_or_default();
-        in_sync.iter().map(position).min().unwrap_or(Position::MAX_STORED)
+        in_sync
+            .iter()
+            .map(|&incarnation| self.position_of(incarnation).unwrap_or_default())
+            .min()
+            .unwrap_or(Position::MAX_STORED)
     }
 
     /// Returns the number of `selected` followers that are connected and count toward
@@ -87,10 +91,13 @@ impl Followers {
                 .positions_by_name(|one| one.position >= one.required && selected(one))
                 .len();
         };
-        let is_counted = |incarnation: &&u64| {
-            self.connected.values().any(|one| one.incarnation == **incarnation && selected(one))
-        };
-        in_sync.iter().filter(is_counted).count()
+        let mut count = 0;
+        for &incarnation in in_sync {
+            if self.connected.values().any(|one| one.incarnation == incarnation && selected(one)) {
+                count += 1;
+            }
+        }
+        count
     }
 
     /// In a group, returns how many more than `min_followers` have room. With `is_new_leader`,
@@ -127,7 +134,10 @@ impl Followers {
                 follower.caught_up_ms = now_ms;
             }
             let has_required = follower.position >= follower.required;
-            let is_listed = |in_sync: &Vec<u64>| in_sync.contains(&follower.incarnation);
+            let is_in_sync = match &self.in_sync {
+                Some(in_sync) => in_sync.contains(&follower.incarnation),
+                None => has_required,
+            };
             reports.push(FollowerReport {
                 address: address.to_string(),
                 listen_address: follower.listen_address(address),
@@ -135,7 +145,7 @@ impl Followers {
                 position: follower.position,
                 is_rocketmq: follower.incarnation == 0,
                 is_connected: true,
-                is_in_sync: self.in_sync.as_ref().map_or(has_required, is_listed),
+                is_in_sync,
                 is_complete: has_required && follower.position >= acknowledged,
                 lag_ms: now_ms.abs_diff(follower.caught_up_ms),
             });

@@ -117,11 +117,11 @@ pub fn append_whole(
     }
     if is_padding(bytes, left_in_segment(engine, position)) {
         engine.log().admit(purpose)?;
-        return engine
-            .log()
-            .end_segment(purpose)
-            .map(drop)
-            .inspect_err(|error| engine.count_refusal(error));
+        if let Err(error) = engine.log().end_segment(purpose) {
+            engine.count_refusal(&error);
+            return Err(error);
+        }
+        return Ok(());
     }
     let mut incoming = Incoming::default();
     incoming.append(engine, position, bytes, purpose)?;

@@ -146,11 +146,10 @@ pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -
     let engine = &node.engine;
     let log = engine.log();
     let mut master = MasterLog::new(network, address);
-    let report = |report| node.set_report(turn, report);
     let mut next = match master.compare(node)? {
         Ok(next) => next,
         Err(obstacle) => {
-            report(obstacle);
+            node.set_report(turn, obstacle);
             return Ok(());
         }
     };
@@ -177,16 +176,17 @@ pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -
             master.acknowledge(log.flushed())?;
             // Not earlier, because storing the next record may fail on every connection.
             if bytes.is_empty() || log.appended() > end {
-                report(Replication { state: ReplicationState::Following, ..Default::default() });
+                let state = ReplicationState::Following;
+                node.set_report(turn, Replication { state, ..Default::default() });
             }
         }
         heartbeats = if bytes.is_empty() { (heartbeats + 1) % IDLE_HEARTBEATS } else { 0 };
         // With another connection, because a master with `SYNC_MASTER` needs this one.
-        if bytes.is_empty()
-            && heartbeats == 0
-            && !MasterLog::new(network, address).compare(node)?.is_ok_and(|start| start <= next)
-        {
-            return Ok(());
+        if bytes.is_empty() && heartbeats == 0 {
+            match MasterLog::new(network, address).compare(node)? {
+                Ok(start) if start <= next => {}
+                _ => return Ok(()),
+            }
         }
     }
 }

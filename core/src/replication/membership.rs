@@ -81,13 +81,21 @@ pub fn saved_group(disk: &dyn Disk, root: &Path) -> Result<Option<(u64, u64)>> {
 /// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can
 /// discard what is corrupt and fetch it again.
 pub fn can_refetch(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
+    if !options.replicates() {
+        return false;
+    }
+    if options.group.is_some() && options.min_followers > 0 {
+        return true;
+    }
+    if options.leader.is_none() {
+        return false;
+    }
     // A standby that was promoted may still have the option `leader`.
-    let follows = || {
-        let saved = read_membership(disk, &private_dir(root).join(REPLICATION));
-        saved.is_ok_and(|member| member.is_none_or(|member| !member.is_leader))
-    };
-    let is_member = options.group.is_some() && options.min_followers > 0;
-    options.replicates() && (is_member || options.leader.is_some() && follows())
+    match read_membership(disk, &private_dir(root).join(REPLICATION)) {
+        Ok(Some(member)) => !member.is_leader,
+        Ok(None) => true,
+        Err(_) => false,
+    }
 }
 
 #[cfg(all(test, feature = "replication"))]

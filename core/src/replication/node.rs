@@ -10,8 +10,7 @@ use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
-use spanlog_engine::log::Log;
-use spanlog_engine::log::LogState;
+use spanlog_engine::log::{Log, LogState};
 use spanlog_engine::maintenance::cleaner::Cleaner;
 use spanlog_engine::options::millis;
 
@@ -112,7 +111,10 @@ impl NodeState {
 
     /// Returns the turn of a leader that has taken over.
     pub fn leading_turn(&self) -> Option<u64> {
-        matches!(self.role, CurrentRole::Leader { takeover: None, .. }).then_some(self.turn)
+        match self.role {
+            CurrentRole::Leader { takeover: None, .. } => Some(self.turn),
+            _ => None,
+        }
     }
 
     /// Returns true if the log has been writing without progress for half of `peer_timeout`. A
@@ -120,10 +122,16 @@ impl NodeState {
     fn hangs(&mut self, log: &Log) -> bool {
         let flushed = log.flushed();
         let timeout = self.options.peer_timeout / 2;
-        let same = self.writing.filter(|(position, _)| *position == flushed);
-        self.writing =
-            log.is_writing().then(|| same.unwrap_or((flushed, Deadline::after(timeout))));
-        self.writing.is_some_and(|(_, deadline)| deadline.remaining().is_zero())
+        if !log.is_writing() {
+            self.writing = None;
+            return false;
+        }
+        let deadline = match self.writing {
+            Some((position, deadline)) if position == flushed => deadline,
+            _ => Deadline::after(timeout),
+        };
+        self.writing = Some((flushed, deadline));
+        deadline.remaining().is_zero()
     }
 }
 
@@ -335,8 +343,9 @@ impl Node {
         if state.turn != turn {
             return;
         }
-        let kind = |report: &Replication| (report.state, report.problem.is_some());
-        let is_new = kind(&state.report) != kind(&new) && !self.engine.is_closed();
+        let has_changed = state.report.state != new.state
+            || state.report.problem.is_some() != new.problem.is_some();
+        let is_new = has_changed && !self.engine.is_closed();
         if is_new && let CurrentRole::Follower { address, .. } = &state.role {
             match &new.problem {
                 Some(problem) => log::warn!("cannot follow {address}: {problem}"),
@@ -400,9 +409,10 @@ impl Node {
         match &mut state.role {
             CurrentRole::Leader { followers, takeover } => {
                 if takeover.is_none() {
-                    let is_stalled = log.acks().lacks_followers() || followers.has_absent();
-                    let problem = is_stalled.then(|| "too few followers are in sync".into());
-                    report = Replication { problem, ..Replication::default() };
+                    report = Replication::default();
+                    if log.acks().lacks_followers() || followers.has_absent() {
+                        report.problem = Some("too few followers are in sync".into());
+                    }
                 }
                 let now_ms = engine.clock().steady_ms();
                 report.followers =

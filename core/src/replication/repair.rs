@@ -7,7 +7,6 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::Bytes;
 use crate::replication::epochs::epoch_at;
-use crate::replication::followers::Follower;
 use crate::replication::incoming::{left_in_segment, valid_len};
 use crate::replication::membership::Epoch;
 use crate::replication::network::Network;
@@ -46,17 +45,17 @@ pub fn read_records(engine: &Engine, position: Position, end: Position) -> Resul
 pub fn read_repaired(node: &Node, network: &Network, position: Position) -> Result<Vec<u8>> {
     let engine = &node.engine;
     let turn = node.state.lock().turn;
-    let read = || read_records(engine, position, engine.log().acks().copyable());
-    match read() {
+    match read_records(engine, position, engine.log().acks().copyable()) {
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => {
             let repaired = repair(node, network, position);
             let mut state = node.state.lock();
             let is_tail = state.turn == turn && position >= engine.log().visible().end();
             state.has_corrupt_tail |= repaired.is_err() && is_tail;
             drop(state);
-            let advice = |failure| error.with_advice(&format!("it cannot be repaired: {failure}"));
-            repaired.map_err(advice)?;
-            read()
+            if let Err(failure) = repaired {
+                return Err(error.with_advice(&format!("it cannot be repaired: {failure}")));
+            }
+            read_records(engine, position, engine.log().acks().copyable())
         }
         Err(error) => {
             node.give_up(&error);
@@ -109,11 +108,10 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
         return Err(Error::new(ErrorKind::Gone, "the log has changed"));
     }
     engine.check_writable()?;
-    engine
-        .log()
-        .raw()
-        .overwrite(position, &bytes[..len])
-        .inspect_err(|error| node.give_up(error))?;
+    if let Err(error) = engine.log().raw().overwrite(position, &bytes[..len]) {
+        node.give_up(&error);
+        return Err(error);
+    }
     // The index step may have stopped there.
     engine.notify_appended();
     Ok(())
@@ -138,11 +136,13 @@ fn sources(node: &Node) -> Vec<String> {
     let mut addresses = Vec::new();
     match &state.role {
         CurrentRole::Leader { followers, .. } => {
-            // In a group, a stranger that may read must not supply records.
-            let is_trusted = |one: &Follower| {
-                followers.in_sync.as_ref().is_none_or(|set| set.contains(&one.incarnation))
-            };
-            for (address, follower) in followers.connected.iter().filter(|one| is_trusted(one.1)) {
+            for (address, follower) in &followers.connected {
+                // In a group, a stranger that may read must not supply records.
+                if let Some(in_sync) = &followers.in_sync
+                    && !in_sync.contains(&follower.incarnation)
+                {
+                    continue;
+                }
                 addresses.extend(follower.listen_address(address));
             }
         }

@@ -34,7 +34,10 @@ pub struct Replica {
 impl Replica {
     /// Loads the certificates and binds the port, if the options ask for replication.
     pub fn network(options: &Options) -> Result<Option<Network>> {
-        options.replicates().then(|| Network::new(options)).transpose()
+        if !options.replicates() {
+            return Ok(None);
+        }
+        Network::new(options).map(Some)
     }
 
     /// Creates the replica without reading anything. `set_fenced` fences the log or lifts its
@@ -109,7 +112,9 @@ impl Replica {
         let was_promoted = member.is_leader && member.former_leader == source;
         if options.group.is_some() {
             self.become_member(&changing, &options)?;
-        } else if let Some(address) = source.filter(|_| is_superseded || !was_promoted) {
+        } else if let Some(address) = source
+            && (is_superseded || !was_promoted)
+        {
             node.save(&changing, |member| member.is_leader = false)?;
             node.engine.require_acks(options.leader.is_some())?;
             self.follow(&changing, &address, &address, None)?;
@@ -193,7 +198,10 @@ impl Replica {
         drop(state);
         let replicator = self.replicator.get().expect("a node with a leader is connected");
         let started = replicator.follow(turn, address, group);
-        started.inspect_err(|error| node.step_down(changing, &error.to_string()))
+        if let Err(error) = &started {
+            node.step_down(changing, &error.to_string());
+        }
+        started
     }
 
     /// See [`Store::join_group`](crate::Store::join_group).
@@ -213,7 +221,11 @@ impl Replica {
         let network = Network::new(&options)?;
         self.become_member(&changing, &options)?;
         let old = std::mem::replace(&mut node.state.lock().options, Arc::new(options));
-        self.connect(network).inspect_err(|_| node.state.lock().options = old)
+        let connected = self.connect(network);
+        if connected.is_err() {
+            node.state.lock().options = old;
+        }
+        connected
     }
 
     /// See [`Store::assign`](crate::Store::assign).

@@ -50,7 +50,10 @@ impl Replicator {
         }
         let started =
             replicator.spawn("scrub", move |node, network| scrub(node, network, &suspects));
-        started.inspect_err(|_| replicator.stop())?;
+        if let Err(error) = started {
+            replicator.stop();
+            return Err(error);
+        }
         Ok(replicator)
     }
 

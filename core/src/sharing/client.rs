@@ -243,10 +243,14 @@ impl Client {
     ) -> Result<Option<Vec<u8>>> {
         let end_of_silence = Deadline::after(self.timeout);
         let outcome = self.repeat(request, &self.timer());
-        let is_silent =
-            outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unresponsive);
         let mut silence = self.silence.lock();
-        *silence = is_silent.then(|| silence.unwrap_or(end_of_silence));
+        if let Err(error) = &outcome
+            && error.kind() == ErrorKind::Unresponsive
+        {
+            silence.get_or_insert(end_of_silence);
+        } else {
+            *silence = None;
+        }
         outcome
     }
 
@@ -255,7 +259,6 @@ impl Client {
         request: &dyn Fn(bool) -> Result<Frame>,
         timer: &Timer<'_>,
     ) -> Result<Option<Vec<u8>>> {
-        let keep_waiting = || timer.is_running();
         let mut is_repeated = false;
         loop {
             let mut frame = request(is_repeated)?;
@@ -263,11 +266,13 @@ impl Client {
                 let owner = self.owner.get().expect("a client without a connection is the owner");
                 return owner.server.execute(&owner.session, &mut frame);
             };
-            if none_if_ended(&self.root, frame.send(&socket, &keep_waiting))?.is_none() {
+            if none_if_ended(&self.root, frame.send(&socket, &|| timer.is_running()))?.is_none() {
                 continue;
             }
             let response = wait_for_result(&socket, &self.disk, &self.root, timer);
-            if response.as_ref().is_ok_and(|response| response.kind == DECLINED) {
+            if let Ok(response) = &response
+                && response.kind == DECLINED
+            {
                 continue;
             }
             is_repeated = true;
@@ -489,19 +494,22 @@ pub fn ask_owner<T: DeserializeOwned>(
     let disk = &OsDisk::for_store(root)?;
     let is_closed = AtomicBool::new(false);
     let timer = Timer::start(root, timeout, &is_closed);
-    let keep_waiting = || timer.is_running();
     let Some(socket) = try_connect(disk, root, random_number(), &timer)? else {
         timer.check()?;
         return Ok(None);
     };
-    let sent = Frame::new(CALL, ROOT, encode(request)?).send(&socket, &keep_waiting);
-    let response = sent.and_then(|()| wait_for_result(&socket, disk, root, &timer));
-    let response = none_if_ended(root, response)?;
-    let Some(response) = response.filter(|response| response.kind != DECLINED) else {
-        timer.check()?;
-        return Ok(None);
+    let request = Frame::new(CALL, ROOT, encode(request)?);
+    let response = match request.send(&socket, &|| timer.is_running()) {
+        Ok(()) => wait_for_result(&socket, disk, root, &timer),
+        Err(error) => Err(error),
     };
-    decode(&response.into_outcome()?.unwrap_or_default()).map(Some)
+    if let Some(response) = none_if_ended(root, response)?
+        && response.kind != DECLINED
+    {
+        return decode(&response.into_outcome()?.unwrap_or_default()).map(Some);
+    }
+    timer.check()?;
+    Ok(None)
 }
 
 /// Tells a new owner about the state of a handle.
@@ -586,9 +594,15 @@ impl Handle {
         let event = EventFd::get_or_create(&self.event)?;
         let is_sent = is_sent.get_or_insert(false);
         if !*is_sent {
-            let copy = |event| Frame { event: Some(event), ..Frame::new(EVENT, self.id, vec![]) };
-            // After an error the caller must wake up, in order to try again.
-            self.exchange(&|_| event.try_clone().map(copy)).inspect_err(|_| event.raise())?;
+            let sent = self.exchange(&|_| {
+                let copy = event.try_clone()?;
+                Ok(Frame { event: Some(copy), ..Frame::new(EVENT, self.id, vec![]) })
+            });
+            if let Err(error) = sent {
+                // The caller must wake up, in order to try again.
+                event.raise();
+                return Err(error);
+            }
             *is_sent = true;
         }
         Ok(event.descriptor())

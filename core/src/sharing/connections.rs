@@ -165,8 +165,10 @@ impl Connections {
     /// Answers the requests of a connection until either side ends.
     fn serve(&self, socket: &Socket) -> io::Result<()> {
         let hello = self.receive(socket, MAX_HELLO_BYTES)?;
-        let client =
-            hello.and_then(|hello| self.server.check_hello(&hello.payload).map(|()| hello.id));
+        let client = match hello {
+            Ok(hello) => self.server.check_hello(&hello.payload).map(|()| hello.id),
+            Err(error) => Err(error),
+        };
         let session = match client {
             Ok(client) => self.server.session(client),
             Err(error) => {

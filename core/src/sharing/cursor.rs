@@ -211,34 +211,35 @@ fn reclaim(handle: &Handle, held: &TimedMutex<Held>) -> Result<()> {
 impl Service for Member {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
         let term = self.term();
-        let changed = |outcome: Result<()>| outcome.and_then(|()| encode(&term));
         match decode(request)? {
             CursorRequest::Poll(limits) => {
                 let seen = self.events();
                 let delivery = self.poll(client_limits(limits), Duration::ZERO)?;
-                encode(&(delivery, seen, self.settings().visibility_ms()))
+                return encode(&(delivery, seen, self.settings().visibility_ms()));
             }
             CursorRequest::Wait(seen, time) => {
                 let time = time.granted().min(self.time_until_due());
-                encode(&self.wait_for_change(seen, time))
+                return encode(&self.wait_for_change(seen, time));
             }
-            CursorRequest::Reclaim(held) => encode(&self.reclaim(held)?),
-            CursorRequest::Ack(lease) => changed(self.ack(lease)),
-            CursorRequest::AckUpTo(queue, end) => changed(self.ack_up_to(queue, end)),
+            CursorRequest::Reclaim(held) => return encode(&self.reclaim(held)?),
+            CursorRequest::Flush(term) => return encode(&self.flush_since(term)?),
+            CursorRequest::Report => return encode(&self.report()?),
+            CursorRequest::SaveOptions => return encode(&self.save_options()?),
+            CursorRequest::NextDue => return encode(&self.next_due_ms()),
+            CursorRequest::Ack(lease) => self.ack(lease)?,
+            CursorRequest::AckUpTo(queue, end) => self.ack_up_to(queue, end)?,
             CursorRequest::Nack(lease, delay, reason) => {
-                changed(self.nack(lease, delay, reason.as_deref()))
+                self.nack(lease, delay, reason.as_deref())?
             }
-            CursorRequest::Release(lease) => changed(self.release(lease)),
-            CursorRequest::Extend(lease, time) => changed(self.extend(lease, time)),
+            CursorRequest::Release(lease) => self.release(lease)?,
+            CursorRequest::Extend(lease, time) => self.extend(lease, time)?,
             CursorRequest::DeadLetter(lease, reason) => {
-                changed(self.dead_letter(lease, reason.as_deref()))
+                self.dead_letter(lease, reason.as_deref())?
             }
-            CursorRequest::Seek(seek) => changed(self.seek(seek)),
-            CursorRequest::Flush(term) => encode(&self.flush_since(term)?),
-            CursorRequest::Report => encode(&self.report()?),
-            CursorRequest::SaveOptions => encode(&self.save_options()?),
-            CursorRequest::NextDue => encode(&self.next_due_ms()),
+            CursorRequest::Seek(seek) => self.seek(seek)?,
         }
+        // The response to a change is the term in which it began.
+        encode(&term)
     }
 
     fn withdraw(&self, request: &[u8], result: &[u8]) -> Result<()> {

@@ -117,8 +117,11 @@ impl Server {
             }
             self.execute(session, request)
         }));
-        let panicked = |_| Err(Error::new(ErrorKind::Poisoned, "a call panicked in the owner"));
-        Some(Frame::response(outcome.unwrap_or_else(panicked)))
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err(_) => Err(Error::new(ErrorKind::Poisoned, "a call panicked in the owner")),
+        };
+        Some(Frame::response(outcome))
     }
 
     /// Executes a request. Returns `None` if its handle is not open.

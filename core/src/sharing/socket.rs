@@ -63,9 +63,8 @@ impl Listener {
 
     /// Returns true if `path` still leads to this socket, and its user may connect.
     pub fn is_usable_at(&self, path: &Path) -> bool {
-        let is_usable =
-            |found: fs::Metadata| found.ino() == self.inode && found.mode() & 0o200 != 0;
-        fs::symlink_metadata(path).is_ok_and(is_usable)
+        let Ok(found) = fs::symlink_metadata(path) else { return false };
+        found.ino() == self.inode && found.mode() & 0o200 != 0
     }
 
     /// Returns true if another socket listens at `path`.

@@ -310,7 +310,7 @@ impl RemoteStore {
         let id = self.ids.next(self.clock.now_ms());
         self.write(&|is_repeated| {
             let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
-            if let Some(first) = messages.first_mut().filter(|_| !has_id) {
+            if !has_id && let Some(first) = messages.first_mut() {
                 first.properties.insert(0, (property::UNIQ_KEY, id.as_str()));
             }
             encode(&Request::Append { messages, durable, repeated: is_repeated.then_some(before) })
@@ -349,12 +349,11 @@ impl RemoteStore {
         self.client.check_open()?;
         update.validate()?;
         let last = self.last_calls.lock().pop();
-        let call = Call {
-            caller: last.map_or_else(random_number, |last| last.caller),
-            number: last.map_or(0, |last| last.number + 1),
-            sent_ms: self.clock.now_ms(),
-            is_repeated: false,
+        let (caller, number) = match last {
+            Some(last) => (last.caller, last.number + 1),
+            None => (random_number(), 0),
         };
+        let call = Call { caller, number, sent_ms: self.clock.now_ms(), is_repeated: false };
         let is_applied = self.write(&|is_repeated| {
             encode(&Request::UpdateState(update.clone(), Call { is_repeated, ..call }))
         })?;

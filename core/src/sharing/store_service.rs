@@ -9,7 +9,6 @@ use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::Origin;
-use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{END_TOPIC, ROLLS_BACK};
 use crate::encoding::{decode, encode};
@@ -137,13 +136,12 @@ impl LocalStore {
         let engine = &self.engine;
         let term = engine.log().acks().term();
         self.flush()?;
-        let text = "the owner of the store has changed, and the new one does not lead";
-        let leads = engine
-            .log()
-            .acks()
-            .wait_for_followers()
-            .and_then(|()| engine.log().status().check_not(LogState::Following));
-        leads.map_err(|_| Error::new(ErrorKind::Unreplicated, text))?;
+        if engine.log().acks().wait_for_followers().is_err()
+            || engine.log().status().check_not(LogState::Following).is_err()
+        {
+            let text = "the owner of the store has changed, and the new one does not lead";
+            return Err(Error::new(ErrorKind::Unreplicated, text));
+        }
         engine.confirm_appended(term)
     }
 
@@ -171,11 +169,17 @@ impl LocalStore {
     /// Returns the outcome of a request with ids. If it was repeated, an earlier owner may have
     /// stored its messages.
     fn secured<T>(&self, outcome: Result<T>, is_repeated: bool) -> Result<T> {
-        // These errors would promise that nothing was stored.
-        let is_fenced = |error: &Error| {
-            error.kind() == ErrorKind::NotLeader || self.engine.log().acks().lacks_followers()
+        if !is_repeated {
+            return outcome;
+        }
+        let must_secure = match &outcome {
+            Ok(_) => true,
+            // These errors would promise that nothing was stored.
+            Err(error) => {
+                error.kind() == ErrorKind::NotLeader || self.engine.log().acks().lacks_followers()
+            }
         };
-        if is_repeated && outcome.as_ref().map_or_else(is_fenced, |_| true) {
+        if must_secure {
             self.secure_earlier_records()?;
         }
         outcome
@@ -184,13 +188,6 @@ impl LocalStore {
     /// Decides a transaction, unless an earlier owner has made the same decision after the position
     /// `repeated`.
     fn decide_once(&self, id: &str, commits: bool, repeated: Option<Position>) -> Result<()> {
-        let is_decision = |view: &MessageView<'_>| {
-            if commits {
-                view.is_commit() && view.unique_id() == Some(id)
-            } else {
-                view.topic() == END_TOPIC && view.property(ROLLS_BACK) == Some(id)
-            }
-        };
         let log = self.engine.log();
         let mut is_certain = true;
         if let Some(from) = repeated {
@@ -200,7 +197,11 @@ impl LocalStore {
             }
             let mut is_decided = false;
             let skipped = log.walk(from..log.visible().end(), &mut |view| {
-                is_decided |= is_decision(view);
+                is_decided |= if commits {
+                    view.is_commit() && view.unique_id() == Some(id)
+                } else {
+                    view.topic() == END_TOPIC && view.property(ROLLS_BACK) == Some(id)
+                };
             })?;
             if is_decided {
                 return self.secure_earlier_records();
@@ -226,16 +227,18 @@ fn find_appended(
     let mut found = None;
     let mut count = 0;
     engine.log().walk(from..engine.log().visible().end(), &mut |view| {
-        if sent.get(count).is_some_and(|next| !next.is_stored_as(view)) {
+        let Some(next) = sent.get(count) else { return };
+        if !next.is_stored_as(view) {
+            // The batch may begin again with this record.
             found = None;
             count = 0;
         }
-        if sent.get(count).is_some_and(|next| next.is_stored_as(view)) {
+        if sent[count].is_stored_as(view) {
             let receipt = Receipt::of(view);
             found.get_or_insert(receipt).end = receipt.end;
             count += 1;
         }
     })?;
     debug_assert!(count <= sent.len(), "each record matches at most one message");
-    Ok(found.filter(|_| count == sent.len()))
+    Ok(if count == sent.len() { found } else { None })
 }

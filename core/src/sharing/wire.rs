@@ -116,7 +116,9 @@ impl Incoming {
         let mut received = socket.receive(&mut first, &mut event, keep_waiting)?;
         // Only a whole frame may bring a descriptor. Otherwise it would be kept but not counted.
         let is_whole = received == HEADER_BYTES && first[9..HEADER_BYTES] == [0; 8];
-        let event = event.filter(|_| is_whole && first[0] == EVENT);
+        if !is_whole || first[0] != EVENT {
+            event = None;
+        }
         while received < HEADER_BYTES {
             received += socket.receive(&mut first[received..], &mut None, keep_waiting)?;
         }

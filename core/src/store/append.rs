@@ -38,8 +38,8 @@ impl LocalStore {
         // A duplicate has the receipt of an earlier record.
         let start = results.iter().flatten().map(|receipt| receipt.position).min();
         let end = results.iter().flatten().map(|receipt| receipt.end).max();
-        let complete = |(start, end)| self.engine.complete(term, start..end, true);
-        let Some(Err(error)) = start.zip(end).map(complete) else { return Ok(results) };
+        let (Some(start), Some(end)) = (start, end) else { return Ok(results) };
+        let Err(error) = self.engine.complete(term, start..end, true) else { return Ok(results) };
         if error.kind() != ErrorKind::Unreplicated {
             return Err(error);
         }
@@ -95,8 +95,7 @@ impl LocalStore {
 
     #[inline]
     fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let is_special = |one: &Message<'_>| one.has_delay() || one.ttl_ms != 0 || one.id.is_some();
-        if messages.iter().any(is_special) {
+        if messages.iter().any(|one| one.has_delay() || one.ttl_ms != 0 || one.id.is_some()) {
             return self.write_special(messages, durable);
         }
         when_writable(&self.engine, &self.cleaner, || {

@@ -61,12 +61,16 @@ impl LocalStore {
             self.engine.index_topic(&cursor.topic)?;
         }
         for CursorOffsets { topic, name, offsets } in all {
-            let progress = |(&queue, &offset): (&u32, &QueueOffset)| {
-                let end = self.engine.queues().find(topic, queue).map(|queue| queue.bounds().max);
-                (queue, Progress::new(offset.min(end.unwrap_or(QueueOffset::ZERO)).get()))
-            };
             let known = self.cursors.find(topic, name).map(|entry| entry.state().clone());
-            let queues = offsets.iter().map(progress).collect();
+            let mut queues = Vec::new();
+            for (&id, &offset) in offsets {
+                let end = match self.engine.queues().find(topic, id) {
+                    Some(queue) => queue.bounds().max,
+                    None => QueueOffset::ZERO,
+                };
+                queues.push((id, Progress::new(offset.min(end).get())));
+            }
+            let queues = queues.into_iter().collect();
             let settings = known.unwrap_or_else(|| without_hold.clone());
             self.cursors.put(topic, name, CursorState { queues, ..settings })?;
         }

@@ -319,10 +319,12 @@ impl Blocks {
     /// Removes the blocks that have left the window. The steady time ends those that a wrong clock
     /// has dated years ahead.
     fn expire(&mut self, start_ms: i64, steady_start_ms: i64) {
-        let has_left = |block: &Block| {
-            block.known_ms < steady_start_ms || block.ids.iter().all(|id| id.time_ms <= start_ms)
-        };
-        while self.all.values().next().is_some_and(has_left) {
+        while let Some(oldest) = self.all.values().next() {
+            let has_left = oldest.known_ms < steady_start_ms
+                || oldest.ids.iter().all(|id| id.time_ms <= start_ms);
+            if !has_left {
+                break;
+            }
             self.remove_oldest();
         }
     }

@@ -19,8 +19,10 @@ use crate::options::Options;
 pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
     let root = find_root(disk, root)?;
     let directories = directories(disk, &root, options).map_err(with_remedy)?;
-    let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
-    if directories.is_empty() && !exists(&root.join(LOCK))? && !exists(&marker_path(&root))? {
+    if directories.is_empty()
+        && disk.stat(&root.join(LOCK))?.is_none()
+        && disk.stat(&marker_path(&root))?.is_none()
+    {
         return Err(not_found(&root));
     }
     let lock = disk.lock(&root.join(LOCK))?;
@@ -67,7 +69,9 @@ pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Op
     if let Some(registry) = &registry {
         write_registry(disk, &root, registry)?;
         kept.push(FileKind::Registry);
-        kept.extend(Policy::read::<Options>(disk, &root).is_ok().then_some(FileKind::Policy));
+        if Policy::read::<Options>(disk, &root).is_ok() {
+            kept.push(FileKind::Policy);
+        }
     }
     for file in StoreFile::ALL.iter().filter(|file| !kept.contains(&file.kind)) {
         if file.kind == FileKind::Destroying {
@@ -78,7 +82,9 @@ pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Op
         remove_files(disk, &file.dir(&root), file.depth(), file)?;
     }
     let mut options = options.clone();
-    if registry.is_some_and(|registry| !registry.directories.is_empty()) {
+    if let Some(registry) = registry
+        && !registry.directories.is_empty()
+    {
         options.directories.clear();
     }
     Ok(options)

@@ -36,10 +36,12 @@ impl LocalStore {
             return Ok(());
         }
         let was_waiting = self.engine.log().status().is(LogState::EndMissing);
-        let resume = || self.journal.abandon_end().and_then(|()| self.cursors.truncate());
         // A follower with a gap would acknowledge records that it lacks.
         let may_lose = !self.replica.forbids_gaps();
-        let outcome = self.engine.remove_directory(path, self.recovery.was_clean, may_lose, resume);
+        let outcome = self.engine.remove_directory(path, self.recovery.was_clean, may_lose, || {
+            self.journal.abandon_end()?;
+            self.cursors.truncate()
+        });
         if was_waiting && !self.engine.log().status().is(LogState::EndMissing) {
             self.parking.restart();
         }

@@ -100,13 +100,17 @@ pub fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
 pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     let Written { receipt, queue } = record;
     if let Some(queue) = queue {
-        let queue = engine.queues().find(topic, queue);
-        return queue.is_some_and(|queue| receipt.queue_offset.get() < queue.deleted_below());
+        let Some(queue) = engine.queues().find(topic, queue) else { return false };
+        return receipt.queue_offset.get() < queue.deleted_below();
     }
     // A parked message has no offset in the topic. It may be any deleted one that is later.
-    engine.queues().of_topic(topic).iter().any(|queue| {
+    for queue in engine.queues().of_topic(topic) {
         let end = queue.deleted_below();
-        let last = queue.next_entry(end.saturating_sub(1), end).ok().flatten();
-        last.is_some_and(|(_, last)| receipt.position < last.position)
-    })
+        if let Ok(Some((_, last))) = queue.next_entry(end.saturating_sub(1), end)
+            && receipt.position < last.position
+        {
+            return true;
+        }
+    }
+    false
 }

@@ -111,12 +111,12 @@ fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
 }
 
 /// Returns the first receipt, with the end of all records.
-fn joined(receipts: impl Iterator<Item = Receipt>) -> Receipt {
-    let join = |mut first: Receipt, next: Receipt| {
-        first.end = first.end.max(next.end);
-        first
-    };
-    receipts.reduce(join).expect("no batch is empty")
+fn joined(mut receipts: impl Iterator<Item = Receipt>) -> Receipt {
+    let mut joined = receipts.next().expect("no batch is empty");
+    for receipt in receipts {
+        joined.end = joined.end.max(receipt.end);
+    }
+    joined
 }
 
 /// The ids that were stored within the option `id_window`.
@@ -244,7 +244,7 @@ impl Window {
         let start_ms = self.start_ms(engine);
         if let Some(entry) = self.recent.get(&key(topic, id)) {
             let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry.record);
-            return Ok(is_known.then_some(entry.record.receipt));
+            return Ok(if is_known { Some(entry.record.receipt) } else { None });
         }
         if self.earlier.is_empty() || self.earlier_ms <= start_ms {
             return Ok(None);
@@ -273,13 +273,16 @@ impl Window {
         let start_ms = start_ms.min(engine.clock().now_ms().saturating_sub_unsigned(self.len_ms));
         let query =
             KeyQuery::new().from_ms(start_ms).max_messages(usize::MAX).kind(KeyKind::UniqueId);
-        let is_used = |parking: &&str| engine.queues().find(parking, 0).is_some();
-        let parking = [TIMER_TOPIC, HALF_TOPIC].into_iter().filter(is_used);
+        let parking = [TIMER_TOPIC, HALF_TOPIC]
+            .into_iter()
+            .filter(|parking| engine.queues().find(parking, 0).is_some());
         let mut found = Vec::new();
         for stored_in in parking.chain([topic]) {
             for stored in query_in(engine, stored_in, id, &query, self.earlier.clone())?.iter() {
                 let view = stored.decode()?;
-                if id_of(&view).is_some_and(|(to, _, time_ms)| to == topic && time_ms > start_ms)
+                if let Some((to, _, time_ms)) = id_of(&view)
+                    && to == topic
+                    && time_ms > start_ms
                     && !is_deleted(engine, topic, Written::of(&view, topic))
                 {
                     found.push(Receipt::of(&view));

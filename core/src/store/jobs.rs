@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::LogState;
-use spanlog_engine::log::Term;
+use spanlog_engine::log::{LogState, Term};
 use spanlog_engine::record::{Message, MessageView};
 
 use crate::cursor::{Appender, CursorView, Entry, JobCounts, JobReport, JobState};

@@ -65,17 +65,10 @@ impl LocalStore {
         options: &Options,
     ) -> Result<Self> {
         let options = &with_implied(options, can_refetch(disk.as_ref(), root, options))?;
-        let start = |rewind| {
-            // First, so that an invalid certificate or an occupied port creates no store.
-            let network = Replica::network(options)?;
-            let store = Self::recover(disk, clock, root, options, rewind).map_err(with_remedy)?;
-            let rewind = store.replica.start(network)?;
-            Ok::<_, Error>((store, rewind))
-        };
-        let (mut store, rewind) = start(None)?;
+        let (mut store, rewind) = Self::recover_and_connect(disk, clock, root, options, None)?;
         if rewind.is_some() {
             store.close()?;
-            store = start(rewind)?.0;
+            store = Self::recover_and_connect(disk, clock, root, options, rewind)?.0;
         }
         if !options.read_only && options.background {
             store.start_threads()?;
@@ -83,6 +76,22 @@ impl LocalStore {
             *store.steps.lock() = Task::ALL.map(|task| store.step(task)).into();
         }
         Ok(store)
+    }
+
+    /// Recovers the store and starts its replication. Also returns the rewind with which the store
+    /// has to be opened again, if any.
+    fn recover_and_connect(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+        rewind: Option<Rewind>,
+    ) -> Result<(Self, Option<Rewind>)> {
+        // First, so that an invalid certificate or an occupied port creates no store.
+        let network = Replica::network(options)?;
+        let store = Self::recover(disk, clock, root, options, rewind).map_err(with_remedy)?;
+        let rewind = store.replica.start(network)?;
+        Ok((store, rewind))
     }
 
     /// Opens the files after applying `rewind`. Starts no thread and opens no socket.
@@ -263,8 +272,7 @@ impl LocalStore {
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories().close();
-        let save = || self.journal.close();
-        let outcome = self.engine.shut_down(self.recovery.was_clean, save);
+        let outcome = self.engine.shut_down(self.recovery.was_clean, || self.journal.close());
         drop(locks);
         *lock = None;
         outcome.and(handed_over)

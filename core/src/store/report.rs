@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::base::offsets::NextOffsets;
-use spanlog_engine::directory::retention::{Directory, Usage};
+use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
-use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
 use spanlog_engine::read::retry_reading;
@@ -58,12 +57,16 @@ impl LocalStore {
     }
 
     fn readable_queues(&self) -> Vec<QueueReport> {
-        let readable = |report: QueueReport| {
-            let queue = self.engine.queues().find(&report.topic, report.queue)?;
-            let is_listed = !queue.is_deleted() && report.topic != JOURNAL_TOPIC;
-            is_listed.then(|| QueueReport { bounds: queue.bounds(), ..report })
-        };
-        self.indexed_queues().into_iter().filter_map(readable).collect()
+        let mut readable = Vec::new();
+        for report in self.indexed_queues() {
+            if let Some(queue) = self.engine.queues().find(&report.topic, report.queue)
+                && !queue.is_deleted()
+                && report.topic != JOURNAL_TOPIC
+            {
+                readable.push(QueueReport { bounds: queue.bounds(), ..report });
+            }
+        }
+        readable
     }
 
     pub(crate) fn topics(&self) -> Result<Vec<String>> {
@@ -126,9 +129,8 @@ impl LocalStore {
             engine.queues().all().into_iter().filter(|queue| queue.topic() != JOURNAL_TOPIC);
         let ends = queues.map(|queue| queue.next());
         let losses = self.known_losses()?;
-        let total = |is_offline: bool, count: fn(&Loss) -> u64| {
-            losses.iter().filter(|loss| loss.is_offline == is_offline).map(count).sum()
-        };
+        let (offline, lost): (Vec<&Loss>, Vec<&Loss>) =
+            losses.iter().partition(|loss| loss.is_offline);
         Ok(Metrics {
             is_writer: !engine.options().read_only,
             is_full: engine.is_full(),
@@ -145,16 +147,20 @@ impl LocalStore {
             redelivered_messages: get(&self.cursors.counters.redelivered_messages),
             dead_letters: get(&self.cursors.counters.dead_letters),
             expired_messages: get(&self.cursors.counters.expired_messages),
-            lost_messages: total(false, |loss| loss.messages),
-            lost_bytes: total(false, |loss| loss.bytes),
-            offline_messages: total(true, |loss| loss.messages),
-            offline_bytes: total(true, |loss| loss.bytes),
+            lost_messages: lost.iter().map(|loss| loss.messages).sum(),
+            lost_bytes: lost.iter().map(|loss| loss.bytes).sum(),
+            offline_messages: offline.iter().map(|loss| loss.messages).sum(),
+            offline_bytes: offline.iter().map(|loss| loss.bytes).sum(),
             flushes: flush_buckets.iter().sum(),
             flush_time_us: get(&counters.flush_time_us),
             flush_buckets,
             watermarks: self.watermarks()?,
             moves: self.mover.report(),
-            replication: self.replica.is_replicated().then(|| self.replica.report()).transpose()?,
+            replication: if self.replica.is_replicated() {
+                Some(self.replica.report()?)
+            } else {
+                None
+            },
             cursors,
             directories,
         })
@@ -189,20 +195,22 @@ impl LocalStore {
     /// Like [`Self::queues`], but includes messages that were deleted with their topic.
     fn indexed_queues(&self) -> Vec<QueueReport> {
         let queues = self.engine.queues();
-        let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
+        let mut reports = Vec::new();
+        for ((topic, queue), bounds) in queues.bounds() {
             let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
-            QueueReport { topic, queue, bounds, failure }
-        };
-        queues.bounds().into_iter().map(report).collect()
+            reports.push(QueueReport { topic, queue, bounds, failure });
+        }
+        reports
     }
 
     fn directory_reports(&self) -> Vec<DirectoryReport> {
         let engine = &self.engine;
         let snapshot = engine.log().snapshot();
-        let report = |directory: Directory| {
+        let mut reports = Vec::new();
+        for directory in engine.directories().registry().directories {
             let held =
                 snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
-            DirectoryReport {
+            reports.push(DirectoryReport {
                 takes_segments: directory.takes_segments,
                 is_readable: !directory.is_missing(),
                 thresholds: directory.disk_thresholds(),
@@ -216,8 +224,8 @@ impl LocalStore {
                 available_bytes: directory.usage.map(Usage::available_bytes),
                 pressure: directory.pressure,
                 offline: directory.offline,
-            }
-        };
-        engine.directories().registry().directories.into_iter().map(report).collect()
+            });
+        }
+        reports
     }
 }

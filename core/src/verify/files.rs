@@ -81,23 +81,34 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
 /// Names the messages that are lost. Like their abandoned ranges, they are not damage.
 fn losses(path: &Path, survey: &Survey, end: Position) -> Result<Vec<Finding>> {
     let Some(bytes) = survey.disk.read(path)? else { return Ok(Vec::new()) };
-    let corrupt =
-        || Error::new(ErrorKind::Corrupt, "the list of lost messages is corrupt").at(path);
-    let mut ranges = decode_losses(&bytes).ok_or_else(corrupt)?;
+    let Some(mut ranges) = decode_losses(&bytes) else {
+        return Err(Error::new(ErrorKind::Corrupt, "the list of lost messages is corrupt").at(path));
+    };
     let start = survey.start(end);
     ranges.retain(|range| {
         let is_missing = survey.snapshot.find(range.positions.start).is_none();
         start < range.positions.end && (is_missing || range.is_partial())
     });
-    let deletions = survey.disk.read(&path.with_file_name(DELETIONS))?;
-    let deletions = deletions.and_then(|bytes| OffsetTable::decode(&bytes));
-    let deleted = |name: &QueueName| {
-        let bounds = deletions.as_ref().and_then(|table| table.queues.get(&**name));
-        bounds.map_or(0, |bounds| bounds.max.get())
+    let deletions = match survey.disk.read(&path.with_file_name(DELETIONS))? {
+        Some(bytes) => OffsetTable::decode(&bytes),
+        None => None,
     };
-    let losses = ranges.chunks(1).map(|range| Loss::of(range, deleted));
-    let finding = |loss: Loss| Finding::new(FindingKind::Lost, path, loss.to_string());
-    Ok(losses.filter(|loss| loss.messages > 0).map(|loss| finding(loss).damage_if(false)).collect())
+    let mut found = Vec::new();
+    for range in ranges.chunks(1) {
+        let loss = Loss::of(range, |name: &QueueName| match &deletions {
+            Some(table) => queue_end(table, name),
+            None => 0,
+        });
+        if loss.messages > 0 {
+            found.push(Finding::new(FindingKind::Lost, path, loss.to_string()).damage_if(false));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the end of a queue according to `table`, or 0 if the queue is not listed.
+fn queue_end(table: &OffsetTable, queue: &(String, u32)) -> u64 {
+    table.queues.get(queue).map_or(0, |bounds| bounds.max.get())
 }
 
 /// Returns the finding about a file that cannot be used, or `error` if it is not the file's fault.
@@ -166,7 +177,8 @@ fn watermarks(survey: &Survey, end: Position) -> Result<Vec<Finding>> {
         }
     }
     // Segments that are missing at the end are reported separately.
-    if let Some(watermarks) = survey.watermarks.as_ref().filter(|_| is_as_closed(survey, end))
+    if let Some(watermarks) = &survey.watermarks
+        && is_as_closed(survey, end)
         && watermarks.flushed != end
     {
         let text =
@@ -178,22 +190,19 @@ fn watermarks(survey: &Survey, end: Position) -> Result<Vec<Finding>> {
 
 fn offset_table(survey: &Survey, end: Position) -> Result<Vec<Finding>> {
     let path = survey.offset_table_path();
-    let finding = |text: &str| vec![Finding::new(FindingKind::OffsetTable, &path, text)];
     let closed = is_as_closed(survey, end);
     // Read again, because a writer may have replaced the file.
     let bytes = survey.disk.read(&path)?;
-    Ok(match bytes.as_deref().map(OffsetTable::decode) {
-        Some(None) => finding("the offset table is corrupt"),
-        None if closed => finding("the offset table is missing"),
-        Some(Some(offset_table)) if closed && offset_table.position != end => {
-            let text = format!(
-                "the offset table is for position {}, but the log ends at {end}",
-                offset_table.position
-            );
-            finding(&text)
+    let text = match bytes.as_deref().map(OffsetTable::decode) {
+        Some(None) => "the offset table is corrupt".to_owned(),
+        None if closed => "the offset table is missing".to_owned(),
+        Some(Some(table)) if closed && table.position != end => {
+            let position = table.position;
+            format!("the offset table is for position {position}, but the log ends at {end}")
         }
-        _ => Vec::new(),
-    })
+        _ => return Ok(Vec::new()),
+    };
+    Ok(vec![Finding::new(FindingKind::OffsetTable, &path, text)])
 }
 
 /// Length of RocketMQ's checkpoint file.
@@ -203,9 +212,10 @@ const CHECKPOINT_BYTES: usize = 4096;
 /// of the log, and the values that spanlog wrote match the last record.
 fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>> {
     let LogEnd { end, last } = log;
-    let Some(page) = survey.disk.read(path)?.filter(|_| survey.clean) else {
+    let Some(page) = survey.disk.read(path)? else { return Ok(Vec::new()) };
+    if !survey.clean {
         return Ok(Vec::new());
-    };
+    }
     let mut found = Vec::new();
     if page.len() < CHECKPOINT_BYTES {
         let text =
@@ -217,13 +227,15 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
         return Ok(found);
     }
     let wrote_last = has_last_records(survey, end);
-    let offset_table = survey.offset_table.as_ref().and_then(|offset_table| offset_table.last);
-    // If the last record was lost with its directory, only the offset table contains its position.
-    let is_lost = |last: Position| survey.is_lost(&(last..last + 1));
-    let lost = offset_table.filter(|(last, _)| is_lost(*last));
-    let (begin, time) = lost.or(last).or(offset_table).unwrap_or((Position::ZERO, 0));
-    for (at, limit) in [(0, Some(time)), (8, Some(time)), (32, None), (40, None)] {
-        let limit = limit.unwrap_or(begin.get().cast_signed());
+    let in_table = survey.offset_table.as_ref().and_then(|offset_table| offset_table.last);
+    let (begin, time) = match (last, in_table) {
+        // If the last record was lost with its directory, only the offset table has its position.
+        (_, Some((begin, time))) if survey.is_lost(&(begin..begin + 1)) => (begin, time),
+        (Some(record), _) | (None, Some(record)) => record,
+        (None, None) => (Position::ZERO, 0),
+    };
+    let begin = begin.get().cast_signed();
+    for (at, limit) in [(0, time), (8, time), (32, begin), (40, begin)] {
         let value = read_i64(&page, at).unwrap_or(0);
         // RocketMQ may confirm another position than that of the last record.
         let is_right = if wrote_last { value == limit } else { at == 32 || value <= limit };
@@ -258,25 +270,26 @@ fn past_queue_end(
     state: &CursorState,
     offset_table: &OffsetTable,
 ) -> Option<Finding> {
-    let end = |id: u32| {
-        let bounds = offset_table.queues.get(&(topic.clone(), id));
-        bounds.map_or(0, |bounds| bounds.max.get())
-    };
-    let mut queues = state.queues.iter();
-    let (id, progress) = queues.find(|(id, progress)| progress.next() > end(**id))?;
-    let text = format!(
-        "cursor {name} of topic {topic} is at offset {} of queue {id}, which ends at {}",
-        progress.next(),
-        end(*id)
-    );
-    Some(Finding::new(FindingKind::Journal, path, text))
+    for (&id, progress) in state.queues.iter() {
+        let next = progress.next();
+        let end = queue_end(offset_table, &(topic.clone(), id));
+        if next > end {
+            let text = format!(
+                "cursor {name} of topic {topic} is at offset {next} of queue {id}, which ends at \
+                 {end}"
+            );
+            return Some(Finding::new(FindingKind::Journal, path, text));
+        }
+    }
+    None
 }
 
 /// Checks the offset floors. One of the halves may contain any bytes.
 fn floors(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
-    let is_corrupt = Floors::read(survey.disk.as_ref(), path)?.is_empty();
-    let finding = Finding::new(FindingKind::File, path, "the offset floors are corrupt");
-    Ok(is_corrupt.then_some(finding).into_iter().collect())
+    if Floors::read(survey.disk.as_ref(), path)?.is_empty() {
+        return Ok(vec![Finding::new(FindingKind::File, path, "the offset floors are corrupt")]);
+    }
+    Ok(Vec::new())
 }
 
 fn parked(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {

@@ -68,10 +68,6 @@ impl KeyAudit {
             Err(_) if is_unreadable(survey.disk.as_ref(), &path) => None,
             found => found?,
         };
-        let offset_table = survey.offset_table.as_ref().filter(|table| table.last.is_some());
-        let fits = |catalogue: &Catalogue| {
-            offset_table.is_some_and(|table| catalogue.position <= table.position)
-        };
         let is_foreign = found.is_none() && survey.watermarks.is_none();
         let mut audit = Self {
             storage,
@@ -84,15 +80,20 @@ impl KeyAudit {
             hashes: Vec::new(),
         };
         match found.map(|bytes| decode_catalogue(&bytes)) {
-            Some(Some(catalogue)) if fits(&catalogue) => {
-                audit.list_catalogued(&catalogue, report)?
+            Some(Some(catalogue)) => {
+                if let Some(table) = &survey.offset_table
+                    && table.last.is_some()
+                    && catalogue.position <= table.position
+                {
+                    audit.list_catalogued(&catalogue, report)?;
+                }
             }
             Some(None) => {
                 let text = "the catalogue of the key index is corrupt";
                 report.add(Finding::new(FindingKind::KeyFile, path, text));
             }
             None if is_foreign => audit.list_foreign(report)?,
-            _ => {}
+            None => {}
         }
         Ok(audit)
     }
@@ -210,12 +211,14 @@ impl KeyAudit {
 
     /// Returns the finding about a missing entry, with the offset where it was expected.
     fn missing_entry(&self) -> Finding {
-        let location = self.scan.as_ref().map(|scan| (scan.summary().number, scan.next_offset()));
-        let first = |summary: &Summary| (summary.number, self.storage.shape.entry_at(1));
-        match location.or_else(|| self.files.front().map(first)) {
-            Some((number, at)) => self.finding(number, at..at, MISSING_ENTRY),
-            None => Finding::new(FindingKind::KeyFile, &self.storage.dir, MISSING_ENTRY),
-        }
+        let (number, at) = if let Some(scan) = &self.scan {
+            (scan.summary().number, scan.next_offset())
+        } else if let Some(first) = self.files.front() {
+            (first.number, self.storage.shape.entry_at(1))
+        } else {
+            return Finding::new(FindingKind::KeyFile, &self.storage.dir, MISSING_ENTRY);
+        };
+        self.finding(number, at..at, MISSING_ENTRY)
     }
 
     /// Compares an entry with the record that it points to.
@@ -242,7 +245,10 @@ impl KeyAudit {
         let position = Position::new(entry.position);
         let is_unavailable = position < report.start() || report.is_unreadable(position);
         let is_newer = !report.is_closed && entry.position >= end;
-        if let Some(scan) = self.scan.as_ref().filter(|_| !is_unavailable && !is_newer) {
+        if !is_unavailable
+            && !is_newer
+            && let Some(scan) = &self.scan
+        {
             let number = scan.summary().number;
             let bytes = scan.bytes_of(entry);
             report.extend(self.finding(number, bytes, WRONG_RECORD));

@@ -215,7 +215,9 @@ impl QueueScan {
         if !self.is_checked {
             return Ok(());
         }
-        if next.is_some_and(|next| offset < next) {
+        if let Some(next) = next
+            && offset < next
+        {
             if is_definite {
                 report.extend(self.finding(offset, DUPLICATE_OFFSET).repairable_if(false));
             }
@@ -246,7 +248,10 @@ impl QueueScan {
         // A corrupt record without a checksum may have any offset. Only an entry that matches its
         // record may move `next` ahead by more than one.
         let covered = self.covered();
-        let is_next = next.map_or(offset < covered.end, |next| offset == next);
+        let is_next = match next {
+            Some(next) => offset == next,
+            None => offset < covered.end,
+        };
         if matches || is_next {
             let from = next.unwrap_or(covered.start);
             // The entries before one that is still in memory may not be written either.
@@ -282,18 +287,20 @@ impl QueueScan {
         let segment_len = self.files.as_ref().map_or(1, EntryFiles::segment_len);
         for offset in offsets.start.max(covered.start)..offsets.end.min(covered.end) {
             let Some(raw) = self.entry(offset, report)? else { return Ok(()) };
-            let entry = IndexEntry::decode(&raw);
-            let is_valid = entry.is_some_and(|entry| {
-                // A filler expires too, together with the message that it was written for.
-                // Any other expired entry after a record would hide that record from readers.
-                let may_expire = self.next.is_none() || entry.is_filler();
-                let is_expected = may_expire && entry.position < report.start()
-                    || entry.is_filler() && entry.fills_gap_before(next, segment_len);
-                is_expected || report.is_unreadable(entry.position)
-            });
-            let is_definite =
-                report.is_closed || entry.is_none_or(|entry| entry.position < report.indexed);
-            if !is_valid && !self.is_lmq && is_definite {
+            let is_dangling = match IndexEntry::decode(&raw) {
+                Some(entry) => {
+                    // A filler expires too, together with the message that it was written for.
+                    // Any other expired entry after a record would hide that record from readers.
+                    let may_expire = self.next.is_none() || entry.is_filler();
+                    let is_expected = may_expire && entry.position < report.start()
+                        || entry.is_filler() && entry.fills_gap_before(next, segment_len);
+                    let is_valid = is_expected || report.is_unreadable(entry.position);
+                    let is_definite = report.is_closed || entry.position < report.indexed;
+                    !is_valid && is_definite
+                }
+                None => true,
+            };
+            if is_dangling && !self.is_lmq {
                 report.extend(self.finding(offset, DANGLING));
             }
         }
@@ -344,10 +351,10 @@ impl QueueScan {
         if let Some(entry) = self.buffered(offset) {
             return Ok(Some(entry));
         }
-        let covered = self.covered();
-        let Some(files) = self.files.as_ref().filter(|_| covered.contains(&offset)) else {
+        if !self.covered().contains(&offset) {
             return Ok(None);
-        };
+        }
+        let Some(files) = &self.files else { return Ok(None) };
         self.buffer.clear();
         self.buffer_start = offset;
         if let Err(error) = files.read(offset, self.read_entries, &mut self.buffer) {

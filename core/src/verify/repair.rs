@@ -204,8 +204,11 @@ impl RepairPlan {
         for finding in verification.findings() {
             plan.add(finding, &aside);
         }
-        let is_missing = |found: &Finding| found.kind == FindingKind::Missing && found.is_damage;
-        if plan.unrepairable.iter().any(is_missing) {
+        let has_missing = plan
+            .unrepairable
+            .iter()
+            .any(|found| found.kind == FindingKind::Missing && found.is_damage);
+        if has_missing {
             // Missing directories may become available again, and all other actions depend on them.
             plan.actions.clear();
         }
@@ -341,9 +344,10 @@ impl RepairPlan {
     /// having them, and could be promoted.
     fn check_not_replicated(&self) -> Result<()> {
         let path = private_dir(&self.survey.root).join(REPLICATION);
-        let removes =
-            |action: &_| matches!(action, RepairAction::Pad { .. } | RepairAction::Abandon { .. });
-        if self.actions.iter().any(removes) && self.survey.disk.stat(&path)?.is_some() {
+        let removes_records = self.actions.iter().any(|action| {
+            matches!(action, RepairAction::Pad { .. } | RepairAction::Abandon { .. })
+        });
+        if removes_records && self.survey.disk.stat(&path)?.is_some() {
             let text = "cannot repair the log of a replicated store: start the node, which \
                         fetches corrupt records, or remove this file if no other node has the log";
             return Err(Error::new(ErrorKind::Invalid, text).at(&path));
@@ -459,7 +463,10 @@ fn parts<'a>(
     snapshot.segments().iter().filter_map(move |segment| {
         let base = segment.base();
         let part = range.start.max(base)..range.end.min(segment.end());
-        (part.start < part.end).then(|| (Arc::clone(segment), part.start - base..part.end - base))
+        if part.is_empty() {
+            return None;
+        }
+        Some((Arc::clone(segment), part.start - base..part.end - base))
     })
 }
 
@@ -476,7 +483,10 @@ fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
     let new = create_segment_file(disk, dir, len, used)?;
     copy(old.as_ref(), new.as_ref(), used)?;
     new.sync()?;
-    let aside = aside.map_or_else(|| set_aside(disk, path), Ok)?;
+    let aside = match aside {
+        Some(aside) => aside,
+        None => set_aside(disk, path)?,
+    };
     new.link(path)?;
     disk.sync_dir(dir)?;
     Ok(aside)

@@ -50,14 +50,13 @@ impl Report {
     /// Adds a finding about some bytes of a file. If the latest one about that file has the same
     /// text and ends where this one begins, it is extended instead.
     pub(super) fn extend(&mut self, finding: Finding) {
-        let latest = self.latest.get(&finding.path).map(|&at| &mut self.result.findings[at]);
-        let is_adjacent = |latest: &&mut Finding| {
-            latest.offset.saturating_add(latest.len_bytes) == finding.offset
-                && latest.text == finding.text
-        };
-        if let Some(latest) = latest.filter(is_adjacent) {
-            latest.len_bytes += finding.len_bytes;
-            return;
+        if let Some(&at) = self.latest.get(&finding.path) {
+            let latest = &mut self.result.findings[at];
+            let is_adjacent = latest.offset.saturating_add(latest.len_bytes) == finding.offset;
+            if is_adjacent && latest.text == finding.text {
+                latest.len_bytes += finding.len_bytes;
+                return;
+            }
         }
         let kept = self.result.findings.len();
         if kept < MAX_FINDINGS {

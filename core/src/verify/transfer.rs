@@ -5,11 +5,10 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{FileKind, StoreFile};
-use spanlog_engine::index::missing::{Loss, LostMessages};
+use spanlog_engine::index::missing::Loss;
 use spanlog_engine::log::{Scan, StopReason};
 use spanlog_engine::options::{OnDamage, OptionScope, Origin, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
-use spanlog_engine::record::MessageView;
 
 use crate::handle::Store;
 use crate::journal::{Content, source_of};
@@ -149,16 +148,14 @@ impl<'a> StoreCopy<'a> {
         }
         let target = self.target.local()?;
         let records = &mut self.records;
-        // Reads cannot show how far an earlier copy got if its last messages were deleted or lost
-        // since, or if those that it had to skip were restored.
-        let has_passed = |view: &MessageView<'_>| {
-            let queue = target.engine.queues().find(view.topic(), view.queue());
-            view.has_index_entry()
-                && queue.is_some_and(|queue| view.queue_offset().get() < queue.next())
-        };
         let step_bytes = target.engine.disk().limits().step_bytes;
         let stopped = self.scan.step(step_bytes, &mut |view| {
-            if has_passed(&view) {
+            // Reads cannot show how far an earlier copy got if its last messages were deleted or
+            // lost since, or if those that it had to skip were restored.
+            if view.has_index_entry()
+                && let Some(queue) = target.engine.queues().find(view.topic(), view.queue())
+                && view.queue_offset().get() < queue.next()
+            {
                 return Ok(());
             }
             *records += 1;
@@ -293,10 +290,11 @@ fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
 /// could add them.
 fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<()> {
     let offline = source.local()?.engine.offline_positions();
-    let skipped = offline.into_iter().find(|range| start < range.end);
-    let Some(range) = skipped.filter(|_| target.queues().is_ok_and(|all| !all.is_empty())) else {
+    let Some(range) = offline.into_iter().find(|range| start < range.end) else { return Ok(()) };
+    let Ok(copied) = target.queues() else { return Ok(()) };
+    if copied.is_empty() {
         return Ok(());
-    };
+    }
     let text = "cannot update the copy while new messages are offline: bring their directory \
                 back, or remove it";
     let range = range.start.get()..range.end.get();
@@ -336,24 +334,19 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
         let one = ReadLimits::new().max_messages(1);
-        let read = |store: &Store| store.read(&queue.topic, queue.queue, last, one);
-        let copied = read(target)?;
-        let original = read(source)?;
-        let is_lost = |lost: &LostMessages| {
-            (&lost.topic, lost.queue) == (&queue.topic, queue.queue) && lost.offsets.contains(&last)
-        };
-        let is_lost =
-            original.is_empty() && losses.iter().flat_map(|loss| &loss.queues).any(is_lost);
+        let copied = target.read(&queue.topic, queue.queue, last, one)?;
+        let original = source.read(&queue.topic, queue.queue, last, one)?;
+        let is_lost = original.is_empty()
+            && losses.iter().flat_map(|loss| &loss.queues).any(|lost| {
+                lost.topic == queue.topic
+                    && lost.queue == queue.queue
+                    && lost.offsets.contains(&last)
+            });
         if is_lost || original.status() == ReadStatus::TooSmall {
             continue;
         }
-        let identity = |batch: &Batch| {
-            let stored = batch.iter().next().filter(|stored| stored.queue_offset() == last)?;
-            let view = stored.decode().ok()?;
-            Some((view.store_ms(), view.born_ms(), view.stored_body().to_vec()))
-        };
-        let copied = identity(&copied);
-        if copied.is_none() || copied != identity(&original) {
+        let copied = identity(&copied, last);
+        if copied.is_none() || copied != identity(&original, last) {
             let text = "the target contains messages that are not in the source";
             return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
         }
@@ -362,6 +355,16 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
         has_common = true;
     }
     Ok((end, has_common))
+}
+
+/// Returns the store time, birth time and body of the first message, if it is at `offset`.
+fn identity(batch: &Batch, offset: QueueOffset) -> Option<(i64, i64, Vec<u8>)> {
+    let stored = batch.iter().next()?;
+    if stored.queue_offset() != offset {
+        return None;
+    }
+    let view = stored.decode().ok()?;
+    Some((view.store_ms(), view.born_ms(), view.stored_body().to_vec()))
 }
 
 /// Sets the options that a target needs before it gets records. Requires: it was accepted as one.

@@ -249,8 +249,11 @@ impl Verification {
     /// Returns the store on which a repair is based, and the store time of its last record in
     /// milliseconds. Returns `None` until the verification is complete.
     pub(super) fn outcome(&self) -> Option<(&Arc<Survey>, i64)> {
+        if !self.is_complete() {
+            return None;
+        }
         let last_ms = self.scan.last().map_or(0, |(_, store_ms)| store_ms);
-        self.is_complete().then_some((&self.survey, last_ms))
+        Some((&self.survey, last_ms))
     }
 
     fn progress(&self) -> Progress {
@@ -278,8 +281,13 @@ impl Verification {
         let known = self.survey.flushed().max(self.start);
         let end = self.survey.snapshot.last().map_or(known, |last| last.base());
         for gap in self.survey.snapshot.gaps_in(self.start..end) {
-            let overlaps = |other: &Range<Position>| other.start < gap.end && gap.start < other.end;
-            if self.earlier_gaps.as_ref().is_none_or(|gaps| gaps.iter().any(overlaps)) {
+            let is_confirmed = match &self.earlier_gaps {
+                Some(gaps) => {
+                    gaps.iter().any(|other| other.start < gap.end && gap.start < other.end)
+                }
+                None => true,
+            };
+            if is_confirmed {
                 self.report_gap(gap);
             } else {
                 self.report.add_unreadable(gap);
@@ -371,10 +379,14 @@ impl Verification {
         let snapshot = self.survey.snapshot.clone();
         let mut end = at;
         for segment in snapshot.segments().iter().filter(|segment| at < segment.end()) {
-            let written = written_after(segment, at.max(segment.base()))?;
-            end = written.map_or(end, |range| range.end);
+            if let Some(written) = written_after(segment, at.max(segment.base()))? {
+                end = written.end;
+            }
         }
-        let Some(segment) = snapshot.find(at).filter(|_| at < end) else { return Ok(()) };
+        if end <= at {
+            return Ok(());
+        }
+        let Some(segment) = snapshot.find(at) else { return Ok(()) };
         let is_crash = (is_torn || has_records) && !self.survey.clean;
         let (kind, text) = match (is_crash, has_records) {
             (true, true) => (FindingKind::TornTail, TORN_BEFORE_RECORDS),
@@ -408,20 +420,22 @@ impl Verification {
     /// Reports segments that are missing at the start of the log. RocketMQ deletes segments without
     /// updating the watermarks, so this is damage only if spanlog was the last writer.
     fn report_missing_start(&mut self, end: Position) -> Result<()> {
-        let watermarks = self.survey.read_watermarks()?;
-        let known = self.survey.inventory.faults.first().map(|fault| fault.found.base);
-        let is_reported = known.is_some_and(|base| base < self.start);
+        let Some(watermarks) = self.survey.read_watermarks()? else { return Ok(()) };
+        let range = watermarks.start..self.start;
         // Cleaning can move the saved start to where an abandoned range begins.
-        let is_missing =
-            |start: Position| start < self.start && !self.survey.is_lost(&(start..self.start));
-        if let Some(watermarks) = watermarks.filter(|saved| is_missing(saved.start) && !is_reported)
-        {
-            let text = "segments are missing at the start of the log";
-            let is_damage = watermarks.flushed == end && !self.survey.options.allow_offline;
-            let finding = Finding::new(FindingKind::Missing, &self.survey.root, text);
-            let range = watermarks.start..self.start;
-            self.report.add(finding.damage_if(is_damage).with_range(range));
+        if range.is_empty() || self.survey.is_lost(&range) {
+            return Ok(());
         }
+        // A faulty segment before the start is reported already.
+        if let Some(fault) = self.survey.inventory.faults.first()
+            && fault.found.base < self.start
+        {
+            return Ok(());
+        }
+        let text = "segments are missing at the start of the log";
+        let is_damage = watermarks.flushed == end && !self.survey.options.allow_offline;
+        let finding = Finding::new(FindingKind::Missing, &self.survey.root, text);
+        self.report.add(finding.damage_if(is_damage).with_range(range));
         Ok(())
     }
 
@@ -465,7 +479,10 @@ fn segment_finding(fault: &Fault) -> Finding {
     let finding = Finding::new(FindingKind::Segment, &fault.found.path, fault.error.message());
     let base = fault.found.base.get();
     let file_len = fault.found.len;
-    let len = fault.error.limit().filter(|_| file_len > 0).unwrap_or(file_len);
+    let len = match fault.error.limit() {
+        Some(expected) if file_len > 0 => expected,
+        _ => file_len,
+    };
     let range = Position::new(base)..Position::new(base.saturating_add(len));
     let finding = finding.repairable_if(!fault.is_duplicate);
     finding.with_bytes(file_len..file_len.max(len)).with_range(range)

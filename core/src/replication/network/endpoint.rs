@@ -48,8 +48,14 @@ impl Network {
     /// `Invalid` for unusable certificates; `Io` if the address cannot be bound.
     pub fn new(options: &Options) -> Result<Self> {
         let tls = Tls::load(options)?.map(Arc::new);
-        let bind = |at| TcpPort::bind(at).map_err(|source| failure("listen on", at, source));
-        let (port, address) = options.peer_listen.map(bind).transpose()?.unzip();
+        let (port, address) = match options.peer_listen {
+            Some(at) => {
+                let (port, address) =
+                    TcpPort::bind(at).map_err(|source| failure("listen on", at, source))?;
+                (Some(port), Some(address))
+            }
+            None => (None, None),
+        };
         Ok(Self {
             port: RwLock::new(port),
             address,
@@ -152,8 +158,10 @@ impl Network {
         let accepted = all.iter().filter_map(Weak::upgrade).filter(|other| other.is_accepted);
         let accepted: Vec<_> = accepted.collect();
         if connection.is_accepted && accepted.len() >= MAX_ACCEPTED {
-            let full = || refusal(connection.address, &format!("{MAX_ACCEPTED} others are open"));
-            let stranger = first_to_give_way(&accepted).ok_or_else(full)?;
+            let Some(stranger) = first_to_give_way(&accepted) else {
+                let reason = format!("{MAX_ACCEPTED} others are open");
+                return Err(refusal(connection.address, &reason));
+            };
             stranger.socket.end();
             all.retain(|other| other.as_ptr() != Arc::as_ptr(stranger));
         }

@@ -60,9 +60,12 @@ impl Stream {
 
     /// Authenticates the other side of an accepted connection, unless it `may_be_plain`.
     pub(super) fn handshake(&mut self, may_be_plain: bool) -> Result<()> {
-        let peek = || self.peek().map_err(|source| failure("read from", self.address(), source));
-        if self.tls.is_some() && peek()? == TLS_HANDSHAKE {
-            return self.start_tls(None);
+        if self.tls.is_some() {
+            let first =
+                self.peek().map_err(|source| failure("read from", self.address(), source))?;
+            if first == TLS_HANDSHAKE {
+                return self.start_tls(None);
+            }
         }
         let reason = "it has no TLS, and is not in the option peer_allow_plain";
         if may_be_plain { Ok(()) } else { Err(refusal(self.address(), reason)) }
@@ -106,11 +109,11 @@ impl Stream {
         // The system has no timeout of zero.
         self.timeout = timeout.max(Duration::from_millis(1));
         let socket = &self.connection.socket;
-        let timeout = self.timeout;
-        (socket.set_nodelay(true))
-            .and_then(|()| socket.set_read_timeout(Some(timeout)))
-            .and_then(|()| socket.set_write_timeout(Some(timeout)))
-            .map_err(|source| failure("configure the connection to", self.address(), source))
+        let configured = socket
+            .set_nodelay(true)
+            .and_then(|()| socket.set_read_timeout(Some(self.timeout)))
+            .and_then(|()| socket.set_write_timeout(Some(self.timeout)));
+        configured.map_err(|source| failure("configure the connection to", self.address(), source))
     }
 
     /// Fills `bytes`.

@@ -84,7 +84,10 @@ impl Cursors {
     /// Returns the journal, unless the cursors cannot be changed.
     fn journal(&self) -> Result<&Arc<Journal>> {
         self.journal.check_leading()?;
-        self.failure.lock().as_ref().map_or(Ok(&self.journal), |error| Err(error.duplicate()))
+        if let Some(error) = &*self.failure.lock() {
+            return Err(error.duplicate());
+        }
+        Ok(&self.journal)
     }
 
     /// Loads the cursors again, after the journal has got the changes of another store. Open
@@ -332,9 +335,10 @@ impl Cursors {
     pub fn remove(&self, topic: &str, name: &str) -> Result<()> {
         let entry = self.get(topic, name)?;
         let mut entries = self.entries.lock();
-        if entries.get(&entry.key()).is_none_or(|current| !Arc::ptr_eq(current, &entry)) {
+        match entries.get(&entry.key()) {
+            Some(current) if Arc::ptr_eq(current, &entry) => {}
             // Another thread has deleted it in the meantime.
-            return Ok(());
+            _ => return Ok(()),
         }
         entry.check_unused()?;
         entry.erase()?;

@@ -286,8 +286,10 @@ impl Progress {
     pub fn set(&mut self, offset: u64, pending: Pending, reason: Option<String>) {
         self.remove(offset);
         self.insert(offset, pending);
-        self.reason_bytes += reason.as_ref().map_or(0, String::len);
-        self.reasons.extend(reason.map(|reason| (offset, reason)));
+        if let Some(reason) = reason {
+            self.reason_bytes += reason.len();
+            self.reasons.insert(offset, reason);
+        }
     }
 
     fn insert(&mut self, offset: u64, pending: Pending) {
@@ -309,7 +311,9 @@ impl Progress {
         }
         self.in_hand -= usize::from(matches!(old.stage, Stage::Running(_)));
         *old.counter(&mut self.counts, self.counted_ms) -= 1;
-        self.reason_bytes -= self.reasons.remove(&offset).map_or(0, |reason| reason.len());
+        if let Some(reason) = self.reasons.remove(&offset) {
+            self.reason_bytes -= reason.len();
+        }
         self.note_change(offset);
         Some(old)
     }
@@ -541,7 +545,11 @@ impl Progress {
         if is_truncated {
             self.forget(max..self.next);
             self.set_next(max);
-            self.lost.is_changed |= self.lost.offsets.last().is_some_and(|last| max < last.end);
+            if let Some(last) = self.lost.offsets.last()
+                && max < last.end
+            {
+                self.lost.is_changed = true;
+            }
             self.lost.offsets.retain_mut(|offsets| {
                 offsets.end = offsets.end.min(max);
                 !offsets.is_empty()

@@ -144,7 +144,10 @@ impl CursorView<'_> {
     /// Counts messages by their index entries. Only the record of the oldest one is read.
     fn add_queue(&self, report: &mut CursorReport, id: u32, tally: &mut Tally) -> Result<()> {
         let queue = self.engine.queues().find(self.topic, id);
-        let bounds = queue.map_or_else(Bounds::default, |queue| queue.bounds());
+        let bounds = match queue {
+            Some(queue) => queue.bounds(),
+            None => Bounds::default(),
+        };
         let min = bounds.min.get();
         let excerpt = self.with_progress(id, |progress, now_ms| Excerpt::of(progress, min, now_ms));
         let mut lag = Lag::default();

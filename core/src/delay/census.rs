@@ -73,8 +73,10 @@ impl ParkingState {
             }
             let mut found = BTreeMap::<Destination, u64>::new();
             let visited = read_parked(engine, block.0, &offsets_of(block, unread), |stored| {
-                let view = stored.decode().ok().filter(is_parked);
-                if let Some((topic, queue)) = view.as_ref().and_then(destination) {
+                if let Ok(view) = stored.decode()
+                    && is_parked(&view)
+                    && let Some((topic, queue)) = destination(&view)
+                {
                     let bit = 1 << (stored.queue_offset().get() % 64);
                     *found.entry((topic.to_owned(), queue)).or_default() |= bit;
                 }

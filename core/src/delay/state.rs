@@ -200,7 +200,8 @@ impl ParkingState {
     /// Fails unless the records below `end` can no longer be truncated.
     pub(super) fn wait_acknowledged(&self, end: Position) -> Result<()> {
         let log = self.engine.log();
-        if log.acks().acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
+        let Some(acknowledged) = log.acks().acknowledged() else { return Ok(()) };
+        if end <= acknowledged {
             return Ok(());
         }
         self.engine.flush_and_index_to(end)?;
@@ -216,8 +217,10 @@ impl ParkingState {
         if let Err(error) = self.wait_acknowledged(self.changed_to) {
             log::debug!("keeping parked messages that have ended: {error}");
         }
-        let acknowledged = self.engine.log().acks().acknowledged();
-        self.ended.retain(|_, end| acknowledged.is_some_and(|acknowledged| *end > acknowledged));
+        match self.engine.log().acks().acknowledged() {
+            Some(acknowledged) => self.ended.retain(|_, end| *end > acknowledged),
+            None => self.ended.clear(),
+        }
         let oldest = self.set.oldest(&self.engine)?.map(|(position, _)| position);
         Ok(oldest.into_iter().chain(self.ended.keys().next().copied()).min())
     }

@@ -58,7 +58,10 @@ impl StoreBackend {
     pub(super) fn current(&self) -> Backend<&LocalStore, &RemoteStore> {
         match self {
             Local(store) => Local(store),
-            Remote(remote) => remote.client.owned().map_or(Remote(remote), Local),
+            Remote(remote) => match remote.client.owned() {
+                Some(store) => Local(store),
+                None => Remote(remote),
+            },
         }
     }
 

@@ -67,9 +67,9 @@ impl Seen {
 /// Like [`Disk::read`], but also for a file that is as long as a journal can be.
 pub fn read_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
     let lengths = MAX_WHOLE_FILE_BYTES..=2 * MAX_HALF_BYTES as u64;
-    let stat = disk.stat(path).ok().flatten();
-    if !stat.is_some_and(|stat| stat.kind == EntryKind::File && lengths.contains(&stat.len)) {
-        return disk.read(path);
+    match disk.stat(path) {
+        Ok(Some(stat)) if stat.kind == EntryKind::File && lengths.contains(&stat.len) => {}
+        _ => return disk.read(path),
     }
     let file = disk.open(path, Access::Read)?;
     let mut bytes = vec![0; file.len_bytes().min(*lengths.end()) as usize];
@@ -127,6 +127,6 @@ pub fn is_intact(bytes: &[u8], limits: Limits) -> bool {
 pub(super) fn halves_agree(bytes: &[u8], current: &Values) -> bool {
     let halves = halves(bytes).unwrap_or_default();
     let [older, _] = halves.as_slice() else { return true };
-    let older = Loaded::of(older, ENDLESS.position, ENDLESS.next);
-    older.is_some_and(|older| older.content.values() == current)
+    let Some(older) = Loaded::of(older, ENDLESS.position, ENDLESS.next) else { return false };
+    older.content.values() == current
 }

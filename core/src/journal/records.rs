@@ -26,8 +26,8 @@ const MAX_PART_BYTES: u64 = 256 << 10;
 
 /// Returns the offset of the next record of changes.
 pub(super) fn next_offset(engine: &Engine) -> u64 {
-    let queue = engine.queues().find(JOURNAL_TOPIC, 0);
-    queue.map_or(0, |queue| queue.next().max(queue.bounds().max.get()))
+    let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return 0 };
+    queue.next().max(queue.bounds().max.get())
 }
 
 /// A group that is being written.

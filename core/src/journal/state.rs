@@ -179,7 +179,9 @@ impl State {
         let path = journal_path(engine.root());
         let end = end_of_log(engine);
         let disk = engine.disk().as_ref();
-        if self.seen.as_ref().is_some_and(|seen| seen.is_current(disk, &path, end)) {
+        if let Some(seen) = &self.seen
+            && seen.is_current(disk, &path, end)
+        {
             return Ok(());
         }
         let loaded = load_file(disk, &path, end)?;

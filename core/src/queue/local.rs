@@ -166,7 +166,8 @@ impl LocalQueue {
                 at = kept;
                 continue;
             }
-            let next = read.and_then(|_| queue.find_record(&mut frames, at))?.position;
+            read?;
+            let next = queue.find_record(&mut frames, at)?.position;
             if at >= queue.current_start()?.position {
                 report.findings.push(queue.corrupt_range(at, next));
             }

@@ -128,7 +128,9 @@ impl RecordQueue {
             self.flush_before(boundary)?;
         }
         self.appended.publish(boundary.position);
-        if tail.open.front().is_some_and(|first| first.segment.end() <= end) {
+        if let Some(first) = tail.open.front()
+            && first.segment.end() <= end
+        {
             tail.retire(self.live.is_group());
         }
         Ok((start, boundary))
@@ -168,7 +170,9 @@ impl RecordQueue {
     /// Opens the segments up to `end`.
     #[inline]
     fn open_segments_to(&self, tail: &mut QueueTail, end: Position) -> Result<()> {
-        if tail.open.back().is_some_and(|last| end <= last.segment.end()) {
+        if let Some(last) = tail.open.back()
+            && end <= last.segment.end()
+        {
             return Ok(());
         }
         let ring = &self.ring;
@@ -283,7 +287,10 @@ impl RecordQueue {
             }
             at += head.frame_bytes();
         }
-        first.map_or(Ok(()), |(at, head)| write(Position::new(at), &head))
+        if let Some((at, head)) = first {
+            write(Position::new(at), &head)?;
+        }
+        Ok(())
     }
 
     /// Retries a push that failed with `error` for lack of space, according to [`OnFull`].

@@ -91,7 +91,9 @@ impl RecordQueue {
     /// Maps the segment that contains `position` and loads its pages. Returns false if it has no
     /// file.
     fn load_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
-        if frames.current.as_ref().is_some_and(|(segment, _)| segment.covers(position)) {
+        if let Some((segment, _)) = &frames.current
+            && segment.covers(position)
+        {
             return Ok(true);
         }
         frames.current = None;

@@ -114,7 +114,10 @@ impl RecordQueue {
     /// Moves the start to the last acknowledgement of the slowest reader and writes the meta page.
     fn update_start(&self, meta: &mut Meta) -> Result<()> {
         let slowest = meta.readers.iter().map(|positions| positions.acknowledged).min();
-        let start = slowest.map_or(meta.start, |slowest| slowest.max(meta.start));
+        let start = match slowest {
+            Some(slowest) => slowest.max(meta.start),
+            None => meta.start,
+        };
         self.set_start(meta, start);
         self.write_meta(meta, false)
     }

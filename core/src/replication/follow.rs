@@ -94,7 +94,11 @@ impl Upstream<'_> {
         let Status { group_id, epochs, segment_len, .. } = &self.status;
         let number = last_number(epochs);
         let known = last_number(&self.node.member().epochs);
-        if group.map_or(number < known, |assigned| assigned != (*group_id, number)) {
+        let is_another = match group {
+            Some(assigned) => assigned != (*group_id, number),
+            None => number < known,
+        };
+        if is_another {
             let text = format!("the node leads another epoch or group: epoch {number}");
             return Err(Error::new(ErrorKind::NotLeader, text));
         }
@@ -270,7 +274,11 @@ impl Upstream<'_> {
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
             if engine.is_full() {
-                full_since.take_if(|(start, _)| *start != log.start());
+                if let Some((start, _)) = full_since
+                    && start != log.start()
+                {
+                    full_since = None;
+                }
                 let since = (log.start(), Deadline::after(CLEANING_TIME));
                 fetch.is_full |= full_since.get_or_insert(since).1.remaining().is_zero();
                 fetch.wait_ms = fetch.wait_ms.min(millis(FULL_PAUSE));

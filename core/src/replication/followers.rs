@@ -111,9 +111,10 @@ impl Followers {
 
     /// Returns true if appends may wait for the follower with this incarnation.
     pub fn is_needed(&self, incarnation: u64) -> bool {
-        self.in_sync
-            .as_ref()
-            .map_or(self.min_followers > 0, |in_sync| in_sync.contains(&incarnation))
+        match &self.in_sync {
+            Some(in_sync) => in_sync.contains(&incarnation),
+            None => self.min_followers > 0,
+        }
     }
 
     /// Returns true if appends wait for a follower that is not connected.

@@ -50,9 +50,8 @@ impl<'a> MasterLog<'a> {
     }
 
     fn acknowledge(&mut self, position: Position) -> Result<()> {
-        self.stream
-            .as_mut()
-            .map_or(Ok(()), |stream| stream.write_all(&position.get().to_be_bytes()))
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        stream.write_all(&position.get().to_be_bytes())
     }
 
     fn next_frame(&mut self) -> Result<()> {

@@ -73,9 +73,13 @@ pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership
 
 /// Returns the id of the group whose log the store at `root` has, if any, and its last epoch.
 pub fn saved_group(disk: &dyn Disk, root: &Path) -> Result<Option<(u64, u64)>> {
-    let member = read_membership(disk, &private_dir(root).join(REPLICATION))?;
-    let member = member.filter(|member| member.group_id != 0);
-    Ok(member.map(|member| (member.group_id, member.epochs.last().map_or(0, |last| last.number))))
+    match read_membership(disk, &private_dir(root).join(REPLICATION))? {
+        Some(member) if member.group_id != 0 => {
+            let number = member.epochs.last().map_or(0, |last| last.number);
+            Ok(Some((member.group_id, number)))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can

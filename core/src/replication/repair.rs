@@ -122,7 +122,8 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
 pub fn check_boundary(engine: &Engine, position: Position) -> Result<()> {
     let base = position + left_in_segment(engine, position);
     let base = Position::new(base.get() - engine.options().segment_size);
-    if engine.log().raw().record_around(base, position).is_ok_and(|record| record.start < position)
+    if let Ok(record) = engine.log().raw().record_around(base, position)
+        && record.start < position
     {
         let error = Error::new(ErrorKind::Invalid, "no record begins at the position");
         return Err(error.with_offset(position.get()));

@@ -418,7 +418,9 @@ impl Client {
             drop(thread.join());
         }
         self.idle.lock().clear();
-        outcome.and(self.owner.get().map_or(Ok(()), |owner| owner.connections.close()))
+        let Some(owner) = self.owner.get() else { return outcome };
+        let closed = owner.connections.close();
+        outcome.and(closed)
     }
 
     fn leave(&self, flush: &impl Serialize) -> Result<()> {

@@ -99,7 +99,9 @@ impl Held {
     /// Removes a lease, but not a later one of the same message.
     fn remove(&mut self, lease: Lease) {
         let key = (lease.queue, lease.offset);
-        if self.leases.get(&key).is_some_and(|(known, _)| *known == lease) {
+        if let Some((known, _)) = self.leases.get(&key)
+            && *known == lease
+        {
             self.leases.remove(&key);
         }
     }

@@ -69,8 +69,8 @@ impl Listener {
 
     /// Returns true if another socket listens at `path`.
     pub fn is_replaced_at(&self, disk: &OsDisk, path: &Path) -> bool {
-        fs::symlink_metadata(path).is_ok_and(|found| found.ino() != self.inode)
-            && matches!(Socket::connect(disk, path), Ok(Some(_)))
+        let Ok(found) = fs::symlink_metadata(path) else { return false };
+        found.ino() != self.inode && matches!(Socket::connect(disk, path), Ok(Some(_)))
     }
 
     /// Waits for a connection. Returns `None` after `timeout_ms`, or once `stop` is raised.
@@ -92,8 +92,8 @@ impl Socket {
     /// backlog is full. A symbolic link is not followed, because it could lead to another store.
     pub fn connect(disk: &OsDisk, path: &Path) -> io::Result<Option<Self>> {
         use io::ErrorKind::{ConnectionRefused, WouldBlock};
-        let found = none_if_missing(fs::symlink_metadata(path))?;
-        if found.is_none_or(|found| !found.file_type().is_socket()) {
+        let Some(found) = none_if_missing(fs::symlink_metadata(path))? else { return Ok(None) };
+        if !found.file_type().is_socket() {
             return Ok(None);
         }
         match disk.connect_socket(path, |path| with_address(path, connect_nonblocking)).map(Self) {

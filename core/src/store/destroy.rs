@@ -115,7 +115,9 @@ fn keep_usable(
             }
         }
     } else if requested.is_empty() {
-        usable.extend(had_default.then_some(default));
+        if had_default {
+            usable.push(default);
+        }
     } else {
         for directory in &requested {
             // A mistyped option must not delete the segments of another store.
@@ -211,7 +213,8 @@ fn remove_directory(disk: &dyn Disk, dir: &Path) -> Result<()> {
 /// Removes the store's files that are `depth` directories below `dir`, and directories that become
 /// empty. Keeps all other files, and does not follow symbolic links below `dir`.
 fn remove_files(disk: &dyn Disk, dir: &Path, depth: usize, file: &StoreFile) -> Result<()> {
-    if disk.stat(dir)?.is_none_or(|stat| stat.kind != EntryKind::Directory) {
+    let Some(stat) = disk.stat(dir)? else { return Ok(()) };
+    if stat.kind != EntryKind::Directory {
         return Ok(());
     }
     remove_unnamed(disk, dir)?;

@@ -88,7 +88,8 @@ impl LocalStore {
 
     pub(crate) fn refresh(&self) -> Result<bool> {
         self.engine.check_open()?;
-        self.view.as_ref().map_or(Ok(false), |view| view.refresh())
+        let Some(view) = &self.view else { return Ok(false) };
+        view.refresh()
     }
 
     pub(crate) fn wait(

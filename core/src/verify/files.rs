@@ -134,16 +134,19 @@ fn unusable(file: &StoreFile, path: &Path, survey: &Survey, error: Error) -> Res
     let is_policy = file.kind == FileKind::Policy;
     let is_repairable = is_corrupt && (is_rebuilt || is_salvaged || is_policy);
     let error = if is_repairable && !is_policy { error } else { with_remedy(error) };
-    let cause = error.io_error().map_or(String::new(), |source| format!(": {source}"));
-    let finding = Finding::new(kind, path, format!("{}{cause}", error.message()));
+    let text = match error.io_error() {
+        Some(source) => format!("{}: {source}", error.message()),
+        None => error.message().to_owned(),
+    };
+    let finding = Finding::new(kind, path, text);
     Ok(vec![finding.repairable_if(is_repairable)])
 }
 
 /// Returns true if spanlog closed the store with all records indexed, and no broker has appended
 /// since. Brokers do not update spanlog's own files.
 fn has_last_records(survey: &Survey, end: Position) -> bool {
-    survey.watermarks.as_ref().is_some_and(|saved| saved.clean && end <= saved.flushed)
-        && !survey.has_unacknowledged()
+    let Some(saved) = &survey.watermarks else { return false };
+    saved.clean && end <= saved.flushed && !survey.has_unacknowledged()
 }
 
 /// Returns true if the same holds, and the store is still closed and has all of its segments.
@@ -255,7 +258,9 @@ fn journal(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
     if !survey.clean {
         return Ok(Vec::new());
     }
-    if read_bytes(disk, path)?.is_some_and(|bytes| !is_intact(&bytes, disk.limits())) {
+    if let Some(bytes) = read_bytes(disk, path)?
+        && !is_intact(&bytes, disk.limits())
+    {
         let text = "one of the two halves of the journal is corrupt";
         return Ok(vec![Finding::new(FindingKind::Journal, path, text)]);
     }

@@ -199,7 +199,8 @@ impl QueueScan {
     }
 
     fn covered(&self) -> Range<u64> {
-        let (first, end) = self.files.as_ref().map_or((0, 0), EntryFiles::covered);
+        let Some(files) = &self.files else { return 0..0 };
+        let (first, end) = files.covered();
         first..end
     }
 

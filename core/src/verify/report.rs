@@ -83,6 +83,6 @@ impl Report {
 
     pub(super) fn is_unreadable(&self, position: Position) -> bool {
         let after = self.unreadable.partition_point(|range| range.start <= position);
-        after > 0 && self.unreadable.get(after - 1).is_some_and(|range| position < range.end)
+        after > 0 && position < self.unreadable[after - 1].end
     }
 }

@@ -459,8 +459,8 @@ impl Verification {
 
     /// Returns true if retention has deleted the segment since the verification began.
     fn is_deleted(&self, segment: &Segment) -> Result<bool> {
-        let watermarks = self.survey.read_watermarks()?;
-        Ok(watermarks.is_some_and(|saved| segment.end() <= saved.start))
+        let Some(watermarks) = self.survey.read_watermarks()? else { return Ok(false) };
+        Ok(segment.end() <= watermarks.start)
     }
 
     /// Fails if damage was found in a closed store that was opened during the verification.

@@ -19,8 +19,11 @@ pub enum Session {}
 impl Tls {
     /// Fails if TLS is configured.
     pub fn load(options: &Options) -> Result<Option<Self>> {
+        if options.tls_files()?.is_none() {
+            return Ok(None);
+        }
         let text = "option peer_cert is not supported: spanlog was built without the feature tls";
-        options.tls_files()?.map_or(Ok(None), |_| Err(Error::new(ErrorKind::Invalid, text)))
+        Err(Error::new(ErrorKind::Invalid, text))
     }
 
     pub fn start(&self, _: Option<&str>, _: &TcpStream, _: Deadline) -> io::Result<Session> {

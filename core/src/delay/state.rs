@@ -10,7 +10,6 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::rebuilding_bad_files;
-use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::options::OnDamage;
@@ -122,9 +121,8 @@ impl ParkingState {
 
     /// Returns true if messages were parked that are not acknowledged yet.
     pub(super) fn awaits_acks(&self) -> bool {
-        let is_behind =
-            |(lane, queue): (u64, &Arc<ConsumeQueue>)| self.set.next(lane) < queue.next();
-        self.engine.log().acks().are_required() && lanes(&self.engine).any(is_behind)
+        self.engine.log().acks().are_required()
+            && lanes(&self.engine).any(|(lane, queue)| self.set.next(lane) < queue.next())
     }
 
     fn replay(&mut self) -> Result<()> {
@@ -162,8 +160,11 @@ impl ParkingState {
         {
             return;
         }
-        let write = |()| engine.disk().replace(&snapshot_path(engine), &self.set.encode());
-        match engine.log().flush_to(position).and_then(write) {
+        let mut saved = engine.log().flush_to(position);
+        if saved.is_ok() {
+            saved = engine.disk().replace(&snapshot_path(engine), &self.set.encode());
+        }
+        match saved {
             Ok(()) => self.replayed_from = position,
             Err(error) => log::debug!("cannot save the parked messages: {error}"),
         }
@@ -179,8 +180,8 @@ impl ParkingState {
         self.set.position = position;
         let snapshot = self.set.encode();
         let disk = self.engine.disk().as_ref();
-        let write = || disk.replace(&snapshot_path(&self.engine), &snapshot);
-        rebuilding_bad_files(disk, self.engine.root(), write)?;
+        let path = snapshot_path(&self.engine);
+        rebuilding_bad_files(disk, self.engine.root(), || disk.replace(&path, &snapshot))?;
         self.saved_bytes = snapshot.len() as u64;
         self.set.is_dirty = false;
         Ok(())
@@ -199,7 +200,8 @@ impl ParkingState {
     /// Fails unless the records below `end` can no longer be truncated.
     pub(super) fn wait_acknowledged(&self, end: Position) -> Result<()> {
         let log = self.engine.log();
-        if log.acks().acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
+        let Some(acknowledged) = log.acks().acknowledged() else { return Ok(()) };
+        if end <= acknowledged {
             return Ok(());
         }
         self.engine.flush_and_index_to(end)?;
@@ -215,8 +217,10 @@ impl ParkingState {
         if let Err(error) = self.wait_acknowledged(self.changed_to) {
             log::debug!("keeping parked messages that have ended: {error}");
         }
-        let acknowledged = self.engine.log().acks().acknowledged();
-        self.ended.retain(|_, end| acknowledged.is_some_and(|acknowledged| *end > acknowledged));
+        match self.engine.log().acks().acknowledged() {
+            Some(acknowledged) => self.ended.retain(|_, end| *end > acknowledged),
+            None => self.ended.clear(),
+        }
         let oldest = self.set.oldest(&self.engine)?.map(|(position, _)| position);
         Ok(oldest.into_iter().chain(self.ended.keys().next().copied()).min())
     }

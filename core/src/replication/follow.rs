@@ -95,7 +95,11 @@ impl Upstream<'_> {
         let Status { group_id, epochs, segment_len, .. } = &self.status;
         let number = last_number(epochs);
         let known = last_number(&self.node.member().epochs);
-        if group.map_or(number < known, |assigned| assigned != (*group_id, number)) {
+        let is_another = match group {
+            Some(assigned) => assigned != (*group_id, number),
+            None => number < known,
+        };
+        if is_another {
             let text = format!("the node leads another epoch or group: epoch {number}");
             return Err(Error::new(ErrorKind::NotLeader, text));
         }
@@ -179,7 +183,7 @@ impl Upstream<'_> {
             Err(error) if error.kind() == ErrorKind::Invalid => true,
             Err(error) => return Err(error),
         };
-        Ok(differs.then_some(last))
+        Ok(if differs { Some(last) } else { None })
     }
 
     /// Has the log discarded because the record at `position` is wrong, and fails.
@@ -200,9 +204,10 @@ impl Upstream<'_> {
         let mut offsets = NextOffsets::new();
         loop {
             let Bytes(bytes) = self.peer.call(Request::Offsets(start, offsets.len()))?;
-            let invalid =
-                || Error::new(ErrorKind::Corrupt, "the leader's queue offsets are invalid");
-            let queues = OffsetTable::decode(bytes).ok_or_else(invalid)?.queues;
+            let Some(OffsetTable { queues, .. }) = OffsetTable::decode(bytes) else {
+                let text = "the leader's queue offsets are invalid";
+                return Err(Error::new(ErrorKind::Corrupt, text));
+            };
             let known = offsets.len();
             offsets.extend(queues.into_iter().map(|(queue, bounds)| (queue, bounds.max)));
             if offsets.len() == known {
@@ -270,7 +275,11 @@ impl Upstream<'_> {
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
             if engine.is_full() {
-                full_since.take_if(|(start, _)| *start != log.start());
+                if let Some((start, _)) = full_since
+                    && start != log.start()
+                {
+                    full_since = None;
+                }
                 let since = (log.start(), Deadline::after(CLEANING_TIME));
                 fetch.is_full |= full_since.get_or_insert(since).1.remaining().is_zero();
                 fetch.wait_ms = fetch.wait_ms.min(millis(FULL_PAUSE));

@@ -73,21 +73,33 @@ pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership
 
 /// Returns the id of the group whose log the store at `root` has, if any, and its last epoch.
 pub fn saved_group(disk: &dyn Disk, root: &Path) -> Result<Option<(u64, u64)>> {
-    let member = read_membership(disk, &private_dir(root).join(REPLICATION))?;
-    let member = member.filter(|member| member.group_id != 0);
-    Ok(member.map(|member| (member.group_id, member.epochs.last().map_or(0, |last| last.number))))
+    match read_membership(disk, &private_dir(root).join(REPLICATION))? {
+        Some(member) if member.group_id != 0 => {
+            let number = member.epochs.last().map_or(0, |last| last.number);
+            Ok(Some((member.group_id, number)))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can
 /// discard what is corrupt and fetch it again.
 pub fn can_refetch(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
+    if !options.replicates() {
+        return false;
+    }
+    if options.group.is_some() && options.min_followers > 0 {
+        return true;
+    }
+    if options.leader.is_none() {
+        return false;
+    }
     // A standby that was promoted may still have the option `leader`.
-    let follows = || {
-        let saved = read_membership(disk, &private_dir(root).join(REPLICATION));
-        saved.is_ok_and(|member| member.is_none_or(|member| !member.is_leader))
-    };
-    let is_member = options.group.is_some() && options.min_followers > 0;
-    options.replicates() && (is_member || options.leader.is_some() && follows())
+    match read_membership(disk, &private_dir(root).join(REPLICATION)) {
+        Ok(Some(member)) => !member.is_leader,
+        Ok(None) => true,
+        Err(_) => false,
+    }
 }
 
 #[cfg(all(test, feature = "replication"))]

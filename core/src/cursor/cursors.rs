@@ -176,7 +176,7 @@ impl Cursors {
         drop(state);
         entries.insert(entry.key(), Arc::clone(&entry));
         entry.join();
-        self.engine.directories().shortage.reconsider();
+        self.engine.directories().shortage().reconsider();
         let member = self.joined.fetch_add(1, Ordering::Relaxed);
         Ok((entry, member))
     }
@@ -202,7 +202,7 @@ impl Cursors {
         entry.check_unused()?;
         entry.replace(&mut entry.state(), state)?;
         entries.insert(entry.key(), entry);
-        self.engine.directories().shortage.reconsider();
+        self.engine.directories().shortage().reconsider();
         Ok(())
     }
 
@@ -293,7 +293,7 @@ impl Cursors {
                 "cursor {name} of topic {topic} changed from {old_options} to {new_options}"
             );
         }
-        self.engine.directories().shortage.reconsider();
+        self.engine.directories().shortage().reconsider();
         // Handles may have room for more messages now.
         self.engine.wake_topic(&entry.queues);
         entry.make_durable()

@@ -77,7 +77,7 @@ impl Member {
     /// from deleting it. No acknowledgement can free space then.
     fn blocked_segment_end(&self, lease: Lease) -> Option<Position> {
         let engine = &self.engine;
-        let is_forced = engine.directories().shortage.is_short() && engine.policy().may_force();
+        let is_forced = engine.directories().shortage().is_short() && engine.policy().may_force();
         if !is_forced || !self.entry.state().holds() {
             return None;
         }

@@ -56,7 +56,7 @@ pub fn holder(
 /// each acknowledgement would flush the journal each time.
 #[inline]
 pub fn note_finished(engine: &Engine, topic: &str, queue: u32, offsets: Range<u64>) {
-    if offsets.is_empty() || !engine.directories().shortage.is_short() {
+    if offsets.is_empty() || !engine.directories().shortage().is_short() {
         return;
     }
     let Some(queue) = engine.queues().find(topic, queue) else { return };

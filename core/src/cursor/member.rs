@@ -286,7 +286,7 @@ impl Member {
         self.entry.save(&mut state)?;
         drop(state);
         self.unflushed.add(term);
-        self.engine.directories().shortage.reconsider();
+        self.engine.directories().shortage().reconsider();
         self.engine.wake_topic(&self.entry.queues);
         Ok(())
     }

@@ -30,13 +30,15 @@ pub(super) fn has_group_options(changes: &Options) -> bool {
 /// program does not return to them on the next leader.
 pub(super) fn encode_policy(engine: &Engine) -> Result<Vec<u8>> {
     let mut entry = encode_options(engine, &Options::new())?;
-    entry.extend(engine.directories().history().of_configured(&GROUP_OPTIONS).encode().bytes());
+    entry.extend(
+        engine.directories().options().history().of_configured(&GROUP_OPTIONS).encode().bytes(),
+    );
     Ok(entry)
 }
 
 /// Returns the lines of the entry for the saved options, after `changes`.
 pub(super) fn encode_options(engine: &Engine, changes: &Options) -> Result<Vec<u8>> {
-    let saved = engine.directories().changed_options(&*engine.policy(), changes)?;
+    let saved = engine.directories().options().changed_options(&*engine.policy(), changes)?;
     let line = |name: &&str| Some(format!("{name} {}\n", saved.get(name)?));
     Ok(GROUP_OPTIONS.iter().filter_map(line).collect::<String>().into_bytes())
 }
@@ -58,5 +60,5 @@ pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
     for change in engine.configure(&changes, Origin::Source)? {
         log::warn!("the options of the group apply: {change}");
     }
-    engine.directories().inherit_history(&history, |name| GROUP_OPTIONS.contains(&name))
+    engine.directories().options().inherit_history(&history, |name| GROUP_OPTIONS.contains(&name))
 }

@@ -46,18 +46,19 @@ impl RecordQueue {
         let mut tail = self.tail.lock();
         self.check_open()?;
         let before = self.live.options();
-        let changed = self.directories.changed_options(&before, changes)?;
+        let changed = self.directories.options().changed_options(&before, changes)?;
         let start = self.meta.lock().start;
         self.check_capacity(start, tail.boundary(), changed.segments())?;
-        let outcome = self.directories.save_options(changes, origin, &changed, changed.thresholds);
-        let in_force = self.directories.live_options(&before)?;
+        let outcome =
+            self.directories.options().save_options(changes, origin, &changed, changed.thresholds);
+        let in_force = self.directories.options().live_options(&before)?;
         if in_force == before {
             return outcome;
         }
         if in_force.on_full == OnFull::DropOldest && before.on_full != OnFull::DropOldest {
             tail.forget_first_records();
         }
-        self.directories.set_policy(in_force.engine_options());
+        self.directories.options().set_policy(in_force.engine_options());
         let mut meta = self.meta.lock();
         self.live.set(in_force);
         meta.capacity_segments = self.capacity();

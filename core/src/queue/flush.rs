@@ -198,7 +198,7 @@ impl RecordQueue {
         }
         self.meta.lock().set_synced(version);
         if !file.overwrites_in_place() {
-            self.directories.refill_reserve();
+            self.directories.reserve().refill();
         }
         self.free_below.fetch_max(self.ring.number_of(start.position), Ordering::AcqRel);
         Ok(())
@@ -266,7 +266,7 @@ impl RecordQueue {
     /// Finds sick directories before their files are reused, and those that have recovered.
     fn probe_if_due(&self, now_ms: i64) {
         let elapsed_ms = now_ms.abs_diff(self.probed_ms.load(Ordering::Relaxed));
-        if elapsed_ms >= PROBE_INTERVAL_MS && self.directories.has_several() {
+        if elapsed_ms >= PROBE_INTERVAL_MS && self.directories.drives().has_several() {
             self.probed_ms.store(now_ms, Ordering::Relaxed);
             self.directories.probe_and_recover();
         }

@@ -105,14 +105,14 @@ impl LocalQueue {
     }
 
     pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
-        let has_space = self.queue.directories.space.wait(timeout);
+        let has_space = self.queue.directories.space().wait(timeout);
         self.queue.check_open()?;
         Ok(has_space)
     }
 
     pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
         self.queue.check_open()?;
-        self.queue.directories.space.descriptor()
+        self.queue.directories.space().descriptor()
     }
 
     pub fn stat(&self) -> QueueStat {
@@ -220,7 +220,7 @@ impl LocalQueue {
         queue.tail.lock().close();
         queue.readable.close(|reader| reader.raise());
         queue.space.close(|_| {});
-        queue.directories.space.close();
+        queue.directories.space().close();
         self.workers.lock().stop();
         queue.preallocated.lock().clear();
         queue.release_segments();

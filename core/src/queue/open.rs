@@ -76,7 +76,7 @@ pub fn open(
         outcome => outcome?,
     };
     let opened = load(RecordQueue::new(&disk, clock, root, options.clone())?, Some(lock))?;
-    opened.queue.directories.warn_of_ignored(&options);
+    opened.queue.directories.options().warn_of_ignored(&options);
     Ok(opened)
 }
 
@@ -92,7 +92,7 @@ pub fn open_read_only(
     let root = find_root(disk.as_ref(), root, &options)?;
     let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
     let opened = retry_reading(|| load(new()?, None))?;
-    opened.queue.directories.warn_of_ignored(&given);
+    opened.queue.directories.options().warn_of_ignored(&given);
     Ok(opened)
 }
 
@@ -116,7 +116,7 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
     }
     queue.recover(&mut recovery)?;
     if !queue.options.read_only {
-        match queue.directories.save_policy() {
+        match queue.directories.options().save_policy() {
             // A queue may have no reserve, and only opening it lets readers free space.
             Err(error) if error.kind() == ErrorKind::Full && !found.segments.is_empty() => {
                 log::warn!("the options apply, but cannot be saved yet: {error}");
@@ -230,7 +230,7 @@ impl RecordQueue {
         if keeps_capacity && !options.read_only {
             options.validate()?;
         }
-        directories.begin_policy(policy, given, &options, options.engine_options())?;
+        directories.options().begin_policy(policy, given, &options, options.engine_options())?;
 
         let interval_ms = match options.durability {
             QueueDurability::Async { interval, .. } => millis(interval),

@@ -57,7 +57,7 @@ impl RecordQueue {
             // Not a failure of this task: the push that needs the segment tries again.
             Err(error) => {
                 log::debug!("cannot preallocate the next segment yet: {error}");
-                if self.directories.space.needed().is_some() { Next::Soon } else { Next::Idle }
+                if self.directories.space().needed().is_some() { Next::Soon } else { Next::Idle }
             }
         }
     }
@@ -65,11 +65,11 @@ impl RecordQueue {
     /// Wakes the callers that wait for space if their pushes fit into the capacity and have their
     /// segments, or as many as are ever preallocated (`is_enough`).
     fn signal_space(&self, is_enough: bool) {
-        if let Some(needed) = self.directories.space.needed()
+        if let Some(needed) = self.directories.space().needed()
             && needed.get() <= self.limit.load(Ordering::Acquire)
             && (is_enough || needed <= self.allocated.load())
         {
-            self.directories.space.set();
+            self.directories.space().set();
         }
     }
 
@@ -133,7 +133,7 @@ impl RecordQueue {
         directories.wait_for_directory()?;
         self.new_segment(number).or_else(|error| {
             let is_of_disk = matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline);
-            if !is_of_disk || !directories.has_several() {
+            if !is_of_disk || !directories.drives().has_several() {
                 return Err(error);
             }
             directories.probe();
@@ -197,7 +197,7 @@ impl RecordQueue {
         if self.directories.is_full() {
             return Err(self.directories.full_error());
         }
-        let segment = self.directories.create_segment(ring.base_of(number))?;
+        let segment = self.directories.allocator().create_segment(ring.base_of(number))?;
         ring.add(&segment);
         Ok(segment)
     }

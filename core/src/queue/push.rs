@@ -74,7 +74,7 @@ impl RecordQueue {
     fn signal_refusal(&self, bodies: &[&[u8]], error: &Error) {
         if error.kind() == ErrorKind::Full {
             let end = self.end_after(self.appended.load(), bodies);
-            self.directories.space.clear(end);
+            self.directories.space().clear(end);
             // A reader may have freed the space since the push was refused.
             if end.get() <= self.limit.load(Ordering::Acquire) {
                 self.prepare_notifier.notify();

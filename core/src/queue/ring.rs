@@ -44,7 +44,7 @@ fn is_held(segment: &Arc<Segment>) -> bool {
 
 fn directories_of(owner: &Directories) -> Vec<RingDirectory> {
     let rows = owner.registry().directories.into_iter();
-    rows.map(|row| (row.id, row.path, owner.disk_of(row.id))).collect()
+    rows.map(|row| (row.id, row.path, owner.drives().disk_of(row.id))).collect()
 }
 
 impl Files {
@@ -172,7 +172,9 @@ impl Ring {
 
     /// Returns true if the file of segment `number` is in a directory that can be written now.
     fn is_ready(&self, files: &Files, number: u64) -> bool {
-        self.owner.is_ready(self.directories.lock()[usize::from(files.directories[&number])].0)
+        self.owner
+            .drives()
+            .is_ready(self.directories.lock()[usize::from(files.directories[&number])].0)
     }
 
     fn location(&self, number: u64, directory: u16) -> SegmentLocation {

@@ -265,7 +265,7 @@ impl Upstream<'_> {
             }
             fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
             fetch.wanted = node.cleaner.grants().wanted();
-            fetch.is_short = engine.directories().shortage.is_short();
+            fetch.is_short = engine.directories().shortage().is_short();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
             if engine.is_full() {

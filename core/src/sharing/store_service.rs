@@ -79,12 +79,14 @@ impl Service for LocalStore {
             }
             Request::Join(given) => {
                 let configure = |new: &_, origin| self.configure(new, origin);
-                encode(&self.engine.directories().join(&given.0, configure)?)
+                encode(&self.engine.directories().options().join(&given.0, configure)?)
             }
             Request::Configure(changes) => {
                 encode(&self.configure(&changes.0, Origin::Configuration)?)
             }
-            Request::ThresholdWarning => encode(&self.engine.directories().threshold_warning()),
+            Request::ThresholdWarning => {
+                encode(&self.engine.directories().drives().threshold_warning())
+            }
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }
@@ -117,7 +119,7 @@ impl Service for LocalStore {
                 Arc::new(cursors.get(topic, name)?.watch(engine)?)
             }
             OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
-            OpenRequest::Space => serve_space(&engine.directories().space),
+            OpenRequest::Space => serve_space(engine.directories().space()),
             OpenRequest::WatchAppended => Arc::new(self.watch_appended()?),
         })
     }

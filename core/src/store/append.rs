@@ -83,14 +83,14 @@ impl LocalStore {
     }
 
     pub(crate) fn wait_space(&self, timeout: Duration) -> Result<bool> {
-        let has_space = self.engine.directories().space.wait(timeout);
+        let has_space = self.engine.directories().space().wait(timeout);
         self.engine.check_writable()?;
         Ok(has_space)
     }
 
     pub(crate) fn space_fd(&self) -> Result<BorrowedFd<'_>> {
         self.engine.check_writable()?;
-        self.engine.directories().space.descriptor()
+        self.engine.directories().space().descriptor()
     }
 
     #[inline]

@@ -51,7 +51,7 @@ impl LocalStore {
 
     /// Returns the options in force.
     pub(crate) fn options_in_force(&self) -> Options {
-        self.engine.directories().reload_policy();
+        self.engine.directories().options().reload_policy();
         let saved = self.engine.policy().settings(OptionScope::is_saved);
         let options = self.options.with_settings(&saved).expect("the engine has valid options");
         Options { shared: self.options.shared, ..options }.in_effect(self.engine.options())

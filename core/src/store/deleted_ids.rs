@@ -224,7 +224,7 @@ impl Hold for DeletedIds {
         }
         let Err(error) = self.save(end) else { return Ok(()) };
         let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
-        if !lacks_room && !self.engine.directories().shortage.is_short() {
+        if !lacks_room && !self.engine.directories().shortage().is_short() {
             return Err(error);
         }
         // What frees space never waits for space. The next deletion or round tries again.

@@ -32,7 +32,7 @@ impl LocalStore {
 
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
-        if self.engine.directories().was_removed(path) {
+        if self.engine.directories().options().was_removed(path) {
             return Ok(());
         }
         let was_waiting = self.engine.log().status().is(LogState::EndMissing);

@@ -71,16 +71,16 @@ pub fn read_ids(
     let first = snapshot.segments().partition_point(|segment| segment.end() <= range.start);
     for segment in snapshot.segments()[first..].iter().take_while(|next| next.base() < range.end) {
         let part = range.start.max(segment.base())..range.end.min(segment.end());
-        if !part.is_empty() && directories.hangs(segment.directory()) {
+        if !part.is_empty() && directories.drives().hangs(segment.directory()) {
             offline.push(part);
             continue;
         }
         let Err(error) = engine.log().walk(part.clone(), &mut visit_record) else { continue };
-        if directories.is_ready(segment.directory()) {
+        if directories.drives().is_ready(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
         }
-        if directories.is_ready(segment.directory()) {
+        if directories.drives().is_ready(segment.directory()) {
             return Err(error);
         }
         log::debug!("cannot read the ids of a segment: {error}");

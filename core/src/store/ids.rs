@@ -185,7 +185,9 @@ impl Window {
             let range = self.offline[at].clone();
             let snapshot = engine.log().snapshot();
             let segment = snapshot.find(range.start);
-            if segment.is_none_or(|segment| engine.directories().is_ready(segment.directory())) {
+            if segment
+                .is_none_or(|segment| engine.directories().drives().is_ready(segment.directory()))
+            {
                 self.read(engine, range)?;
                 self.offline.swap_remove(at);
             }

@@ -112,7 +112,7 @@ impl LocalStore {
         if !options.read_only {
             remove_stale_snapshot(&store.engine)?;
             store.engine.log().save_watermarks(false)?;
-            store.engine.directories().refill_reserve();
+            store.engine.directories().reserve().refill();
         }
         store.engine.announce_losses();
         Ok(store)

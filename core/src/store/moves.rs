@@ -15,10 +15,10 @@ impl LocalStore {
     pub(crate) fn drain(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.directories().probe();
-        if self.engine.directories().was_removed(path) {
+        if self.engine.directories().options().was_removed(path) {
             return Ok(());
         }
-        let directory = self.engine.directories().find_path(path)?;
+        let directory = self.engine.directories().drives().find_path(path)?;
         if directory.is_missing() {
             let text = "cannot drain an offline directory: bring its disk back, or remove it";
             return Err(Error::new(ErrorKind::Offline, text).at(&directory.path));

@@ -257,8 +257,8 @@ impl<'a> StoreCopy<'a> {
     fn copy_options(&self) -> Result<()> {
         let target = self.target.local()?.engine.directories();
         let mut settings = self.source.options().settings(OptionScope::is_saved);
-        let of_source = self.source.local()?.engine.directories().history();
-        let of_target = target.history();
+        let of_source = self.source.local()?.engine.directories().options().history();
+        let of_target = target.options().history();
         let follows_source = |name: &str| !of_target.is_configured_here(name);
         settings.retain(|(name, _)| {
             let is_due = self.is_first || of_source.is_configured(name);
@@ -266,7 +266,9 @@ impl<'a> StoreCopy<'a> {
         });
         set_unless_given(self.target, settings)?;
         let is_inherited = |name: &str| COPIED_OPTIONS.contains(&name) || LIMITS.contains(&name);
-        target.inherit_history(&of_source, |name| is_inherited(name) && follows_source(name))
+        target
+            .options()
+            .inherit_history(&of_source, |name| is_inherited(name) && follows_source(name))
     }
 }
 
@@ -367,7 +369,7 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Positi
 /// Sets the options that a target needs before it gets records. Requires: it was accepted as one.
 fn prepare_options(source: &Store, target: &Store, is_new: bool) -> Result<()> {
     let mut changes = Options::new();
-    let history = target.local()?.engine.directories().history();
+    let history = target.local()?.engine.directories().options().history();
     if is_new && !history.is_configured_here("retention") {
         changes = changes.retention(Duration::MAX);
     }

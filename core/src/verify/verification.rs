@@ -268,7 +268,7 @@ impl Verification {
     fn report_layout(&mut self) {
         let report = &mut self.report;
         let is_damage = !self.survey.options.allow_offline;
-        for (path, why) in self.survey.directories.offline() {
+        for (path, why) in self.survey.directories.drives().offline() {
             let text = format!("a directory of the store is offline: {why}");
             report.add(Finding::new(FindingKind::Missing, path, text).damage_if(is_damage));
         }
@@ -485,7 +485,7 @@ fn indexed_end(survey: &Survey) -> Position {
 /// Fails if this process may not list a directory. That says nothing about its segments, so they
 /// must not be reported as missing.
 fn check_not_denied(survey: &Survey) -> Result<()> {
-    for (dir, _) in survey.directories.offline() {
+    for (dir, _) in survey.directories.drives().offline() {
         if let Err(error) = survey.disk.list(&dir)
             && is_denied(&error)
         {

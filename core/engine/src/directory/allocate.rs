@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::directory::configure::SavedOptions;
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive};
+use crate::directory::drives::Drives;
+use crate::directory::leftovers::Removal;
 use crate::directory::retention::{Directory, order};
-use crate::directory::{Directories, Removal};
 use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::name::{is_moving, segment_name, segment_paths};
-use crate::files::segment::{Budget, Segment, SegmentLocation, create_segment_file, increment_end};
+use crate::files::segment::name::{segment_name, segment_paths};
+use crate::files::segment::{Budget, Segment, SegmentLocation, create_segment_file};
 use crate::options::Placement;
 
 /// Whether a caller waits for a slow disk if no other directory can take the segment.
@@ -28,50 +31,52 @@ pub(crate) enum Limit {
     Disk,
 }
 
-impl Directories {
-    /// Returns a new, empty segment at `base`. Its file has its final name, and space for at least
-    /// `used` bytes.
-    ///
-    /// # Errors
-    /// `Full` or `Io` if no directory can take the segment. The message names each directory that
-    /// was tried.
-    pub(crate) fn next_segment(
-        &self,
-        base: Position,
-        used: u64,
-        limit: Limit,
-    ) -> Result<Arc<Segment>> {
-        let len = self.segment_len();
-        if increment_end(used, len) < len {
-            self.discard_preallocated();
+/// Creates segments in the directories that the last probe has chosen. Thread-safe.
+#[derive(Debug)]
+pub struct Allocator {
+    /// The next segment, whose file has no name yet. If it is never used, it disappears when it is
+    /// closed. Held during the allocation: a thread that needs the segment waits for it instead of
+    /// allocating another one.
+    preallocated: Mutex<Option<Arc<Segment>>>,
+    drives: Arc<Drives>,
+    options: Arc<SavedOptions>,
+    budget: Arc<Budget>,
+}
+
+impl Allocator {
+    pub(super) fn new(
+        drives: &Arc<Drives>,
+        options: &Arc<SavedOptions>,
+        budget: &Arc<Budget>,
+    ) -> Self {
+        Self {
+            preallocated: Mutex::default(),
+            drives: Arc::clone(drives),
+            options: Arc::clone(options),
+            budget: Arc::clone(budget),
         }
-        self.probe_unless_preallocated();
-        self.wait_for_directory()?;
-        match self.create_linked(base, used, limit) {
-            // Since the last probe, other processes may have filled a disk, or it has fallen sick.
-            // Another directory may have room.
-            Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::Offline) => {
-                self.probe();
-                self.wait_for_directory()?;
-                self.create_linked(base, used, limit)
-            }
-            outcome => outcome,
-        }
+    }
+
+    /// Returns the directory of the preallocated segment, if there is one.
+    pub(super) fn preallocated_directory(&self) -> Option<u64> {
+        self.preallocated.lock().as_ref().map(|segment| segment.directory())
     }
 
     /// Preallocates the segment at `base`. Returns false if this was already done.
     ///
     /// # Errors
-    /// As [`Directories::next_segment`].
-    pub(crate) fn preallocate(&self, base: Position) -> Result<bool> {
-        self.probe_unless_preallocated();
+    /// `Full` or `Io` if no directory can take the segment.
+    pub(super) fn preallocate(&self, base: Position) -> Result<bool> {
         let mut preallocated = self.preallocated.lock();
-        if preallocated.as_ref().is_some_and(|segment| segment.base() == base) {
+        if let Some(segment) = &*preallocated
+            && segment.base() == base
+        {
             return Ok(false);
         }
         // Probes wait for the lock.
         let candidates = self.candidates(base, Limit::Refuse);
-        let segment = self.create_in(candidates, base, self.segment_len(), Patience::GiveUp)?;
+        let segment =
+            self.create_in(candidates, base, self.drives.segment_len(), Patience::GiveUp)?;
         let replaced = preallocated.replace(segment);
         drop(preallocated);
         self.release(replaced);
@@ -85,12 +90,13 @@ impl Directories {
     /// Those of [`Segment::map`], or `Offline` if the disk hangs.
     pub(crate) fn populate_preallocated(&self, bytes: u64, active: u64) -> Result<()> {
         let Some(segment) = self.preallocated.lock().clone() else { return Ok(()) };
-        let Some(drive) = self.drive(segment.directory()) else { return Ok(()) };
+        let Some(drive) = self.drives.drive(segment.directory()) else { return Ok(()) };
         // While a frozen disk keeps a page from becoming writable, no thread of the process can map
         // or unmap anything. Only the disk of the active segment may stop appends.
-        let device = |drive: &Drive| drive.identity().map(|(device, _)| device);
-        let is_same_disk = self.drive(active).is_some_and(|other| device(&other) == device(&drive));
-        let access = if is_same_disk { Access::Write } else { Access::Read };
+        let access = match self.drives.drive(active) {
+            Some(other) if other.device() == drive.device() => Access::Write,
+            _ => Access::Read,
+        };
         let populating = drive.start(move || {
             if !segment.file()?.is_reserved() {
                 return Ok(());
@@ -110,18 +116,19 @@ impl Directories {
 
     fn release(&self, segment: Option<Arc<Segment>>) {
         if let Some(segment) = segment {
-            self.close_unnamed(segment.directory(), segment);
+            self.drives.close_unnamed(segment.directory(), segment);
         }
     }
 
     /// Gives a new segment its name. If that fails, the segment is closed, and no file remains.
     fn link(&self, segment: Arc<Segment>) -> Result<Arc<Segment>> {
         let id = segment.directory();
-        let removed = || Error::new(ErrorKind::Offline, "the directory was removed");
-        let drive = self.drive(id).ok_or_else(removed)?;
+        let Some(drive) = self.drives.drive(id) else {
+            return Err(Error::new(ErrorKind::Offline, "the directory was removed"));
+        };
         let path = segment.path().to_owned();
         let checked = Arc::clone(&drive);
-        let link = move || {
+        let linking = drive.start(move || {
             checked.identify()?;
             segment.link()?;
             if let Err(error) = checked.identify() {
@@ -129,36 +136,35 @@ impl Directories {
                 return Err(error);
             }
             Ok(segment)
-        };
-        let Some(linked) = drive.start(link).wait_briefly(|| self.has_other_than(id)) else {
+        });
+        let Some(linked) = linking.wait_briefly(|| self.drives.has_other_than(id)) else {
             drive.remove_later(&path, Removal::Incomplete);
             return Err(self.give_up(&drive));
         };
-        linked.inspect_err(|error| drive.note_failure(error))
+        if let Err(error) = &linked {
+            drive.note_failure(error);
+        }
+        linked
     }
 
     /// Returns the error for a disk that was too slow. Disks may hang together, for example with
     /// their controller, so all are checked at the same time instead of one after the other.
     fn give_up(&self, drive: &Drive) -> Error {
-        self.check_all(Depth::Freeze);
+        self.drives.check_all(Depth::Freeze);
         drive.offline_error()
-    }
-
-    /// Probes before a segment is created, unless one is preallocated: a fast writer can fill a
-    /// disk before the next regular probe.
-    fn probe_unless_preallocated(&self) {
-        let is_preallocated = self.preallocated.lock().is_some();
-        if !is_preallocated {
-            self.probe();
-        }
     }
 
     /// Returns a new, empty segment at `base`, in a directory that is chosen by the last probe.
     pub fn create_segment(&self, base: Position) -> Result<Arc<Segment>> {
-        self.create_linked(base, self.segment_len(), Limit::Refuse)
+        self.create_linked(base, self.drives.segment_len(), Limit::Refuse)
     }
 
-    fn create_linked(&self, base: Position, used: u64, limit: Limit) -> Result<Arc<Segment>> {
+    pub(super) fn create_linked(
+        &self,
+        base: Position,
+        used: u64,
+        limit: Limit,
+    ) -> Result<Arc<Segment>> {
         let mut segment = match self.take_preallocated(base, limit) {
             Some(segment) => segment,
             None => self.create_unnamed(base, used, limit)?,
@@ -185,7 +191,7 @@ impl Directories {
         let mut candidates = self.candidates(base, limit);
         // The preallocated segment itself reduces the free space of its directory and so may change
         // the choice. It is sufficient that the directory can still take segments.
-        if self.policy().placement != Placement::FreeSpace {
+        if self.options.in_force().placement != Placement::FreeSpace {
             candidates.truncate(1);
         }
         if segment.base() == base && candidates.iter().any(|row| row.id == segment.directory()) {
@@ -199,7 +205,7 @@ impl Directories {
     /// Its file has space for `used` bytes, and no name until [`Segment::link`] is called.
     ///
     /// # Errors
-    /// As [`Directories::next_segment`].
+    /// `Full` or `Io` if no directory can take the segment.
     pub(crate) fn create_unnamed(
         &self,
         base: Position,
@@ -209,10 +215,10 @@ impl Directories {
         self.create_in(self.candidates(base, limit), base, used, Patience::Wait)
     }
 
-    /// Like [`Directories::create_unnamed`], for records that are not new. Its disk stays below
+    /// Like [`Allocator::create_unnamed`], for records that are not new. Its disk stays below
     /// `force`, so that the segment causes no deletion.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
-        let len = self.segment_len();
+        let len = self.drives.segment_len();
         let mut candidates = self.candidates(base, Limit::Refuse);
         candidates.retain(|directory| directory.has_room(len));
         if candidates.is_empty() {
@@ -222,7 +228,7 @@ impl Directories {
         self.create_in(candidates, base, used, Patience::Wait)
     }
 
-    /// Like [`Directories::create_unnamed`], for a segment that moves to `target`. Its name will be
+    /// Like [`Allocator::create_unnamed`], for a segment that moves to `target`. Its name will be
     /// the temporary one.
     pub(crate) fn create_moving(
         &self,
@@ -232,33 +238,13 @@ impl Directories {
     ) -> Result<Arc<Segment>> {
         let [path, _] = segment_paths(&target.path, base);
         let location =
-            SegmentLocation { base, len: self.segment_len(), path, directory: target.id };
-        let disk = self.disk_of(target.id);
+            SegmentLocation { base, len: self.drives.segment_len(), path, directory: target.id };
+        let disk = self.drives.disk_of(target.id);
         let budget = Arc::clone(&self.budget);
-        self.call(target.id, move || create(&disk, &budget, location, used))
+        self.drives.call(target.id, move || create(&disk, &budget, location, used))
     }
 
-    /// Gives a complete segment its name, durably. Gives up if its disk hangs.
-    pub(crate) fn link_durably(&self, segment: &Arc<Segment>) -> Result<()> {
-        let disk = self.disk_of(segment.directory());
-        let segment = Arc::clone(segment);
-        let file = segment.file()?;
-        self.call(segment.directory(), move || {
-            // An earlier process may have left a copy.
-            if is_moving(segment.path()) && segment.exists()? {
-                disk.remove(segment.path())?;
-            }
-            file.link(segment.path())?;
-            if let Err(error) = segment.sync_name() {
-                drop(segment.remove());
-                return Err(error);
-            }
-            segment.close_file();
-            Ok(())
-        })
-    }
-
-    /// Like [`Directories::create_unnamed`], in the first of `candidates` that works.
+    /// Like [`Allocator::create_unnamed`], in the first of `candidates` that works.
     fn create_in(
         &self,
         candidates: Vec<Directory>,
@@ -266,19 +252,22 @@ impl Directories {
         used: u64,
         patience: Patience,
     ) -> Result<Arc<Segment>> {
-        let len = self.segment_len();
+        let len = self.drives.segment_len();
         let mut errors = Vec::new();
         for Directory { id: directory, path, .. } in candidates {
-            let Some(drive) = self.drive(directory).filter(|drive| drive.is_ready()) else {
+            let Some(drive) = self.drives.drive(directory) else { continue };
+            if !drive.is_ready() {
                 continue;
-            };
+            }
             let disk: Arc<dyn Disk> = drive.clone();
             let budget = Arc::clone(&self.budget);
             let path = path.join(segment_name(base));
             let location = SegmentLocation { base, len, path, directory };
             let creating = drive.start(move || create(&disk, &budget, location, used));
-            let may_give_up = || patience == Patience::GiveUp || self.has_other_than(directory);
-            match creating.wait_briefly(may_give_up) {
+            let created = creating.wait_briefly(|| {
+                patience == Patience::GiveUp || self.drives.has_other_than(directory)
+            });
+            match created {
                 Some(Ok(segment)) => return Ok(segment),
                 Some(Err(error)) => {
                     drive.note_failure(&error);
@@ -292,9 +281,9 @@ impl Directories {
 
     /// Returns the directories that can take the segment at `base`, in order of preference.
     fn candidates(&self, base: Position, limit: Limit) -> Vec<Directory> {
-        let mut all = self.all();
+        let mut all = self.drives.all();
         let has_chosen = all.iter().any(|directory| directory.takes_segments);
-        all.retain(|directory| self.is_ready(directory.id));
+        all.retain(|directory| self.drives.is_ready(directory.id));
         if all.iter().any(|directory| directory.takes_segments) {
             all.retain(|directory| directory.takes_segments);
         } else if has_chosen {
@@ -305,7 +294,8 @@ impl Directories {
         } else {
             return Vec::new();
         }
-        let order = order(self.policy().placement, base.get() / self.segment_len(), &all);
+        let order =
+            order(self.options.in_force().placement, base.get() / self.drives.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
 }

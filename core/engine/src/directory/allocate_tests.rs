@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::*;
+use crate::directory::Directories;
 use crate::disk::{Disk, MemDisk};
 use crate::files::segment::Budget;
 use crate::options::Options;
@@ -44,7 +45,7 @@ impl Fixture {
 
     /// Sets which directories can take segments, until the next probe.
     fn allow(&self, directories: &[u64]) {
-        let mut state = self.directories.state.lock();
+        let mut state = self.directories.drives.state.lock();
         state
             .all()
             .for_each(|directory| directory.takes_segments = directories.contains(&directory.id));
@@ -56,7 +57,7 @@ impl Fixture {
 
     /// Creates a segment and returns its directory.
     fn next(&self, number: u64) -> Result<u64> {
-        let segment = self.directories.create_segment(Position::new(number * LEN));
+        let segment = self.directories.allocator().create_segment(Position::new(number * LEN));
         segment.map(|segment| segment.directory())
     }
 
@@ -100,7 +101,7 @@ fn full_directory_is_skipped() {
 fn error_names_all_full_directories() {
     let fixture = Fixture::new(Placement::Rocketmq, 3);
     (0..3).for_each(|directory| fixture.fill(directory));
-    let error = fixture.directories.create_segment(Position::ZERO).unwrap_err();
+    let error = fixture.directories.allocator().create_segment(Position::ZERO).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Full);
     for directory in ["/d0", "/d1", "/d2"] {
         assert!(error.message().contains(directory), "{error}");
@@ -152,7 +153,7 @@ fn preallocated_segment_of_another_base_is_discarded() {
     assert_eq!(fixture.next(0).unwrap(), 0);
     assert_eq!(fixture.files().1, LEN, "the preallocated file was discarded");
     fixture.directories.preallocate(Position::new(LEN)).unwrap();
-    fixture.directories.discard_preallocated();
+    fixture.directories.allocator().discard_preallocated();
     assert_eq!(fixture.files().1, LEN);
 }
 
@@ -160,7 +161,7 @@ fn preallocated_segment_of_another_base_is_discarded() {
 fn new_segment_survives_crash_after_sync() {
     for (synced, kept) in [(false, 0), (true, 1)] {
         let fixture = Fixture::new(Placement::Rocketmq, 3);
-        let segment = fixture.directories.create_segment(Position::ZERO).unwrap();
+        let segment = fixture.directories.allocator().create_segment(Position::ZERO).unwrap();
         segment.file().unwrap().write_at(0, b"bytes").unwrap();
         if synced {
             segment.sync().unwrap();

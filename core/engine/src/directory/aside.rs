@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::disk::{Disk, Entry, PRIVATE_DIR, store_dir_exists};
+use crate::disk::{Disk, PRIVATE_DIR, store_dir_exists};
 use crate::error::Result;
 use crate::files::segment::name::parse_segment_name;
 
@@ -13,10 +13,13 @@ pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
     let dir = path.parent().expect("a segment file has a parent directory");
     let name = path.file_name().expect("a segment file has a name");
     let [beside, inside] = aside_dirs(dir);
-    let moved = move_into(disk, path, &beside.join(name)).or_else(|error| {
-        log::debug!("setting aside {} inside its own directory: {error}", path.display());
-        move_into(disk, path, &inside.join(name))
-    })?;
+    let moved = match move_into(disk, path, &beside.join(name)) {
+        Ok(moved) => moved,
+        Err(error) => {
+            log::debug!("setting aside {} inside its own directory: {error}", path.display());
+            move_into(disk, path, &inside.join(name))?
+        }
+    };
     disk.sync_dir(dir)?;
     Ok(moved)
 }
@@ -61,11 +64,15 @@ pub fn find_aside(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
 /// Returns the files of a segment directory that were set aside, each with its position and its
 /// original path.
 pub(crate) fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
-    let named = |entry: Entry| Some((parse_segment_name(&entry.name)?, dir.join(entry.name)));
     let mut files = Vec::new();
     for aside in aside_dirs(dir) {
-        if disk.stat(&aside)?.is_some() {
-            files.extend(disk.list(&aside)?.into_iter().filter_map(named));
+        if disk.stat(&aside)?.is_none() {
+            continue;
+        }
+        for entry in disk.list(&aside)? {
+            if let Some(base) = parse_segment_name(&entry.name) {
+                files.push((base, dir.join(entry.name)));
+            }
         }
     }
     Ok(files)

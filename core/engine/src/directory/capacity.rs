@@ -3,7 +3,7 @@
 use std::sync::Weak;
 
 use crate::directory::Directories;
-use crate::directory::directories::State;
+use crate::directory::drives::State;
 use crate::directory::retention::{Capacity, Directory};
 use crate::directory::space::Meter;
 use crate::options::Options;
@@ -19,7 +19,12 @@ impl Directories {
         if policy.capacity == 0 {
             return None;
         }
-        Some(self.meter.get().and_then(Weak::upgrade).map_or(0, |meter| meter.store_bytes()))
+        if let Some(meter) = self.meter.get()
+            && let Some(meter) = meter.upgrade()
+        {
+            return Some(meter.store_bytes());
+        }
+        Some(0)
     }
 
     /// Returns the free bytes of all disks that have segments, as of the last probe.
@@ -33,10 +38,13 @@ impl Directories {
         let policy = self.policy();
         let len = self.segment_len();
         let mut all = self.all();
-        let capacity = all.iter().find_map(|directory| directory.capacity);
+        if let Some(used) = all.iter().find_map(|directory| directory.capacity)
+            && used.available_bytes(&policy) < len
+        {
+            return false;
+        }
         all.retain(Directory::is_writer);
-        capacity.is_none_or(|used| used.available_bytes(&policy) >= len)
-            && available_by_disk(&all).map(|bytes| (bytes / len).min(2)).sum::<u64>() >= 2
+        available_by_disk(&all).map(|bytes| (bytes / len).min(2)).sum::<u64>() >= 2
     }
 }
 
@@ -63,6 +71,9 @@ impl State {
 fn available_by_disk(directories: &[Directory]) -> impl Iterator<Item = u64> {
     directories.iter().enumerate().filter_map(|(at, directory)| {
         let is_counted = directories[..at].iter().any(|other| other.shares_disk(directory));
-        Some(directory.usage.filter(|_| !is_counted)?.available_bytes())
+        if is_counted {
+            return None;
+        }
+        Some(directory.usage?.available_bytes())
     })
 }

@@ -3,20 +3,37 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
-use crate::base::sync::MutexGuard;
 use crate::directory::configure::directory_change;
 use crate::directory::drive::{Depth, Drive};
+use crate::directory::drives::HeldLocks;
 use crate::directory::ownership::check_ownership;
 use crate::directory::policy::OptionChange;
 use crate::directory::retention::{Directory, Usage};
 use crate::directory::root::{holds_segments, refuse_removed};
 use crate::directory::{Abandoned, Directories, Registry, resolve, split_lists};
-use crate::disk::Lock;
+use crate::disk::{Disk, Entry, Lock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
 
+/// The right to change the directories of a store. While it exists, no other thread changes them,
+/// and the store is not closed. Its holder may wait for appends and flushes.
+#[derive(Debug)]
+pub(crate) struct ChangeGuard<'a> {
+    directories: &'a Directories,
+    locks: HeldLocks<'a>,
+}
+
 impl Directories {
+    /// Waits for the change of the directories that is running, and begins another one.
+    ///
+    /// # Errors
+    /// `Closed`.
+    pub(crate) fn begin_change(&self) -> Result<ChangeGuard<'_>> {
+        Ok(ChangeGuard { directories: self, locks: self.drives.lock()? })
+    }
+
     /// Adds a directory or a list of them, and creates each if necessary.
     ///
     /// # Errors
@@ -26,45 +43,7 @@ impl Directories {
         options.validate()?;
         let list = std::slice::from_ref(options);
         let entries = split_lists(self.disk.as_ref(), list, Some(&self.registry()))?;
-        entries.iter().try_for_each(|entry| self.add_one(entry))
-    }
-
-    fn add_one(&self, options: &DirectoryOptions) -> Result<()> {
-        let mut locks = self.begin_change()?;
-        let disk = self.disk.as_ref();
-        let registry = self.registry();
-        // Finding the directories would wait for a disk that does not answer.
-        self.probe();
-        let mut present = self.registry();
-        present.directories.retain(|directory| !self.is_unresponsive(directory.id));
-        let known =
-            present.directories.iter().map(|directory| DirectoryOptions::new(&directory.path));
-        let requested: Vec<_> = known.chain([options.clone()]).collect();
-        let found = resolve(disk, &self.root, &requested, Some(&present), true)?;
-        let new = found.into_iter().find(|directory| present.find(directory.id).is_none());
-        let invalid = |text, path: &Path| Error::new(ErrorKind::Invalid, text).at(path);
-        let new =
-            new.ok_or_else(|| invalid("the store already has this directory", &options.path))?;
-        refuse_removed(disk, &registry, &new.path)?;
-        if holds_segments(disk, &new.path)? {
-            let text = "the directory contains segments: open the store with it to add them";
-            return Err(invalid(text, &new.path));
-        }
-        check_ownership(disk, &self.root, &new.path, true)?;
-        let lock = disk.lock(&new.path)?;
-        if new.role != Role::ReadOnly {
-            disk.prepare_dir(&new.path)?;
-        }
-        let id = registry.next_id().max(new.id);
-        let new = Directory { id, ..new };
-        self.save_thresholds(&new, options)?;
-        let new = Directory { thresholds: self.thresholds_of(new.id), ..new };
-        self.state.lock().drives.insert(id, Drive::new(&self.machine, &new));
-        self.change(|registry| registry.directories.push(new.clone()))?;
-        let replaced = locks.insert(new.id, lock);
-        debug_assert!(replaced.is_none(), "a new directory has an unused id");
-        self.probe();
-        Ok(())
+        entries.iter().try_for_each(|entry| self.begin_change()?.add(entry))
     }
 
     /// Gives the directories in `list` their roles and thresholds, one after the other, and logs
@@ -78,8 +57,10 @@ impl Directories {
         let mut changes = Vec::new();
         for options in split_lists(self.disk.as_ref(), list, Some(&self.registry()))? {
             let first = changes.len();
-            if let Ok(known) = self.find_path(&options.path) {
-                if let Some(role) = options.role.filter(|&role| role != known.role) {
+            if let Ok(known) = self.drives.find_path(&options.path) {
+                if let Some(role) = options.role
+                    && role != known.role
+                {
                     set_role(&known.path, role)?;
                     changes.push(directory_change(
                         &known,
@@ -87,11 +68,11 @@ impl Directories {
                         role.to_string(),
                     ));
                 }
-                let _locks = self.begin_change()?;
-                changes.extend(self.save_thresholds(&known, &options)?);
+                let guard = self.begin_change()?;
+                changes.extend(self.options.save_thresholds(&guard.locks, &known, &options)?);
             } else {
                 add(&options)?;
-                let new = self.find_path(&options.path)?;
+                let new = self.drives.find_path(&options.path)?;
                 changes.push(directory_change(&new, "none".into(), new.role.to_string()));
             }
             for change in &changes[first..] {
@@ -112,16 +93,16 @@ impl Directories {
         role: Role,
         holds_end: impl Fn(&Directory) -> bool,
     ) -> Result<()> {
-        let _locks = self.begin_change()?;
-        let directory = self.find_path(path)?;
+        let guard = self.begin_change()?;
+        let directory = self.drives.find_path(path)?;
         if role == Role::ReadOnly && holds_end(&directory) {
             let text = "the directory contains the end of the log: set it to draining first";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
-        self.change(|registry| {
+        guard.save_registry(|registry| {
             update(registry, directory.id, |directory| directory.role = role);
         })?;
-        if let Some(drive) = self.drive(directory.id) {
+        if let Some(drive) = self.drives.drive(directory.id) {
             drive.check_now(Depth::Revive, role != Role::ReadOnly);
         }
         self.probe();
@@ -133,10 +114,108 @@ impl Directories {
     /// # Errors
     /// `Invalid` if the store has no such directory.
     pub fn set_usage(&self, path: &Path, usage: Option<Usage>) -> Result<()> {
-        let _locks = self.begin_change()?;
-        let id = self.find_path(path)?.id;
-        update(&mut self.state.lock().registry, id, |directory| directory.usage_override = usage);
+        let _guard = self.begin_change()?;
+        let id = self.drives.find_path(path)?.id;
+        update(&mut self.drives.state.lock().registry, id, |directory| {
+            directory.usage_override = usage
+        });
         self.probe();
+        Ok(())
+    }
+
+    /// Abandons the missing ranges of the log. The next open continues without them.
+    pub(crate) fn abandon(&self, abandoned: &Abandoned) -> Result<()> {
+        self.begin_change()?.save_registry(|registry| registry.abandon(abandoned))
+    }
+
+    /// Adds ranges that were abandoned according to another file, to a new registry.
+    pub(crate) fn assume_lost(&self, lost: &[Range<u64>]) {
+        self.drives.state.lock().registry.add_lost(lost);
+    }
+
+    /// Calls `change`, which changes the segments in the directories. Meanwhile, the directories
+    /// stay the same and the store is not closed.
+    pub(crate) fn exclusively<T>(
+        &self,
+        change: impl FnOnce(&ChangeGuard<'_>) -> Result<T>,
+    ) -> Result<T> {
+        change(&self.begin_change()?)
+    }
+
+    /// Discards the preallocated segment and refuses further changes of the directories. Waits for
+    /// a change that is running. Returns the locks on the directories, which the caller keeps until
+    /// it has closed all files.
+    #[must_use]
+    pub fn close(&self) -> BTreeMap<u64, Lock> {
+        let mut locks = self.drives.close();
+        self.allocator.discard_preallocated();
+        self.machine.pool.close();
+        std::mem::take(&mut locks)
+    }
+
+    /// Accepts directories that are back under another device or inode number, as a disk is after
+    /// it was attached again, and those that were offline when the store was opened. `is_complete`
+    /// receives the id and the entries of one, and tells whether they match the log.
+    pub fn adopt_returned(&self, is_complete: impl Fn(u64, &[Entry]) -> bool) {
+        let Some(mut locks) = self.drives.try_lock() else { return };
+        for row in self.registry().directories.iter().filter(|row| row.is_missing()) {
+            let Some(drive) = self.drives.drive(row.id) else { continue };
+            let found = Arc::clone(&drive);
+            let Ok(Some((identity, entries))) = drive.call(move || found.find_returned()) else {
+                continue;
+            };
+            if self.drives.state.lock().is_closed || !is_complete(row.id, &entries) {
+                continue;
+            }
+            if !self.is_read_only {
+                if check_ownership(self.disk.as_ref(), &self.root, &row.path, false).is_err() {
+                    continue;
+                }
+                let Ok(lock) = self.disk.lock(&row.path) else { continue };
+                locks.insert(row.id, lock);
+            }
+            drive.set_identity(identity);
+        }
+    }
+}
+
+impl ChangeGuard<'_> {
+    fn add(&mut self, options: &DirectoryOptions) -> Result<()> {
+        let directories = self.directories;
+        let disk = directories.disk.as_ref();
+        let registry = directories.registry();
+        // Finding the directories would wait for a disk that does not answer.
+        directories.probe();
+        let mut present = directories.registry();
+        present.directories.retain(|directory| !directories.drives.is_unresponsive(directory.id));
+        let known =
+            present.directories.iter().map(|directory| DirectoryOptions::new(&directory.path));
+        let requested: Vec<_> = known.chain([options.clone()]).collect();
+        let found = resolve(disk, &directories.root, &requested, Some(&present), true)?;
+        let new = found.into_iter().find(|directory| present.find(directory.id).is_none());
+        let Some(new) = new else {
+            let text = "the store already has this directory";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&options.path));
+        };
+        refuse_removed(disk, &registry, &new.path)?;
+        if holds_segments(disk, &new.path)? {
+            let text = "the directory contains segments: open the store with it to add them";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&new.path));
+        }
+        check_ownership(disk, &directories.root, &new.path, true)?;
+        let lock = disk.lock(&new.path)?;
+        if new.role != Role::ReadOnly {
+            disk.prepare_dir(&new.path)?;
+        }
+        let id = registry.next_id().max(new.id);
+        let new = Directory { id, ..new };
+        directories.options.save_thresholds(&self.locks, &new, options)?;
+        let new = Directory { thresholds: directories.options.thresholds_of(new.id), ..new };
+        directories.drives.state.lock().drives.insert(id, Drive::new(&directories.machine, &new));
+        self.save_registry(|registry| registry.directories.push(new.clone()))?;
+        let replaced = self.locks.insert(new.id, lock);
+        debug_assert!(replaced.is_none(), "a new directory has an unused id");
+        directories.probe();
         Ok(())
     }
 
@@ -150,129 +229,74 @@ impl Directories {
     /// # Errors
     /// `Invalid` if the store has no such directory or no other one, or an error of the callbacks.
     pub(crate) fn remove(
-        &self,
+        mut self,
         path: &Path,
         detach: impl FnOnce(&Directory) -> Result<Abandoned>,
         finish: impl FnOnce(&Directory) -> Result<()>,
     ) -> Result<()> {
-        let mut locks = self.begin_change()?;
-        let directory = self.find_path(path)?;
-        if self.registry().directories.len() == 1 {
+        let directories = self.directories;
+        let directory = directories.drives.find_path(path)?;
+        if directories.registry().directories.len() == 1 {
             let text = "cannot remove the only directory of the store";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
         self.apply_role(directory.id, Role::Draining);
-        self.discard_preallocated();
-        let removed = detach(&directory).and_then(|abandoned| {
-            self.change(|registry| {
+        directories.allocator.discard_preallocated();
+        let removed = match detach(&directory) {
+            Ok(abandoned) => self.save_registry(|registry| {
                 registry.min_id = registry.min_id.max(directory.id + 1);
                 registry.directories.retain(|other| other.id != directory.id);
                 registry.abandon(&abandoned);
-            })
-        });
+            }),
+            Err(error) => Err(error),
+        };
         if let Err(error) = removed {
             self.apply_role(directory.id, directory.role);
             return Err(error);
         }
-        locks.remove(&directory.id);
+        self.locks.remove(&directory.id);
         let finished = finish(&directory);
-        let disk = self.disk_of(directory.id);
+        let disk = directories.drives.disk_of(directory.id);
         let path = directory.path.clone();
         // A probe that began earlier would report the missing label as a failure of the disk.
-        drop(self.probing.lock());
-        // Without the label, an opening would take old segments for those of a broker.
-        let clear = move || {
-            if holds_segments(disk.as_ref(), &path)? { Ok(()) } else { disk.set_label(&path, None) }
-        };
+        drop(directories.probing.lock());
         // The disk may be removed because it refuses writes.
         if !directory.is_missing()
-            && let Err(error) = self.call(directory.id, clear)
+            && let Err(error) =
+                directories.drives.call(directory.id, move || clear_label(disk.as_ref(), &path))
         {
             log::warn!("the removed directory keeps its label: {error}");
         }
-        self.state.lock().drives.remove(&directory.id);
+        directories.drives.state.lock().drives.remove(&directory.id);
         finished
     }
 
-    /// Abandons the missing ranges of the log. The next open continues without them.
-    pub(crate) fn abandon(&self, abandoned: &Abandoned) -> Result<()> {
-        let _locks = self.begin_change()?;
-        self.change(|registry| registry.abandon(abandoned))
-    }
-
-    /// Adds ranges that were abandoned according to another file, to a new registry.
-    pub(crate) fn assume_lost(&self, lost: &[Range<u64>]) {
-        self.state.lock().registry.add_lost(lost);
-    }
-
-    /// Calls `change`, which changes the segments in the directories. Meanwhile, the directories
-    /// stay the same and the store is not closed.
-    pub(crate) fn exclusively<T>(&self, change: impl FnOnce() -> Result<T>) -> Result<T> {
-        let _locks = self.begin_change()?;
-        change()
-    }
-
-    /// Saves the lost ranges of the log. Requires: called by [`Directories::exclusively`].
-    pub(crate) fn change_lost(&self, change: impl Fn(&mut Registry)) -> Result<()> {
-        self.change(change)
-    }
-
-    /// Discards the preallocated segment and refuses further changes of the directories. Waits for
-    /// a change that is running. Returns the locks on the directories, which the caller keeps until
-    /// it has closed all files.
-    #[must_use]
-    pub fn close(&self) -> BTreeMap<u64, Lock> {
-        let mut locks = self.locks.lock();
-        self.state.lock().is_closed = true;
-        self.discard_preallocated();
-        self.machine.pool.close();
-        std::mem::take(&mut locks)
-    }
-
-    pub(super) fn begin_change(&self) -> Result<MutexGuard<'_, BTreeMap<u64, Lock>>> {
-        let locks = self.locks.lock();
-        if self.state.lock().is_closed {
-            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
-        }
-        Ok(locks)
-    }
-
-    /// Saves a changed registry, and puts the change into effect unless that fails. Requires: the
-    /// caller holds `locks`.
-    fn change(&self, change: impl Fn(&mut Registry)) -> Result<()> {
-        debug_assert!(self.locks.try_lock().is_none(), "one change runs at a time");
-        let mut changed = self.registry();
+    /// Saves a changed registry, and puts the change into effect unless that fails.
+    pub(crate) fn save_registry(&self, change: impl Fn(&mut Registry)) -> Result<()> {
+        let directories = self.directories;
+        let mut changed = directories.registry();
         change(&mut changed);
-        let known = self.registry();
+        let known = directories.registry();
         // Adding or draining a directory may be the way out of a full disk.
-        self.write_with_reserve(|| self.save(&changed, |id| known.find(id).is_none()))?;
+        directories
+            .write_with_reserve(|| directories.save(&changed, |id| known.find(id).is_none()))?;
         // Probes may have changed the state of the directories in the meantime.
-        change(&mut self.state.lock().registry);
+        change(&mut directories.drives.state.lock().registry);
         Ok(())
     }
 
     /// Applies a role at once, without saving it.
     fn apply_role(&self, id: u64, role: Role) {
-        update(&mut self.state.lock().registry, id, |directory| directory.role = role);
-        self.probe();
+        let state = &self.directories.drives.state;
+        update(&mut state.lock().registry, id, |directory| directory.role = role);
+        self.directories.probe();
     }
+}
 
-    /// Returns the directory at `path`.
-    ///
-    /// # Errors
-    /// `Invalid` if the store has no such directory.
-    pub fn find_path(&self, path: &Path) -> Result<Directory> {
-        // The disk of a known path may fail or hang.
-        let is_known = self.registry().directories.iter().any(|directory| directory.path == path);
-        let stat = if is_known { None } else { self.disk.stat(path)? };
-        let canonical = stat.map(|stat| stat.canonical);
-        let path = canonical.unwrap_or_else(|| path.to_owned());
-        let found =
-            self.registry().directories.into_iter().find(|directory| directory.path == path);
-        found.ok_or_else(|| {
-            Error::new(ErrorKind::Invalid, "the store has no such directory").at(&path)
-        })
-    }
+/// Removes the label of a directory unless it has segments: without the label, an opening would
+/// take them for those of a broker.
+fn clear_label(disk: &dyn Disk, path: &Path) -> Result<()> {
+    if holds_segments(disk, path)? { Ok(()) } else { disk.set_label(path, None) }
 }
 
 fn update(registry: &mut Registry, id: u64, change: impl FnOnce(&mut Directory)) {

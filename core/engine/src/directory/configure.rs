@@ -2,18 +2,21 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use log::Level;
 use serde::{Deserialize, Serialize};
 
-use crate::directory::directories::PolicyFile;
+use crate::base::sync::{Mutex, RwLock};
+use crate::directory::drive::Machine;
+use crate::directory::drives::{Drives, HeldLocks};
 use crate::directory::given::new_role;
 use crate::directory::policy::{OptionChange, Policy, policy_path};
+use crate::directory::reserve::Reserve;
 use crate::directory::resolve::resolve_existing_part;
 use crate::directory::retention::Directory;
-use crate::directory::{Directories, History, split_lists};
-use crate::disk::is_out_of_resources;
+use crate::directory::{History, split_lists};
+use crate::disk::{Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
 use crate::options::table::find;
@@ -43,12 +46,83 @@ impl Joined {
     }
 }
 
-impl Directories {
+/// The options that are saved with a store or record queue, and those in force. Thread-safe.
+#[derive(Debug)]
+pub struct SavedOptions {
+    machine: Arc<Machine>,
+    drives: Arc<Drives>,
+    reserve: Arc<Reserve>,
+    /// Held while the policy is changed.
+    file: Mutex<PolicyFile>,
+    /// No other lock is taken while this one is held.
+    in_force: RwLock<Arc<Options>>,
+    /// The option `refuse_reads`, which each read needs.
+    refuses_reads: AtomicBool,
+}
+
+/// The policy, and what is known about its file.
+#[derive(Debug, Default)]
+struct PolicyFile {
+    current: Policy,
+    /// True if the file is known to contain `current` durably.
+    is_durable: bool,
+    /// What the file contained, until the options of the opening are saved.
+    at_opening: Option<Policy>,
+    /// The saved options that were given for the opening.
+    given: Vec<Setting>,
+    /// The directories that were given for the opening, by id.
+    requested: Vec<(u64, DirectoryOptions)>,
+    /// The directories that the opening adds to the registry.
+    new_ids: Vec<u64>,
+}
+
+impl PolicyFile {
+    /// Returns true if `policy` is saved durably.
+    fn has(&self, policy: &Policy) -> bool {
+        self.is_durable && self.current == *policy
+    }
+}
+
+impl SavedOptions {
+    /// Starts with `options` in force. `requested` are the directories that were given for the
+    /// opening, and `new_ids` those that it adds to the registry.
+    pub(super) fn new(
+        drives: &Arc<Drives>,
+        reserve: &Arc<Reserve>,
+        options: &Options,
+        requested: Vec<(u64, DirectoryOptions)>,
+        new_ids: Vec<u64>,
+    ) -> Self {
+        Self {
+            machine: Arc::clone(&drives.machine),
+            drives: Arc::clone(drives),
+            reserve: Arc::clone(reserve),
+            file: Mutex::new(PolicyFile { requested, new_ids, ..PolicyFile::default() }),
+            in_force: RwLock::new(Arc::new(options.clone())),
+            refuses_reads: AtomicBool::new(options.refuse_reads),
+        }
+    }
+
+    /// Returns a snapshot of the options in force.
+    pub(super) fn in_force(&self) -> Arc<Options> {
+        Arc::clone(&self.in_force.read())
+    }
+
+    /// Returns the option `refuse_reads`, without taking a lock.
+    pub(super) fn refuses_reads(&self) -> bool {
+        self.refuses_reads.load(Ordering::Relaxed)
+    }
+
+    /// Returns the directories that the opening adds to the registry.
+    pub(super) fn new_ids(&self) -> Vec<u64> {
+        self.file.lock().new_ids.clone()
+    }
+
     /// Reads the policy of a store, and returns `options` completed by it. `has_log` is true unless
     /// the store is new. Saves nothing.
     pub(crate) fn load_policy(&self, options: &Options, has_log: bool) -> Result<Options> {
-        let saved = match Policy::read::<Options>(self.disk.as_ref(), &self.root) {
-            Err(error) if self.is_read_only && !is_out_of_resources(&error) => {
+        let saved = match Policy::read::<Options>(self.machine.disk.as_ref(), &self.machine.root) {
+            Err(error) if self.machine.is_read_only && !is_out_of_resources(&error) => {
                 log::warn!("continuing without the saved options: {error}");
                 None
             }
@@ -64,11 +138,14 @@ impl Directories {
         let complete = known.complete(&new)?;
         complete.validate()?;
         let given = new.given_settings(OptionScope::is_saved);
-        if is_unknown && !self.is_read_only && given.iter().all(|(name, _)| name != "retention") {
+        if is_unknown
+            && !self.machine.is_read_only
+            && given.iter().all(|(name, _)| name != "retention")
+        {
             log::warn!(
                 "the store has no saved options, and deletes nothing until its retention is set \
                  (spanlog config --retention): {}",
-                self.root.display()
+                self.machine.root.display()
             );
         }
         self.begin_policy(saved, given, &complete, complete.clone())?;
@@ -77,7 +154,7 @@ impl Directories {
 
     /// Puts the options of an opening into force. `saved` is what the file contains, `given` what
     /// the caller has given, and `in_force` the engine's part of `options`.
-    /// [`Directories::save_policy`] saves them.
+    /// [`SavedOptions::save_policy`] saves them.
     pub fn begin_policy<T: Table>(
         &self,
         saved: Option<Policy>,
@@ -85,20 +162,20 @@ impl Directories {
         options: &T,
         in_force: Options,
     ) -> Result<()> {
-        let mut file = self.policy_file.lock();
+        let mut file = self.file.lock();
         let mut policy = saved.clone().unwrap_or_default();
         policy.history.record(Origin::Opening, &given, &policy.settings);
         policy.settings = options.settings(OptionScope::is_saved);
         // A role that is ignored now must not take effect at a later start either.
         for directory in options.directory_list().iter().filter(|given| given.role.is_some()) {
-            if let Ok(found) = self.find_path(&directory.path) {
+            if let Ok(found) = self.drives.find_path(&directory.path) {
                 policy.remember_directory(&found.path, directory.role);
             }
         }
         file.given = given;
         // The id of a removed directory is used again.
         policy.thresholds.retain(|id, _| !file.new_ids.contains(id));
-        let registry = self.registry();
+        let registry = self.drives.registry();
         for (id, requested) in &file.requested {
             let directory = registry.find(*id).expect("a requested directory is registered");
             policy.remember_directory(&directory.path, requested.role);
@@ -113,12 +190,12 @@ impl Directories {
 
     /// Saves the options of the opening, and logs those that it changes.
     pub fn save_policy(&self) -> Result<()> {
-        let mut file = self.policy_file.lock();
+        let mut file = self.file.lock();
         let policy = file.current.clone();
         self.write_policy(&mut file, policy)?;
         let Some(old) = file.at_opening.take() else { return Ok(()) };
         let mut changes = old.changes_to(&file.current);
-        for directory in self.registry().directories {
+        for directory in self.drives.registry().directories {
             changes.extend(thresholds_change(&directory, &old, &file.current));
         }
         log_opening(&changes);
@@ -132,14 +209,16 @@ impl Directories {
         given: &T,
         configure: impl FnOnce(&T, Origin) -> Result<Vec<OptionChange>>,
     ) -> Result<Joined> {
-        let policy = self.policy_file.lock().current.clone();
+        let policy = self.file.lock().current.clone();
         let settings = policy.without_repeated(given).given_settings(OptionScope::is_saved);
         let mut new = T::from_settings(&settings)?;
         let mut directories = Vec::new();
         for directory in given.directory_list() {
-            let Ok(saved) = self.find_path(&directory.path) else { continue };
-            let role = directory.role.and_then(|role| new_role(&policy, &saved, role));
-            if let Some(role) = role.filter(|&role| role != saved.role) {
+            let Ok(saved) = self.drives.find_path(&directory.path) else { continue };
+            if let Some(given) = directory.role
+                && let Some(role) = new_role(&policy, &saved, given)
+                && role != saved.role
+            {
                 new.directories_mut().push(DirectoryOptions::new(&saved.path).role(role));
             }
             directories.push((saved.path, directory.role));
@@ -153,7 +232,7 @@ impl Directories {
         })?;
         let mut warnings = self.describe_ignored(given);
         if !changes.is_empty() {
-            warnings.extend(self.threshold_warning());
+            warnings.extend(self.drives.threshold_warning());
         }
         Ok(Joined { changes, warnings })
     }
@@ -161,20 +240,25 @@ impl Directories {
     /// Returns who has given which values for the saved options.
     #[must_use]
     pub fn history(&self) -> History {
-        self.policy_file.lock().current.history.clone()
+        self.file.lock().current.history.clone()
     }
 
     /// Returns true if an opening has given the directory at `path`, and it has been removed from
     /// the store since. A program that drains and removes it finds that done when it runs again.
     #[must_use]
     pub fn was_removed(&self, path: &Path) -> bool {
-        let is_unknown = |error: Error| error.kind() == ErrorKind::Invalid;
         // An offline directory is not found by a relative path.
-        if !self.offline().is_empty() || !self.find_path(path).is_err_and(is_unknown) {
+        if !self.drives.offline().is_empty() {
             return false;
         }
-        let Ok(path) = resolve_existing_part(self.disk.as_ref(), path) else { return false };
-        self.policy_file.lock().current.given_role(&path).is_some()
+        let Err(error) = self.drives.find_path(path) else { return false };
+        if error.kind() != ErrorKind::Invalid {
+            return false;
+        }
+        let Ok(path) = resolve_existing_part(self.machine.disk.as_ref(), path) else {
+            return false;
+        };
+        self.file.lock().current.given_role(&path).is_some()
     }
 
     /// Saves the history of a leader in its follower, or of a store in its backup, so that a
@@ -190,7 +274,7 @@ impl Directories {
     /// Saves the policy as `change` leaves it. May call `change` twice.
     fn change_policy(&self, mut change: impl FnMut(&mut Policy) -> Result<()>) -> Result<()> {
         {
-            let file = self.policy_file.lock();
+            let file = self.file.lock();
             let mut policy = file.current.clone();
             change(&mut policy)?;
             // Most clients repeat their options, and need not wait for a change of the directories.
@@ -198,8 +282,8 @@ impl Directories {
                 return Ok(());
             }
         }
-        let _locks = self.begin_change()?;
-        let mut file = self.policy_file.lock();
+        let _locks = self.drives.lock()?;
+        let mut file = self.file.lock();
         let mut policy = file.current.clone();
         change(&mut policy)?;
         self.write_policy(&mut file, policy)
@@ -213,7 +297,7 @@ impl Directories {
     }
 
     fn describe_ignored<T: Table>(&self, given: &T) -> Vec<String> {
-        let policy = self.policy_file.lock().current.clone();
+        let policy = self.file.lock().current.clone();
         let mut texts = Vec::new();
         let mut ignored = Vec::new();
         for part in split_parts(&given.given_settings(OptionScope::is_saved)) {
@@ -230,17 +314,23 @@ impl Directories {
                 texts.push(format!("{name} {new}: it has since been changed to {old}"));
             }
         }
-        let list = split_lists(self.disk.as_ref(), given.directory_list(), Some(&self.registry()));
+        let list = split_lists(
+            self.machine.disk.as_ref(),
+            given.directory_list(),
+            Some(&self.drives.registry()),
+        );
         // The opening has already refused an invalid list.
         for directory in list.unwrap_or_default() {
             let path = directory.path.display();
-            let Ok(saved) = self.find_path(&directory.path) else {
+            let Ok(saved) = self.drives.find_path(&directory.path) else {
                 texts.push(format!("the directory {path}: it is not one of the saved ones"));
                 continue;
             };
             // The configuration of a broker lists all other roles as read-only paths.
             let listed = if saved.role == Role::ReadWrite { saved.role } else { Role::Retiring };
-            if let Some(role) = directory.role.filter(|&role| role != saved.role && role != listed)
+            if let Some(role) = directory.role
+                && role != saved.role
+                && role != listed
             {
                 texts.push(format!("the role {role} of {path}: it is saved as {}", saved.role));
             }
@@ -261,7 +351,7 @@ impl Directories {
     /// `Invalid` if an option is not saved, or a value is invalid.
     pub fn changed_options<T: Table>(&self, in_force: &T, changes: &T) -> Result<T> {
         check_saved(changes)?;
-        let policy = self.policy_file.lock().current.clone();
+        let policy = self.file.lock().current.clone();
         let saved = in_force.with_settings(&policy.settings)?;
         let changed = saved.with_settings(&changes.given_settings(OptionScope::is_saved))?;
         changed.check()?;
@@ -270,7 +360,7 @@ impl Directories {
 
     /// Saves the options `changed`, which result from `given` and have the `thresholds`, and logs
     /// and returns the changes. The file may have changed even after an error, so always call
-    /// [`Directories::live_options`] afterwards. Requires: the caller makes one change at a time.
+    /// [`SavedOptions::live_options`] afterwards. Requires: the caller makes one change at a time.
     pub fn save_options<T: Table>(
         &self,
         given: &T,
@@ -296,50 +386,51 @@ impl Directories {
 
     /// Returns `in_force` with the saved values of the options that can change at any time.
     pub fn live_options<T: Table>(&self, in_force: &T) -> Result<T> {
-        let saved = in_force.with_settings(&self.policy_file.lock().current.settings)?;
+        let saved = in_force.with_settings(&self.file.lock().current.settings)?;
         in_force.with_settings(&saved.settings(|scope| scope == OptionScope::Live))
     }
 
     /// Replaces the options in force.
     pub fn set_policy(&self, in_force: Options) {
-        self.enact(&self.policy_file.lock(), in_force);
+        self.enact(&self.file.lock(), in_force);
     }
 
     /// Follows the changes that the writer has saved. The options that were given for this opening
     /// still apply. Does nothing unless the store is read-only.
     pub fn reload_policy(&self) {
-        if !self.is_read_only {
+        if !self.machine.is_read_only {
             return;
         }
-        let reload = || {
-            let mut file = self.policy_file.lock();
-            let saved = Policy::read::<Options>(self.disk.as_ref(), &self.root)?;
-            let Some(policy) = saved else { return Ok(()) };
-            let options = self.policy().with_settings(&policy.settings)?;
-            file.current = policy;
-            self.enact(&file, options.with_settings(&file.given)?);
-            Ok::<_, Error>(())
-        };
-        if let Err(error) = reload() {
+        if let Err(error) = self.reload() {
             log::debug!("cannot read the saved options again: {error}");
         }
     }
 
-    /// Saves and applies the thresholds that `options` give for a directory. Requires: the caller
-    /// holds `locks`.
+    fn reload(&self) -> Result<()> {
+        let mut file = self.file.lock();
+        let saved = Policy::read::<Options>(self.machine.disk.as_ref(), &self.machine.root)?;
+        let Some(policy) = saved else { return Ok(()) };
+        let options = self.in_force().with_settings(&policy.settings)?;
+        file.current = policy;
+        self.enact(&file, options.with_settings(&file.given)?);
+        Ok(())
+    }
+
+    /// Saves and applies the thresholds that `options` give for a directory.
     pub(super) fn save_thresholds(
         &self,
+        _locks: &HeldLocks<'_>,
         directory: &Directory,
         options: &DirectoryOptions,
     ) -> Result<Option<OptionChange>> {
-        let mut file = self.policy_file.lock();
+        let mut file = self.file.lock();
         let old = file.current.clone();
         let mut policy = old.clone();
-        if self.registry().find(directory.id).is_none() {
+        if self.drives.registry().find(directory.id).is_none() {
             policy.thresholds.remove(&directory.id);
         }
         change_thresholds(&mut policy, directory.id, options)?;
-        let in_force = Options::clone(&self.policy());
+        let in_force = Options::clone(&self.in_force());
         check_thresholds(&policy, in_force.thresholds)?;
         let outcome = self.write_policy(&mut file, policy);
         if file.current != old {
@@ -350,40 +441,43 @@ impl Directories {
 
     /// Returns the thresholds of the directory `id`.
     pub(super) fn thresholds_of(&self, id: u64) -> Thresholds {
-        self.policy_file.lock().current.thresholds_of(id, self.policy().thresholds)
+        self.file.lock().current.thresholds_of(id, self.in_force().thresholds)
     }
 
     /// Makes `policy` durable, even on a full disk: a shorter retention is the way out of one.
     /// Afterwards, `file` has the policy that the next opening would find.
     fn write_policy(&self, file: &mut PolicyFile, policy: Policy) -> Result<()> {
-        assert!(!self.is_read_only, "a read-only store saves nothing");
+        assert!(!self.machine.is_read_only, "a read-only store saves nothing");
         if file.has(&policy) {
             return Ok(());
         }
-        let path = policy_path(&self.root);
+        let path = policy_path(&self.machine.root);
         let text = policy.encode();
-        let is_written =
-            || Ok::<_, Error>(self.disk.read(&path)?.as_deref() == Some(text.as_bytes()));
-        let outcome = if is_written()? {
+        let disk = self.machine.disk.as_ref();
+        let outcome = if has_contents(disk, &path, &text)? {
             // An earlier attempt may have ended before this.
-            self.disk.sync_dir(&private_dir(&self.root))
+            disk.sync_dir(&private_dir(&self.machine.root))
         } else {
-            self.write_with_reserve(|| self.disk.replace(&path, text.as_bytes()))
+            self.reserve.write(|| disk.replace(&path, text.as_bytes()))
         };
         file.is_durable = outcome.is_ok();
-        if outcome.is_ok() || is_written().unwrap_or(false) {
+        if outcome.is_ok() || has_contents(disk, &path, &text).unwrap_or(false) {
             file.current = policy;
         }
         outcome
     }
 
     fn enact(&self, file: &PolicyFile, in_force: Options) {
-        for directory in self.state.lock().all() {
+        for directory in self.drives.state.lock().all() {
             directory.thresholds = file.current.thresholds_of(directory.id, in_force.thresholds);
         }
         self.refuses_reads.store(in_force.refuse_reads, Ordering::Relaxed);
-        *self.policy.write() = Arc::new(in_force);
+        *self.in_force.write() = Arc::new(in_force);
     }
+}
+
+fn has_contents(disk: &dyn Disk, path: &Path, text: &str) -> Result<bool> {
+    Ok(disk.read(path)?.as_deref() == Some(text.as_bytes()))
 }
 
 /// Logs the changes that the options of an opening have made. They may be unintended.
@@ -413,8 +507,9 @@ fn change_thresholds(policy: &mut Policy, id: u64, options: &DirectoryOptions) -
     if text.is_empty() {
         return Ok(());
     }
-    let invalid = || Error::new(ErrorKind::Invalid, format!("cannot save the thresholds {text}"));
-    Thresholds::default().change(&text).ok_or_else(invalid)?;
+    if Thresholds::default().change(&text).is_none() {
+        return Err(Error::new(ErrorKind::Invalid, format!("cannot save the thresholds {text}")));
+    }
     policy.thresholds.insert(id, text);
     Ok(())
 }
@@ -424,9 +519,14 @@ fn check_thresholds(policy: &Policy, store: Thresholds) -> Result<()> {
 }
 
 fn thresholds_change(directory: &Directory, old: &Policy, new: &Policy) -> Option<OptionChange> {
-    let text = |policy: &Policy| policy.thresholds.get(&directory.id).cloned();
-    let [old, new] = [old, new].map(|policy| text(policy).unwrap_or("inherit".into()));
-    (old != new).then(|| directory_change(directory, old, new))
+    let [old, new] = [old, new].map(|policy| match policy.thresholds.get(&directory.id) {
+        Some(text) => text.clone(),
+        None => "inherit".to_owned(),
+    });
+    if old == new {
+        return None;
+    }
+    Some(directory_change(directory, old, new))
 }
 
 /// Describes a change of a directory.

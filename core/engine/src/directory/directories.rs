@@ -6,12 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
-use crate::base::sync::{Mutex, RwLock};
+use crate::base::sync::Mutex;
+use crate::directory::allocate::Allocator;
+use crate::directory::configure::SavedOptions;
 use crate::directory::drive::{Drive, Machine};
+use crate::directory::drives::{Drives, State};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
-use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
+use crate::directory::reserve::Reserve;
 use crate::directory::retention::Directory;
 use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
@@ -24,7 +27,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
 use crate::files::segment::name::parse_segment_name;
 use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation};
-use crate::options::{DirectoryOptions, Options, Role, Setting};
+use crate::options::{DirectoryOptions, Options, Role};
 
 /// RocketMQ's default segment length, and the longest one that is chosen automatically.
 pub const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
@@ -46,90 +49,41 @@ const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 
 /// The directories of a store or record queue. Thread-safe.
 ///
-/// Locks are taken in the order of the fields, and `state` only for short times. Only the changes
-/// of directories take `locks`. They may wait for appends and flushes, which take the other ones.
-/// While one of those is held, a call to the disk of a directory has a deadline: see `drive.rs`.
+/// It measures the disks and applies the disk policy, and has these parts:
+///
+/// | Part | Subject |
+/// |---|---|
+/// | [`Drives`] | the registry, the health of each directory, and calls to its disk |
+/// | [`SavedOptions`] | the options that are saved, and those in force |
+/// | [`Allocator`] | new segments |
+/// | [`Reserve`] | space for metadata on a full disk |
+///
+/// Locks are taken in this order: `Drives::locks`, `SavedOptions::file`, `probing`,
+/// `Allocator::preallocated`, `Drives::state`. Only changes take `locks`. They may wait for appends
+/// and flushes, which take the other ones. While one of those is held, a call to the disk of a
+/// directory has a deadline: see `drive.rs`.
 #[derive(Debug)]
 pub struct Directories {
-    /// Signals that there is space again after a refused write.
-    pub space: Arc<SpaceSignal>,
-    /// Starts cleaning when space is short.
-    pub shortage: Shortage,
+    space: Arc<SpaceSignal>,
+    pub(super) shortage: Shortage,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) machine: Arc<Machine>,
-    pub(super) budget: Arc<Budget>,
+    budget: Arc<Budget>,
     pub(super) root: PathBuf,
     /// Whether the store was opened read-only.
     pub(super) is_read_only: bool,
-    /// The options in force. No other lock is taken while this one is held.
-    pub(super) policy: RwLock<Arc<Options>>,
-    /// The locks on the directories by id, so that a copy of the root cannot write there too. Empty
-    /// in a read-only store. Held while the directories are changed.
-    pub(super) locks: Mutex<BTreeMap<u64, Lock>>,
-    /// Held while the policy is changed.
-    pub(super) policy_file: Mutex<PolicyFile>,
-    /// The option `refuse_reads`, which each read needs.
-    pub(super) refuses_reads: AtomicBool,
+    pub(super) allocator: Allocator,
+    pub(super) options: Arc<SavedOptions>,
+    pub(super) drives: Arc<Drives>,
+    reserve: Arc<Reserve>,
     /// Held during a probe, so that an older result never replaces a newer one.
     pub(super) probing: Mutex<()>,
-    /// The next segment, whose file has no name yet. If it is never used, it disappears when it is
-    /// closed. Held during the allocation: a thread that needs the segment waits for it instead of
-    /// allocating another one.
-    pub(super) preallocated: Mutex<Option<Arc<Segment>>>,
-    pub(super) state: Mutex<State>,
     /// Whether the disk policy refused appends at the last probe.
     pub(super) refuses_appends: AtomicBool,
     /// The number of disks that took segments at the last probe.
     pub(super) writing_disks: AtomicUsize,
     /// Measures the files of the store, for its capacity.
     pub(super) meter: OnceLock<Weak<dyn Meter>>,
-    /// Whether all files of the reserve exist.
-    pub(super) is_reserve_complete: AtomicBool,
-}
-
-/// The policy, and what is known about its file.
-#[derive(Debug, Default)]
-pub(super) struct PolicyFile {
-    pub(super) current: Policy,
-    /// True if the file is known to contain `current` durably.
-    pub(super) is_durable: bool,
-    /// What the file contained, until the options of the opening are saved.
-    pub(super) at_opening: Option<Policy>,
-    /// The saved options that were given for the opening.
-    pub(super) given: Vec<Setting>,
-    /// The directories that were given for the opening, by id.
-    pub(super) requested: Vec<(u64, DirectoryOptions)>,
-    /// The directories that the opening adds to the registry.
-    pub(super) new_ids: Vec<u64>,
-}
-
-impl PolicyFile {
-    /// Returns true if `policy` is saved durably.
-    pub(super) fn has(&self, policy: &Policy) -> bool {
-        self.is_durable && self.current == *policy
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct State {
-    /// True if the registry exists on disk.
-    is_registered: bool,
-    pub(super) registry: Registry,
-    /// The drive of each directory of the registry, by id.
-    pub(super) drives: BTreeMap<u64, Arc<Drive>>,
-    /// The root directory, which takes no segments, but its disk usage counts.
-    pub(super) root: Directory,
-    /// The result of `describe_early_force` at the last probe.
-    pub(super) early_force: Option<String>,
-    /// The directories cannot be changed any more.
-    pub(super) is_closed: bool,
-}
-
-impl State {
-    /// Returns all directories. The root comes last.
-    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Directory> {
-        self.registry.directories.iter_mut().chain([&mut self.root])
-    }
 }
 
 impl Directories {
@@ -171,20 +125,26 @@ impl Directories {
         for directory in &mut found {
             directory.thresholds = options.thresholds;
         }
-        if let Some(known) = registry.as_ref().filter(|_| !is_new && !options.adopt) {
-            let mut added = found.iter().filter(|directory| known.find(directory.id).is_none());
-            added.try_for_each(|new| refuse_removed(disk.as_ref(), known, &new.path))?;
+        if let Some(known) = &registry
+            && !is_new
+            && !options.adopt
+        {
+            for directory in &found {
+                if known.find(directory.id).is_none() {
+                    refuse_removed(disk.as_ref(), known, &directory.path)?;
+                }
+            }
         }
         let locks = lock(disk.as_ref(), root, options, &found, named_count)?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
-        let ids = || found.iter().map(|directory| directory.id);
-        let policy_file = PolicyFile {
-            new_ids: ids().filter(|&id| is_registered && registry.find(id).is_none()).collect(),
-            requested: ids().zip(requested).collect(),
-            ..PolicyFile::default()
-        };
-        let saved_place = |id| registry.directories.iter().position(|saved| saved.id == id);
-        found.sort_by_key(|directory| saved_place(directory.id).unwrap_or(usize::MAX));
+        let ids: Vec<_> = found.iter().map(|directory| directory.id).collect();
+        let mut new_ids = ids.clone();
+        new_ids.retain(|&id| is_registered && registry.find(id).is_none());
+        let requested = ids.into_iter().zip(requested).collect();
+        found.sort_by_key(|directory| {
+            let saved_at = registry.directories.iter().position(|saved| saved.id == directory.id);
+            saved_at.unwrap_or(usize::MAX)
+        });
         if registry.segment_len == 0 {
             registry.segment_len = default_segment_len(disk.as_ref(), root, &found, options)?;
         }
@@ -202,103 +162,129 @@ impl Directories {
         let registry = Registry { directories: found, ..registry };
         let state =
             State { is_registered, registry, drives, root, early_force: None, is_closed: false };
-        Ok(Self::new(machine, budget, options, locks, policy_file, state))
-    }
-
-    fn new(
-        machine: Arc<Machine>,
-        budget: &Arc<Budget>,
-        options: &Options,
-        locks: BTreeMap<u64, Lock>,
-        policy_file: PolicyFile,
-        state: State,
-    ) -> Self {
-        Self {
-            disk: Arc::clone(&machine.disk),
+        let drives = Arc::new(Drives::new(Arc::clone(&machine), locks, state));
+        let reserve = Arc::new(Reserve::new(Arc::clone(&machine)));
+        let saved = Arc::new(SavedOptions::new(&drives, &reserve, options, requested, new_ids));
+        Ok(Self {
+            space: Arc::default(),
+            shortage: Shortage::default(),
+            disk: Arc::clone(disk),
             budget: Arc::clone(budget),
             root: machine.root.clone(),
             machine,
             is_read_only: options.read_only,
-            policy: RwLock::new(Arc::new(options.clone())),
-            locks: Mutex::new(locks),
-            policy_file: Mutex::new(policy_file),
-            refuses_reads: AtomicBool::new(options.refuse_reads),
+            allocator: Allocator::new(&drives, &saved, budget),
+            options: saved,
+            drives,
+            reserve,
             probing: Mutex::new(()),
-            preallocated: Mutex::default(),
-            state: Mutex::new(state),
-            space: Arc::default(),
-            shortage: Shortage::default(),
-            meter: OnceLock::new(),
             refuses_appends: AtomicBool::new(false),
             writing_disks: AtomicUsize::new(0),
-            is_reserve_complete: AtomicBool::new(false),
-        }
+            meter: OnceLock::new(),
+        })
+    }
+
+    /// Returns the directories with their health.
+    #[inline]
+    #[must_use]
+    pub fn drives(&self) -> &Drives {
+        &self.drives
+    }
+
+    /// Returns the saved options.
+    #[inline]
+    #[must_use]
+    pub fn options(&self) -> &SavedOptions {
+        &self.options
+    }
+
+    /// Returns the source of new segments.
+    #[inline]
+    #[must_use]
+    pub fn allocator(&self) -> &Allocator {
+        &self.allocator
+    }
+
+    /// Returns the space that is reserved for metadata.
+    #[inline]
+    #[must_use]
+    pub fn reserve(&self) -> &Reserve {
+        &self.reserve
+    }
+
+    /// Returns the signal that there is space again after a refused write.
+    #[inline]
+    #[must_use]
+    pub fn space(&self) -> &Arc<SpaceSignal> {
+        &self.space
+    }
+
+    /// Returns the signal that starts cleaning when space is short.
+    #[inline]
+    #[must_use]
+    pub fn shortage(&self) -> &Shortage {
+        &self.shortage
+    }
+
+    /// Calls `write`, which writes metadata to the disk of the root: see [`Reserve::write`].
+    pub fn write_with_reserve(&self, write: impl FnMut() -> Result<()>) -> Result<()> {
+        self.reserve.write(write)
     }
 
     /// Returns the options in force. Those that are saved with the store can change while it is
     /// open, so take one snapshot for each decision, and do not keep it.
     #[must_use]
     pub fn policy(&self) -> Arc<Options> {
-        Arc::clone(&self.policy.read())
+        self.options.in_force()
     }
 
     /// Returns a copy of the registry, with the current state of the directories.
     #[must_use]
     pub fn registry(&self) -> Registry {
-        self.state.lock().registry.clone()
+        self.drives.registry()
     }
 
     /// Returns the length of each segment, in bytes.
     #[must_use]
     pub fn segment_len(&self) -> u64 {
-        self.state.lock().registry.segment_len
+        self.drives.segment_len()
     }
 
     /// Returns a copy of all directories. The root comes last.
     #[must_use]
     pub fn all(&self) -> Vec<Directory> {
-        self.state.lock().all().map(|directory| directory.clone()).collect()
+        self.drives.all()
     }
 
     /// Returns true if the files of directory `id` may be changed.
     #[must_use]
     pub(crate) fn is_writable(&self, id: u64) -> bool {
-        self.state
-            .lock()
-            .registry
-            .find(id)
-            .is_some_and(|directory| directory.role != Role::ReadOnly)
-    }
-
-    /// Returns the directories whose files cannot be read, each with the reason.
-    #[must_use]
-    pub fn offline(&self) -> Vec<(PathBuf, String)> {
-        let why = |directory: Directory| Some((directory.path, directory.offline?));
-        let directories = self.registry().directories.into_iter();
-        directories.filter(Directory::is_missing).filter_map(why).collect()
+        let state = self.drives.state.lock();
+        state.registry.find(id).is_some_and(|directory| directory.role != Role::ReadOnly)
     }
 
     /// Returns the segments in the online directories, given the saved watermarks. Abandoned ranges
     /// are not reported as gaps.
     pub fn inventory(&self, saved: Option<&SavedWatermarks>) -> Result<Inventory> {
         let Registry { directories, segment_len, lost, .. } = self.registry();
-        let segment_len = self.state.lock().is_registered.then_some(segment_len);
+        let segment_len =
+            if self.drives.state.lock().is_registered { Some(segment_len) } else { None };
         let list = || {
             let disk = self.disk.as_ref();
             let mut found = Inventory::collect(disk, &directories, segment_len, saved)?;
             found.gaps.retain(|gap| !is_lost(&lost, &(gap.start.get()..gap.end.get())));
             Ok(found)
         };
-        match saved.filter(|_| self.is_read_only) {
-            Some(saved) => list_while_moving(saved.start, list),
-            None => list(),
+        match saved {
+            Some(saved) if self.is_read_only => list_while_moving(saved.start, list),
+            _ => list(),
         }
     }
 
     /// Once no directory is missing, the ranges in doubt that have no file in `inventory` are lost.
     /// Returns true if that has changed the registry, which is not saved yet.
     pub(crate) fn settle_doubts(&self, inventory: &Inventory) -> bool {
-        let registry = &mut self.state.lock().registry;
+        let registry = &mut self.drives.state.lock().registry;
         if registry.doubtful.is_empty() || registry.directories.iter().any(Directory::is_missing) {
             return false;
         }
@@ -322,7 +308,7 @@ impl Directories {
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
         let may_write = !self.is_read_only && self.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
-        let disk = self.disk_of(found.directory);
+        let disk = self.drives.disk_of(found.directory);
         let mut segment = Segment::existing(&disk, &self.budget, found, access);
         if self.is_read_only {
             segment.set_finder(Box::new(CurrentDirectories { disk, root: self.root.clone() }));
@@ -333,7 +319,7 @@ impl Directories {
     /// Takes the file lengths of a store without a registry from its existing files. `queues` is
     /// the directory of the consume queues.
     pub(crate) fn detect_file_lengths(&self, inventory: &Inventory, queues: &Path) -> Result<()> {
-        let State { is_registered, registry, .. } = &mut *self.state.lock();
+        let State { is_registered, registry, .. } = &mut *self.drives.state.lock();
         if *is_registered {
             return Ok(());
         }
@@ -348,14 +334,14 @@ impl Directories {
 
     /// Changes the length of segments, without saving it. Requires: the store has none.
     pub(crate) fn set_segment_len(&self, len: u64) {
-        self.state.lock().registry.segment_len = len;
+        self.drives.state.lock().registry.segment_len = len;
     }
 
     /// Prepares the root and new directories. Saves the registry and the labels if they changed.
     pub fn persist(&self) -> Result<()> {
         let registry = self.registry();
-        let is_registered = self.state.lock().is_registered;
-        let new_ids = self.policy_file.lock().new_ids.clone();
+        let is_registered = self.drives.state.lock().is_registered;
+        let new_ids = self.options.new_ids();
         self.disk.prepare_dir(&self.root)?;
         for directory in &registry.directories {
             // The disk of a known directory may be sick, which must not prevent an opening.
@@ -368,7 +354,7 @@ impl Directories {
             // Save the store's id first: it identifies the labels if a crash follows.
             let unnamed = Registry { directories: Vec::new(), ..registry.clone() };
             write_registry(self.disk.as_ref(), &self.root, &unnamed)?;
-            self.state.lock().is_registered = true;
+            self.drives.state.lock().is_registered = true;
         }
         self.save(&registry, |_| true)
     }
@@ -381,19 +367,27 @@ impl Directories {
         registry: &Registry,
         needs_label: impl Fn(u64) -> bool,
     ) -> Result<()> {
-        // The label of a store that was moved names the old root until its disk allows a change.
-        let is_labelled = |row: &Directory| {
-            self.drive(row.id).is_some_and(|drive| drive.has_label().unwrap_or(false))
-                && self.disk.is_read_only(&row.path)
-        };
-        let directories = registry.directories.iter();
-        for directory in directories.filter(|row| row.is_online() && needs_label(row.id)) {
-            let labelled =
-                put_label(&self.disk, &self.root, registry, directory.id, &directory.path);
-            // A read-only mount cannot be labelled, but its segments identify it.
-            if labelled.is_err() && directory.role != Role::ReadOnly && !is_labelled(directory) {
-                labelled?;
+        for directory in &registry.directories {
+            if !directory.is_online() || !needs_label(directory.id) {
+                continue;
             }
+            let Err(error) =
+                put_label(&self.disk, &self.root, registry, directory.id, &directory.path)
+            else {
+                continue;
+            };
+            // A read-only mount cannot be labelled, but its segments identify it.
+            if directory.role == Role::ReadOnly {
+                continue;
+            }
+            // The label of a moved store names the old root until its disk allows a change.
+            if let Some(drive) = self.drives.drive(directory.id)
+                && drive.has_label().unwrap_or(false)
+                && self.disk.is_read_only(&directory.path)
+            {
+                continue;
+            }
+            return Err(error);
         }
         write_registry(self.disk.as_ref(), &self.root, registry)
     }
@@ -417,7 +411,10 @@ impl Directories {
             ok_unless_exhausted(remove_unnamed_files(self.disk.as_ref(), &dir))?;
             // RocketMQ 4.9 refuses even an empty directory among the segments.
             let private = private_dir(&dir);
-            if dir != self.root && self.disk.list(&private).is_ok_and(|found| found.is_empty()) {
+            if dir != self.root
+                && let Ok(found) = self.disk.list(&private)
+                && found.is_empty()
+            {
                 ok_unless_exhausted(self.disk.remove(&private))?;
             }
         }
@@ -425,10 +422,13 @@ impl Directories {
     }
 
     fn writable_paths(&self) -> Vec<PathBuf> {
-        let is_writable =
-            |directory: &Directory| directory.is_online() && directory.role != Role::ReadOnly;
-        let directories = self.registry().directories.into_iter();
-        directories.filter(is_writable).map(|directory| directory.path).collect()
+        let mut paths = Vec::new();
+        for directory in self.registry().directories {
+            if directory.is_online() && directory.role != Role::ReadOnly {
+                paths.push(directory.path);
+            }
+        }
+        paths
     }
 }
 
@@ -451,23 +451,32 @@ fn lock(
     found: &[Directory],
     requested_count: usize,
 ) -> Result<BTreeMap<u64, Lock>> {
-    let offline =
-        found.iter().find_map(|directory| Some((&directory.path, directory.offline.as_ref()?)));
-    if let Some((path, why)) = offline.filter(|_| !options.allow_offline) {
-        let text = format!("a directory of the store is offline: {why}");
-        let advice = "mount its disk, or open the store with the option allow_offline";
-        return Err(Error::new(ErrorKind::Offline, text).at(path).with_advice(advice));
+    for directory in found {
+        if let Some(why) = &directory.offline
+            && !options.allow_offline
+        {
+            let text = format!("a directory of the store is offline: {why}");
+            let advice = "mount its disk, or open the store with the option allow_offline";
+            return Err(Error::new(ErrorKind::Offline, text)
+                .at(&directory.path)
+                .with_advice(advice));
+        }
     }
     if options.read_only {
         return Ok(BTreeMap::new());
     }
-    let online = || found.iter().enumerate().filter(|(_, directory)| directory.is_online());
-    if !options.adopt {
-        for (at, directory) in online() {
+    for (at, directory) in found.iter().enumerate() {
+        if directory.is_online() && !options.adopt {
             check_ownership(disk, root, &directory.path, at < requested_count)?;
         }
     }
-    online().map(|(_, directory)| Ok((directory.id, disk.lock(&directory.path)?))).collect()
+    let mut locks = BTreeMap::new();
+    for directory in found {
+        if directory.is_online() {
+            locks.insert(directory.id, disk.lock(&directory.path)?);
+        }
+    }
+    Ok(locks)
 }
 
 /// Returns the segment length for a store without segments, if the options do not set one.
@@ -538,8 +547,9 @@ fn registry_from_labels(
 /// Returns an error if a record queue is opened as a store, or a store as a record queue.
 fn check_kind(root: &Path, options: &Options, registry: Option<&Registry>) -> Result<()> {
     let Some(known) = registry else { return Ok(()) };
-    let is_queue = |queue_file_len| queue_file_len == NO_QUEUE_FILES;
-    let text = match (is_queue(known.queue_file_len), is_queue(options.queue_file_size)) {
+    let is_queue = known.queue_file_len == NO_QUEUE_FILES;
+    let wants_queue = options.queue_file_size == NO_QUEUE_FILES;
+    let text = match (is_queue, wants_queue) {
         (true, false) => "this is a record queue, not a store",
         (false, true) => "this is a store, not a record queue",
         _ => return Ok(()),
@@ -558,7 +568,7 @@ fn first_queue_file(disk: &dyn Disk, dir: &Path, depth: u32) -> Result<Option<u6
         let found = match entry.kind {
             EntryKind::Directory => first_queue_file(disk, &dir.join(&entry.name), depth + 1)?,
             EntryKind::File if depth == 2 && parse_segment_name(&entry.name).is_some() => {
-                Some(entry.len).filter(|&len| len > 0 && is_queue_file_len(len))
+                if entry.len > 0 && is_queue_file_len(entry.len) { Some(entry.len) } else { None }
             }
             _ => None,
         };

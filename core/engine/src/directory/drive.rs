@@ -67,8 +67,6 @@ pub(crate) struct Drive {
     pub(super) path: PathBuf,
     /// Never held during a call to the disk.
     state: Mutex<State>,
-    /// Held while leftovers are removed. No thread waits for it.
-    tidying: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +80,8 @@ struct State {
     is_written: bool,
     /// Whether a check is waiting for the metadata of the directory.
     is_identifying: bool,
+    /// Whether a thread is removing the leftovers.
+    is_tidying: bool,
     /// Whether a flush has failed since the directory was last online.
     has_failed_flush: bool,
     /// When it was last checked for a freeze.
@@ -125,7 +125,11 @@ impl Drive {
     pub(super) fn new(machine: &Arc<Machine>, directory: &Directory) -> Arc<Self> {
         let state = State {
             health: Health::new(directory.offline.clone()),
-            identity: directory.is_online().then_some((directory.device, directory.inode)),
+            identity: if directory.is_online() {
+                Some((directory.device, directory.inode))
+            } else {
+                None
+            },
             checked_ms: machine.clock.now_ms(),
             ..State::default()
         };
@@ -134,7 +138,6 @@ impl Drive {
             id: directory.id,
             path: directory.path.clone(),
             state: Mutex::new(state),
-            tidying: Mutex::new(()),
         })
     }
 
@@ -145,6 +148,16 @@ impl Drive {
     /// Returns the device and the inode of the directory, unless it was never online.
     pub(super) fn identity(&self) -> Option<(u64, u64)> {
         self.state.lock().identity
+    }
+
+    /// Returns the device of the directory, unless it was never online.
+    pub(super) fn device(&self) -> Option<u64> {
+        self.identity().map(|(device, _)| device)
+    }
+
+    /// Returns the way in which the directory is sick, if it is.
+    pub(super) fn symptom(&self) -> Option<Symptom> {
+        self.state.lock().health.symptom()
     }
 
     /// Accepts another directory at the path, which has the same label and the same segments.
@@ -178,7 +191,7 @@ impl Drive {
 
     /// Returns true if the store can work while this disk hangs: it is not that of the root.
     pub(crate) fn is_separate(&self) -> bool {
-        self.identity().is_none_or(|(device, _)| device != self.machine.root_device)
+        self.device() != Some(self.machine.root_device)
     }
 
     pub(super) fn fall_sick(&self, sickness: Sickness) {
@@ -217,7 +230,10 @@ impl Drive {
 
     /// Returns the error for a call that cannot be made now.
     pub(crate) fn offline_error(&self) -> Error {
-        let why = self.sickness().map_or("its disk is too slow".into(), |sickness| sickness.text);
+        let why = match self.sickness() {
+            Some(sickness) => sickness.text,
+            None => "its disk is too slow".to_owned(),
+        };
         Error::new(ErrorKind::Offline, format!("the directory is offline: {why}")).at(&self.path)
     }
 
@@ -365,12 +381,20 @@ impl Drive {
     fn check(&self, check: Check) -> Result<Space> {
         let disk = self.machine.disk.as_ref();
         self.state.lock().is_identifying = true;
-        let identified = self.identify().and_then(|()| self.check_label());
-        let space = identified.map(|()| disk.space(&self.path));
+        let space = self.check_identity().map(|()| disk.space(&self.path));
         self.state.lock().is_identifying = false;
-        let space = space.inspect_err(|error| self.note(Symptom::Unreadable, error))?;
-        if check.is_written {
-            self.check_writes(check).inspect_err(|error| self.note(Symptom::Failing, error))?;
+        let space = match space {
+            Ok(space) => space,
+            Err(error) => {
+                self.note(Symptom::Unreadable, &error);
+                return Err(error);
+            }
+        };
+        if check.is_written
+            && let Err(error) = self.check_writes(check)
+        {
+            self.note(Symptom::Failing, &error);
+            return Err(error);
         }
         let mut state = self.state.lock();
         if check.may_recover && (!state.leftovers.block_directory() || !check.is_written) {
@@ -395,8 +419,10 @@ impl Drive {
         Ok(label.as_deref().and_then(parse_label) == Some((self.machine.store, self.id)))
     }
 
-    /// Inode numbers are reused, so only the label proves that a directory is still the same one.
-    fn check_label(&self) -> Result<()> {
+    /// Like [`Drive::identify`], and checks the label. Inode numbers are reused, so only the label
+    /// proves that a directory is still the same one.
+    fn check_identity(&self) -> Result<()> {
+        self.identify()?;
         let has_label = self.has_label()?;
         let mut state = self.state.lock();
         state.is_labelled |= has_label;
@@ -421,24 +447,29 @@ impl Drive {
         if check.checks_freeze && self.is_separate() {
             drop(disk.remove(&self.path.join(UNUSED_NAME)));
         }
-        if check.may_recover {
-            self.test_write()?;
+        // A full disk passes the test: retention deals with that.
+        if check.may_recover
+            && let Err(error) = self.test_write()
+            && error.kind() != ErrorKind::Full
+        {
+            return Err(error);
         }
         if check.may_recover || self.is_online() { self.remove_leftovers() } else { Ok(()) }
     }
 
-    /// Writes and flushes a file without a name. A full disk passes: retention deals with that.
+    /// Writes and flushes a file without a name.
     fn test_write(&self) -> Result<()> {
-        let written = self.machine.disk.create(&self.path, 1).and_then(|file| {
-            file.write_at(0, &[1])?;
-            file.sync()
-        });
-        written.or_else(|error| if error.kind() == ErrorKind::Full { Ok(()) } else { Err(error) })
+        let file = self.machine.disk.create(&self.path, 1)?;
+        file.write_at(0, &[1])?;
+        file.sync()
     }
 
     fn remove_leftovers(&self) -> Result<()> {
         let disk = &self.machine.disk;
-        let Some(_tidying) = self.tidying.try_lock() else { return Ok(()) };
+        if std::mem::replace(&mut self.state.lock().is_tidying, true) {
+            return Ok(());
+        }
+        let _tidying = Tidying(self);
         let leftovers = self.state.lock().leftovers.blocking();
         // An abandoned call may still create one of them.
         if leftovers.is_empty() || self.is_busy() {
@@ -456,6 +487,15 @@ impl Drive {
             state.leftovers.set_removed(path);
         }
         Ok(())
+    }
+}
+
+/// Clears `is_tidying` when it is dropped, even after a panic.
+struct Tidying<'a>(&'a Drive);
+
+impl Drop for Tidying<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().is_tidying = false;
     }
 }
 
@@ -558,6 +598,9 @@ impl Pending<Space> {
             }
             return None;
         };
-        outcome.inspect_err(|error| log::debug!("cannot measure the disk usage: {error}")).ok()
+        if let Err(error) = &outcome {
+            log::debug!("cannot measure the disk usage: {error}");
+        }
+        outcome.ok()
     }
 }

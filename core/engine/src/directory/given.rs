@@ -66,17 +66,27 @@ pub fn create_root(
 
 /// Returns true if the caller has named `dir`, a canonical path, and so vouches for it.
 pub fn is_given(disk: &dyn Disk, given: &[DirectoryOptions], dir: &Path) -> bool {
-    let leads_there = |path| matches!(disk.stat(path), Ok(Some(stat)) if stat.canonical == dir);
-    given.iter().any(|given| given.path == dir || leads_there(&given.path))
+    for given in given {
+        if given.path == dir {
+            return true;
+        }
+        if let Ok(Some(stat)) = disk.stat(&given.path)
+            && stat.canonical == dir
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns the role that an opening gives a saved directory, unless it gave the same one before.
 /// The configuration of a broker can close a directory to new segments and open it again, which
 /// moves and deletes nothing.
 pub(super) fn new_role(policy: &Policy, saved: &Directory, role: Role) -> Option<Role> {
-    let is_of_broker = |role| matches!(role, Role::ReadWrite | Role::Retiring);
+    let broker_roles = [Role::ReadWrite, Role::Retiring];
+    let are_of_broker = broker_roles.contains(&saved.role) && broker_roles.contains(&role);
     let is_repeated = policy.given_role(&saved.path) == Some(role);
-    (is_of_broker(saved.role) && is_of_broker(role) && !is_repeated).then_some(role)
+    if are_of_broker && !is_repeated { Some(role) } else { None }
 }
 
 /// The directories that are given for an existing store.
@@ -96,18 +106,17 @@ impl Selection<'_> {
         }
         let Ok((stat, label)) = inspect(disk, &given.path)? else { return Ok(None) };
         let dir = &stat.canonical;
-        let is_named = |saved: &Directory| is_given(disk, self.given, &saved.path);
         let is_selected = match label.as_deref().and_then(parse_label) {
             // Another store may have got a removed disk. But if the store never had it and no other
             // directory fits, the root is the wrong one, and opening fails.
             Some((store, _)) if store != registry.store => {
-                !registry.directories.iter().any(is_named)
+                !registry.directories.iter().any(|saved| self.is_named(saved))
                     && self.policy()?.given_role(dir).is_none()
             }
             Some((_, id)) => match registry.find(id) {
                 // An addition that has failed leaves an empty directory with the id of a later one.
                 Some(saved)
-                    if is_named(saved) && holds_segments(disk, dir)?
+                    if self.is_named(saved) && holds_segments(disk, dir)?
                         || !self.is_in_place(saved)? =>
                 {
                     return self.locating(saved, given).map(Some);
@@ -117,14 +126,19 @@ impl Selection<'_> {
             },
             None if !holds_segments(disk, dir)? => false,
             // A broker has continued the log there.
-            None if registry.directories.iter().all(is_named) => true,
+            None if registry.directories.iter().all(|saved| self.is_named(saved)) => true,
             None => {
                 let text = "the directory has segments, but is not one of the store: to add it, \
                             give all directories of the store too";
                 return Err(Error::new(ErrorKind::Invalid, text).at(dir));
             }
         };
-        Ok(is_selected.then(|| given.clone()))
+        if is_selected { Ok(Some(given.clone())) } else { Ok(None) }
+    }
+
+    /// Returns true if the caller has given a directory of the registry.
+    fn is_named(&self, saved: &Directory) -> bool {
+        is_given(self.disk, self.given, &saved.path)
     }
 
     /// Returns `given` without the settings that would change the directory `saved`.

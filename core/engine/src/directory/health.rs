@@ -44,8 +44,10 @@ impl Sickness {
 
     /// Returns the sickness that an error shows. A lack of space or of process resources is none.
     pub(super) fn of(symptom: Symptom, error: &Error) -> Option<Self> {
-        let is_harmless = error.kind() == ErrorKind::Full || is_out_of_resources(error);
-        (!is_harmless).then(|| Self::new(symptom, format!("its disk fails: {error}")))
+        if error.kind() == ErrorKind::Full || is_out_of_resources(error) {
+            return None;
+        }
+        Some(Self::new(symptom, format!("its disk fails: {error}")))
     }
 
     /// Returns true if the files of the directory can still be read.

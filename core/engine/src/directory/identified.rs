@@ -85,7 +85,8 @@ impl Disk for Drive {
 impl Drive {
     /// Returns true if even reading the metadata of the directory would hang.
     pub(super) fn is_unresponsive(&self) -> bool {
-        self.sickness().is_some_and(|sickness| !sickness.is_readable()) && self.hangs()
+        let Some(sickness) = self.sickness() else { return false };
+        !sickness.is_readable() && self.hangs()
     }
 
     fn identified(&self) -> Result<&dyn Disk> {

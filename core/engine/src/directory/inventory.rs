@@ -2,7 +2,7 @@
 //! per position, all of the same length.
 
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
@@ -96,16 +96,18 @@ impl Inventory {
 
     /// Fails if a segment that starts in `durable` was replaced with an empty file or a directory.
     pub fn check_not_emptied(&self, durable: Range<Position>) -> Result<()> {
-        let is_lost = |base: Position| {
-            durable.contains(&base) && self.segments.iter().all(|found| found.base != base)
-        };
-        let base = |path: &Path| parse_segment_name(path.file_name()?.to_str()?);
-        let mut others = self.redundant.iter().chain(&self.ignored);
-        let text = "the segment is empty or not a regular file";
-        match others.find(|path| base(path).is_some_and(is_lost)) {
-            Some(path) => Err(Error::new(ErrorKind::Corrupt, text).at(path)),
-            None => Ok(()),
+        for path in self.redundant.iter().chain(&self.ignored) {
+            if let Some(name) = path.file_name()
+                && let Some(name) = name.to_str()
+                && let Some(base) = parse_segment_name(name)
+                && durable.contains(&base)
+                && self.segments.iter().all(|found| found.base != base)
+            {
+                let text = "the segment is empty or not a regular file";
+                return Err(Error::new(ErrorKind::Corrupt, text).at(path));
+            }
         }
+        Ok(())
     }
 
     fn list(&mut self, disk: &dyn Disk, directory: u64, dir: &Path) -> Result<()> {
@@ -126,58 +128,55 @@ impl Inventory {
     /// Removes segments before `start` from the list. A directory has such files if it was offline
     /// while retention deleted them.
     fn remove_deleted(&mut self, start: Position) {
-        let is_deleted =
-            |found: &mut SegmentLocation| found.len > 0 && found.base + found.len <= start;
-        let deleted = self.segments.extract_if(.., is_deleted);
+        let deleted =
+            self.segments.extract_if(.., |found| found.len > 0 && found.base + found.len <= start);
         self.deleted.extend(deleted.map(|found| found.path));
     }
 
     /// Removes files that could not be flushed from the list if there is a copy. If the copy could
     /// not be flushed either, the last one that was written is used.
     fn remove_replaced(&mut self, saved: &SavedWatermarks) {
-        let rank = |found: &SegmentLocation| {
-            let is_match = |(id, bases): &(u64, RangeInclusive<Position>)| {
-                *id == found.directory && bases.contains(&found.base)
-            };
-            saved.failed_segments.iter().rposition(is_match).unwrap_or(usize::MAX)
-        };
         let mut best_ranks = BTreeMap::new();
         for found in &self.segments {
             let best = best_ranks.entry((found.base, found.len)).or_default();
-            *best = rank(found).max(*best);
+            *best = failure_rank(saved, found).max(*best);
         }
-        let is_replaced =
-            |found: &mut SegmentLocation| rank(found) < best_ranks[&(found.base, found.len)];
-        self.failed_segments = self.segments.extract_if(.., is_replaced).collect();
+        let replaced = self.segments.extract_if(.., |found| {
+            failure_rank(saved, found) < best_ranks[&(found.base, found.len)]
+        });
+        self.failed_segments = replaced.collect();
     }
 
     /// Removes the old files of segments that were moved from the list. A file gets the name of a
     /// moving segment only when it is a complete and durable copy.
     fn remove_moved(&mut self, segment_len: Option<u64>) {
-        let has_wrong_len = |found: &mut SegmentLocation| {
-            is_moving(&found.path) && segment_len.is_some_and(|len| len != found.len)
-        };
-        let others = self.segments.extract_if(.., has_wrong_len);
-        self.ignored.extend(others.map(|found| found.path));
+        if let Some(len) = segment_len {
+            let others =
+                self.segments.extract_if(.., |found| is_moving(&found.path) && found.len != len);
+            self.ignored.extend(others.map(|found| found.path));
+        }
         let moving = self.segments.iter().filter(|found| is_moving(&found.path));
         let copies: BTreeMap<_, _> = moving.map(|found| (found.base, found.path.clone())).collect();
-        self.segments
-            .retain(|found| copies.get(&found.base).is_none_or(|copy| *copy == found.path));
+        self.segments.retain(|found| match copies.get(&found.base) {
+            Some(copy) => *copy == found.path,
+            None => true,
+        });
     }
 
     /// Removes files from the list that recovery cut off the log but could not delete. They are
     /// marked as failed, and follow a gap after all durable records.
     fn remove_truncated(&mut self, saved: &SavedWatermarks) {
-        let is_marked = |found: &&SegmentLocation| {
-            saved.flushed < found.base && saved.has_failed(found.directory, found.base)
-        };
         let count = self.segments.len();
-        let marked = self.segments.iter().rev().take_while(is_marked).count();
-        let follows_gap = |&at: &usize| {
-            self.segments[at - 1].base + self.segments[at - 1].len < self.segments[at].base
-        };
-        if let Some(at) = ((count - marked).max(1)..count).find(follows_gap) {
-            self.failed_segments.extend(self.segments.drain(at..));
+        let marked = self.segments.iter().rev().take_while(|found| {
+            saved.flushed < found.base && saved.has_failed(found.directory, found.base)
+        });
+        let first_marked = count - marked.count();
+        for at in first_marked.max(1)..count {
+            let previous = &self.segments[at - 1];
+            if previous.base + previous.len < self.segments[at].base {
+                self.failed_segments.extend(self.segments.drain(at..));
+                return;
+            }
         }
     }
 
@@ -187,13 +186,11 @@ impl Inventory {
     fn remove_empty_files(&mut self, segment_len: Option<u64>) {
         let filled = self.segments.iter().filter(|found| found.len > 0);
         let bases: Vec<_> = filled.map(|found| found.base).collect();
-        let last = bases.last().copied();
-        let is_spare =
-            |base| last.is_none_or(|last| base > last) || bases.binary_search(&base).is_ok();
         for found in std::mem::take(&mut self.segments) {
+            let is_past_end = bases.last().is_none_or(|&last| found.base > last);
             if found.len > 0 {
                 self.segments.push(found);
-            } else if is_spare(found.base) {
+            } else if is_past_end || bases.binary_search(&found.base).is_ok() {
                 self.redundant.push(found.path);
             } else {
                 let error =
@@ -216,7 +213,7 @@ impl Inventory {
                 Some(error) => {
                     let fits =
                         LENGTHS.contains(&expected) && found.base.get().is_multiple_of(expected);
-                    let expected_len = fits.then_some(expected);
+                    let expected_len = if fits { Some(expected) } else { None };
                     self.faults.push(Fault { found, error, expected_len, is_duplicate: false });
                 }
             }
@@ -230,8 +227,10 @@ impl Inventory {
         for found in &self.segments {
             *counts.entry(found.len).or_default() += 1;
         }
-        let rank = |entry: &(&u64, &usize)| (*entry.1, *entry.0 == first);
-        counts.iter().max_by_key(rank).map_or(first, |(&len, _)| len)
+        match counts.into_iter().max_by_key(|&(len, count)| (count, len == first)) {
+            Some((len, _)) => len,
+            None => first,
+        }
     }
 
     /// Selects one of several files for the same position. Files without records and identical
@@ -259,12 +258,9 @@ impl Inventory {
         disk: &dyn Disk,
         may_change: impl Fn(u64) -> bool,
     ) {
-        let remove = |found: &SegmentLocation| {
-            disk.remove(&found.path)?;
-            disk.sync_dir(found.path.parent().expect("a segment file has a parent directory"))
-        };
         self.failed_segments.retain(|found| {
-            let remains = !may_change(found.directory) || remove(found).is_err();
+            let remains =
+                !may_change(found.directory) || remove_durably(disk, &found.path).is_err();
             if remains {
                 log::warn!("{} was replaced by a copy but cannot be deleted", found.path.display());
             }
@@ -297,7 +293,9 @@ impl Inventory {
                 log::warn!("an unneeded file remains on a read-only disk: {}", path.display());
                 continue;
             }
-            if disk.stat(path)?.is_some_and(|stat| stat.len == 0) {
+            if let Some(stat) = disk.stat(path)?
+                && stat.len == 0
+            {
                 disk.remove(path)?;
                 disk.sync_dir(dir)?;
             } else {
@@ -327,10 +325,9 @@ pub fn remove_unnamed_files(disk: &dyn Disk, dir: &Path) -> Result<()> {
 /// Returns an error if a file has an invalid length or position, given the expected length of all
 /// segments.
 fn wrong_length(found: &SegmentLocation, expected: u64) -> Option<Error> {
-    let error = |text| Error::new(ErrorKind::Corrupt, text).at(&found.path);
     if !LENGTHS.contains(&expected) {
         let limit = if expected < *LENGTHS.start() { LENGTHS.start() } else { LENGTHS.end() };
-        let error = error("invalid segment length");
+        let error = Error::new(ErrorKind::Corrupt, "invalid segment length").at(&found.path);
         return Some(error.with_offset(expected).with_limit(*limit));
     }
     let (wrong, text) = if found.len != expected {
@@ -340,7 +337,24 @@ fn wrong_length(found: &SegmentLocation, expected: u64) -> Option<Error> {
     } else {
         return None;
     };
-    Some(error(text).with_offset(wrong).with_limit(expected))
+    let error = Error::new(ErrorKind::Corrupt, text).at(&found.path);
+    Some(error.with_offset(wrong).with_limit(expected))
+}
+
+/// Returns a number that is the higher the later a file has failed, and highest if it has not.
+fn failure_rank(saved: &SavedWatermarks, found: &SegmentLocation) -> usize {
+    for (rank, (id, bases)) in saved.failed_segments.iter().enumerate().rev() {
+        if *id == found.directory && bases.contains(&found.base) {
+            return rank;
+        }
+    }
+    usize::MAX
+}
+
+/// Removes the file of a segment durably.
+fn remove_durably(disk: &dyn Disk, path: &Path) -> Result<()> {
+    disk.remove(path)?;
+    disk.sync_dir(path.parent().expect("a segment file has a parent directory"))
 }
 
 /// Compares two files for the same position. Keeps the one with records in `kept` and returns the

@@ -8,6 +8,7 @@ mod change;
 mod configure;
 mod directories;
 mod drive;
+mod drives;
 mod given;
 mod health;
 mod history;
@@ -15,6 +16,7 @@ mod identified;
 mod inventory;
 mod leftovers;
 mod moving;
+mod next_segment;
 mod ownership;
 mod policy;
 mod probe;
@@ -24,7 +26,6 @@ mod reserve;
 mod resolve;
 pub mod retention;
 mod root;
-mod sick;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -32,9 +33,11 @@ mod watching;
 mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
+pub use allocate::Allocator;
 pub use aside::{aside_dirs, find_aside, set_aside};
-pub use configure::{Joined, check_saved};
+pub use configure::{Joined, SavedOptions, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
+pub use drives::Drives;
 pub use given::{create_root, is_given, select_given};
 pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
@@ -42,7 +45,7 @@ pub use leftovers::Removal;
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, Registry};
-pub use reserve::with_reserve;
+pub use reserve::{Reserve, with_reserve};
 pub use resolve::{resolve, split_lists};
 pub use root::{
     default_directory, read_registry, refuse_segment_directory, registry_path, write_registry,
@@ -52,6 +55,7 @@ pub use watermarks::SavedWatermarks;
 
 pub(crate) use allocate::Limit;
 pub(crate) use aside::files_aside;
+pub(crate) use change::ChangeGuard;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use root::{holds_segments, refuse_dledger_root};

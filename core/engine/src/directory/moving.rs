@@ -11,17 +11,38 @@
 //! crash or when the old disk refuses the deletion.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{Directories, Inventory};
+use crate::directory::{Drives, Inventory};
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::{is_moving, segment_paths};
+use crate::files::segment::{Segment, SegmentLocation};
 use crate::options::Role;
 
-impl Directories {
+impl Drives {
+    /// Gives a complete segment its name, durably. Gives up if its disk hangs.
+    pub(crate) fn link_durably(&self, segment: &Arc<Segment>) -> Result<()> {
+        let disk = self.disk_of(segment.directory());
+        let segment = Arc::clone(segment);
+        let file = segment.file()?;
+        self.call(segment.directory(), move || {
+            // An earlier process may have left a copy.
+            if is_moving(segment.path()) && segment.exists()? {
+                disk.remove(segment.path())?;
+            }
+            file.link(segment.path())?;
+            if let Err(error) = segment.sync_name() {
+                drop(segment.remove());
+                return Err(error);
+            }
+            segment.close_file();
+            Ok(())
+        })
+    }
+
     /// Completes the move of the segment at `base` to the directory `id`, and returns its final
     /// path. `source` is the only other directory that may have a file of it, if that is known.
     ///
@@ -35,12 +56,13 @@ impl Directories {
         source: Option<u64>,
     ) -> Result<PathBuf> {
         let mut directories = self.registry().directories;
-        directories.retain(|other| other.id == id || source.is_none_or(|id| id == other.id));
-        let target = directories.iter().find(|other| other.id == id);
-        // While it is not ready, an earlier attempt may still be about to rename the file.
-        let Some(target) = target.filter(|other| other.role != Role::ReadOnly && self.is_ready(id))
-        else {
-            return Err(Error::new(ErrorKind::Offline, "the new directory cannot be changed"));
+        if let Some(source) = source {
+            directories.retain(|other| other.id == id || other.id == source);
+        }
+        let target = match directories.iter().find(|other| other.id == id) {
+            // While it is not ready, an earlier attempt may still be about to rename the file.
+            Some(target) if target.role != Role::ReadOnly && self.is_ready(id) => target,
+            _ => return Err(Error::new(ErrorKind::Offline, "the new directory cannot be changed")),
         };
         let [moving, plain] = segment_paths(&target.path, base);
         if !self.call_at(id, &moving, exists)? {
@@ -97,7 +119,7 @@ impl Directories {
         Ok(files)
     }
 
-    /// Like [`Directories::call`], for a function of the directory's disk and of a path.
+    /// Like [`Drives::call`], for a function of the directory's disk and of a path.
     fn call_at<T: Send + 'static>(
         &self,
         id: u64,

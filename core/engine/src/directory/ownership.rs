@@ -24,7 +24,10 @@ const MOVABLE: [&str; 3] = [PRIVATE_DIR, QUEUES, KEYS];
 /// # Errors
 /// `Foreign`, with the root to which the directory belongs if that is known.
 pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: bool) -> Result<()> {
-    let dir = &disk.stat(dir)?.map_or(dir.to_owned(), |stat| stat.canonical);
+    let dir = &match disk.stat(dir)? {
+        Some(stat) => stat.canonical,
+        None => dir.to_owned(),
+    };
     let label = disk.label(dir)?.unwrap_or_default();
     let ids = parse_label(&label);
     if ids.is_none() && is_requested {
@@ -130,7 +133,7 @@ pub(super) fn is_link_to_segments(disk: &dyn Disk, path: &Path) -> Result<bool> 
 fn link_target(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
     let Some(stat) = disk.stat(path)? else { return Ok(None) };
     let is_link = stat.kind == EntryKind::Directory && stat.canonical != path;
-    Ok(is_link.then_some(stat.canonical))
+    if is_link { Ok(Some(stat.canonical)) } else { Ok(None) }
 }
 
 /// Fails if the nearest root around `dir`, of spanlog or of RocketMQ, is not `root`.

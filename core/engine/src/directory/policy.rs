@@ -60,6 +60,10 @@ fn path_key(path: &Path) -> u32 {
     checksum(path.as_os_str().as_encoded_bytes())
 }
 
+fn corrupt_error(path: &Path) -> Error {
+    Error::new(ErrorKind::Corrupt, "the saved options are corrupt").at(path)
+}
+
 impl Policy {
     /// Reads the policy at `root`, if there is one. `T` is its table of options.
     ///
@@ -69,18 +73,23 @@ impl Policy {
     pub fn read<T: Table>(disk: &dyn Disk, root: &Path) -> Result<Option<Self>> {
         let path = policy_path(root);
         let Some(bytes) = disk.read(&path)? else { return Ok(None) };
-        let corrupt = || Error::new(ErrorKind::Corrupt, "the saved options are corrupt").at(&path);
-        let (header, lines) = split_header(&bytes).ok_or_else(corrupt)?;
-        let policy = Self::decode(lines).filter(|_| header == HEADER);
-        let is_known = |(name, _): &Setting| {
-            T::OPTIONS.iter().any(|option| option.name == name && option.scope.is_saved())
+        let Some((header, lines)) = split_header(&bytes) else { return Err(corrupt_error(&path)) };
+        let policy = match Self::decode(lines) {
+            Some(policy) if header == HEADER && policy.has_only_options_of::<T>() => policy,
+            _ => {
+                let text = "a newer version of spanlog saved the options";
+                return Err(Error::new(ErrorKind::Version, text).at(&path));
+            }
         };
-        let Some(policy) = policy.filter(|policy| policy.settings.iter().all(is_known)) else {
-            let text = "a newer version of spanlog saved the options";
-            return Err(Error::new(ErrorKind::Version, text).at(&path));
-        };
-        T::default().with_settings(&policy.settings).map_err(|_| corrupt())?;
+        T::default().with_settings(&policy.settings).map_err(|_| corrupt_error(&path))?;
         Ok(Some(policy))
+    }
+
+    /// Returns true if all settings are saved options of the table `T`.
+    fn has_only_options_of<T: Table>(&self) -> bool {
+        self.settings.iter().all(|(name, _)| {
+            T::OPTIONS.iter().any(|option| option.name == name && option.scope.is_saved())
+        })
     }
 
     /// Reads the policy of a store or queue without checking its options. The result is empty if
@@ -143,16 +152,20 @@ impl Policy {
 
     /// Returns the options that have other values in `new`.
     pub(super) fn changes_to(&self, new: &Self) -> Vec<OptionChange> {
-        let change = |(name, value): &Setting| {
-            let (_, old) = self.settings.iter().find(|(known, _)| known == name)?;
-            (old != value).then(|| OptionChange {
-                name: name.clone(),
-                old: old.clone(),
-                new: value.clone(),
-                needs_reopen: false,
-            })
-        };
-        new.settings.iter().filter_map(change).collect()
+        let mut changes = Vec::new();
+        for (name, value) in &new.settings {
+            if let Some((_, old)) = self.settings.iter().find(|(known, _)| known == name)
+                && old != value
+            {
+                changes.push(OptionChange {
+                    name: name.clone(),
+                    old: old.clone(),
+                    new: value.clone(),
+                    needs_reopen: false,
+                });
+            }
+        }
+        changes
     }
 
     /// Returns the contents of the file (`FORMAT.md`, section 7).

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use crate::directory::Directories;
-use crate::directory::drive::{Depth, Drive};
+use crate::directory::drive::{Depth, Drive, SLICE};
 use crate::directory::retention::{
     Directory, Pressure, Usage, describe_early_force, evaluate, probe_delay_ms,
 };
@@ -30,28 +30,32 @@ impl Directories {
     }
 
     pub(super) fn probe_to(&self, depth: Depth) -> u64 {
-        self.reload_policy();
+        self.options.reload_policy();
         let _probing = self.probing.lock();
         let policy = self.policy();
-        let preallocated = self.preallocated.lock().as_ref().map(|segment| segment.directory());
+        let preallocated = self.allocator.preallocated_directory();
         let before = self.all();
         let holder = before.iter().find(|directory| Some(directory.id) == preallocated);
-        let spaces = self.check_all(depth);
+        let spaces = self.drives.check_all(depth);
         let usages: BTreeMap<_, _> = before
             .iter()
             .map(|row| (row.id, self.measure(row, spaces.get(&row.id).copied(), holder)))
             .collect();
         let store_bytes = self.measure_store(&policy);
-        let mut state = self.state.lock();
+        let mut state = self.drives.state.lock();
         let drives = state.drives.clone();
         state.set_store_bytes(store_bytes, &policy);
         for directory in state.all() {
             if let Some(drive) = drives.get(&directory.id) {
                 copy_health(drive, directory);
             }
-            let measured =
-                directory.usage_override.or_else(|| usages.get(&directory.id).copied().flatten());
-            directory.usage = measured.filter(|_| directory.is_online());
+            directory.usage = if !directory.is_online() {
+                None
+            } else if directory.usage_override.is_some() {
+                directory.usage_override
+            } else {
+                usages.get(&directory.id).copied().flatten()
+            };
         }
         let measured: Vec<_> = state.all().map(|directory| directory.clone()).collect();
         let evaluation = evaluate(&measured, &policy);
@@ -81,7 +85,10 @@ impl Directories {
         self.writing_disks.store(devices.len(), Ordering::Relaxed);
         self.shortage.update(evaluation.clean, evaluation.force);
         let is_used_up = evaluation.capacity_pressure == Pressure::Refuse;
-        let refused = evaluation.refused.filter(|_| is_used_up || !self.has_last_resort());
+        let mut refused = evaluation.refused;
+        if refused.is_some() && !is_used_up && self.drives.has_last_resort() {
+            refused = None;
+        }
         match (self.refuses_appends.swap(refused.is_some(), Ordering::AcqRel), refused) {
             (false, Some(refusal)) => log::warn!("{}", refusal.message()),
             (true, None) => log::info!("appends are accepted again"),
@@ -95,13 +102,6 @@ impl Directories {
         }
     }
 
-    /// Returns the warning of the last probe about the order of the thresholds, if it had one. The
-    /// clients of a shared store need it too.
-    #[must_use]
-    pub fn threshold_warning(&self) -> Option<String> {
-        self.state.lock().early_force.clone()
-    }
-
     /// Returns the usage of a directory's disk, if it is known. `holder` is the directory of the
     /// preallocated segment, which is discarded when space is short and so counts as free space.
     fn measure(
@@ -112,13 +112,22 @@ impl Directories {
     ) -> Option<Usage> {
         let space = if directory.is_root { self.measure_root() } else { space }?;
         let usage = Usage::new(space.used, space.available)?;
-        let is_holder = holder.is_some_and(|holder| holder.device == directory.device);
-        Some(if is_holder { usage.freed(self.segment_len()) } else { usage })
+        match holder {
+            Some(holder) if holder.device == directory.device => {
+                Some(usage.freed(self.segment_len()))
+            }
+            _ => Some(usage),
+        }
     }
 
     fn measure_root(&self) -> Option<Space> {
-        let space = self.disk.space(&self.root);
-        space.inspect_err(|error| log::debug!("cannot measure the disk usage: {error}")).ok()
+        match self.disk.space(&self.root) {
+            Ok(space) => Some(space),
+            Err(error) => {
+                log::debug!("cannot measure the disk usage: {error}");
+                None
+            }
+        }
     }
 
     /// Returns true while the disk policy refuses appends.
@@ -149,7 +158,7 @@ impl Directories {
     /// # Errors
     /// `Full`, with the disk usage of each directory.
     pub fn check_readable(&self) -> Result<()> {
-        if !self.refuses_reads.load(Ordering::Relaxed) {
+        if !self.options.refuses_reads() {
             return Ok(());
         }
         if self.is_read_only {
@@ -160,11 +169,7 @@ impl Directories {
             return Ok(());
         }
         // Appends are also refused if no directory is writable.
-        let is_full = |directory: &Directory| {
-            let of_capacity = directory.capacity.unwrap_or_default().pressure;
-            directory.pressure.max(of_capacity) == Pressure::Refuse
-        };
-        if !self.all().iter().any(is_full) {
+        if !self.all().iter().any(is_above_refuse) {
             return Ok(());
         }
         let refusal = self.full_error();
@@ -175,15 +180,76 @@ impl Directories {
     /// Returns true if the directory `id` is on the disk of the root.
     #[must_use]
     pub(crate) fn shares_root(&self, id: u64) -> bool {
-        let state = self.state.lock();
-        state.registry.find(id).is_some_and(|directory| directory.shares_disk(&state.root))
+        let state = self.drives.state.lock();
+        let Some(directory) = state.registry.find(id) else { return false };
+        directory.shares_disk(&state.root)
+    }
+
+    /// Takes a directory offline from which a segment has to be moved. Returns true if another one
+    /// had to since the directory was last online.
+    pub(crate) fn mark_failed(&self, id: u64, why: &Error) -> bool {
+        let had_failed = match self.drives.drive(id) {
+            Some(drive) => drive.note_failed_flush(why),
+            None => false,
+        };
+        self.probe();
+        had_failed
+    }
+
+    /// Tests the sick directories at once, unless one other than `id` is ready for a segment.
+    pub(crate) fn revive_other_than(&self, id: u64) {
+        if !self.drives.has_other_than(id) {
+            self.probe_to(Depth::Revive);
+        }
+    }
+
+    /// Returns the number of disks that receive segments in turn, as of the last probe.
+    pub(crate) fn writing_disks(&self) -> usize {
+        self.writing_disks.load(Ordering::Relaxed)
+    }
+
+    /// Makes sure that some directory is ready for a segment. If none is, tests the sick ones at
+    /// once, and waits for those that hang.
+    ///
+    /// # Errors
+    /// `Io` or `Offline` with the reason of each directory if all are sick, or `Closed`.
+    pub fn wait_for_directory(&self) -> Result<()> {
+        if self.drives.state.lock().drives.values().all(|drive| drive.is_ready()) {
+            return Ok(());
+        }
+        while !self.drives.has_ready_writer() && !self.drives.writers().is_empty() {
+            // The probe leaves out a disk that hangs, which may answer right afterwards.
+            let was_busy = self.drives.has_busy_writer();
+            self.probe_to(Depth::Revive);
+            if self.drives.has_ready_writer() {
+                break;
+            }
+            if self.drives.state.lock().is_closed {
+                return Err(Error::new(ErrorKind::Closed, "the store was closed"));
+            }
+            if !was_busy && !self.drives.has_busy_writer() && !self.drives.has_ready_writer() {
+                return Err(self.drives.all_sick_error());
+            }
+            self.machine.pool.pause(SLICE);
+        }
+        Ok(())
     }
 }
 
+/// Returns true if the disk of a directory, or the capacity, has reached the threshold `refuse`.
+fn is_above_refuse(directory: &Directory) -> bool {
+    let of_capacity = directory.capacity.unwrap_or_default().pressure;
+    directory.pressure.max(of_capacity) == Pressure::Refuse
+}
+
 fn copy_health(drive: &Drive, directory: &mut Directory) {
-    let sickness = drive.sickness();
-    directory.serves_reads = sickness.as_ref().is_some_and(|sickness| sickness.is_readable());
-    directory.offline = sickness.map(|sickness| sickness.text);
+    if let Some(sickness) = drive.sickness() {
+        directory.serves_reads = sickness.is_readable();
+        directory.offline = Some(sickness.text);
+    } else {
+        directory.serves_reads = false;
+        directory.offline = None;
+    }
     if let Some((device, inode)) = drive.identity() {
         directory.device = device;
         directory.inode = inode;

@@ -88,8 +88,10 @@ impl Registry {
 
     /// Returns the lost ranges, in order.
     pub(crate) fn lost_positions(&self) -> Vec<Range<Position>> {
-        let positions = |lost: &Range<u64>| Position::new(lost.start)..Position::new(lost.end);
-        let mut lost: Vec<_> = self.lost.iter().map(positions).collect();
+        let mut lost = Vec::new();
+        for range in &self.lost {
+            lost.push(Position::new(range.start)..Position::new(range.end));
+        }
         lost.sort_by_key(|range| range.start);
         lost
     }
@@ -139,10 +141,8 @@ impl Registry {
     /// `Version` if another version of spanlog wrote the file, `Corrupt` if it is incomplete or
     /// invalid.
     pub(crate) fn decode(text: &str, path: &Path) -> Result<Self> {
-        let corrupt = || Error::new(ErrorKind::Corrupt, "the registry is corrupt").at(path);
-        let version = text.strip_prefix("spanlog ").and_then(|rest| rest.lines().next());
-        match version.and_then(|version| version.parse::<u32>().ok()) {
-            Some(VERSION) => Self::decode_lines(text).ok_or_else(corrupt),
+        match version_of(text) {
+            Some(VERSION) => Self::decode_lines(text).ok_or_else(|| corrupt_error(path)),
             Some(earlier @ 1..VERSION) if Self::decode_lines(text).is_some() => {
                 let text = format!(
                     "unsupported format version: {earlier}, expected {VERSION}; an unreleased \
@@ -156,7 +156,7 @@ impl Registry {
                     .with_offset(later.into())
                     .with_limit(VERSION.into()))
             }
-            _ => Err(corrupt()),
+            _ => Err(corrupt_error(path)),
         }
     }
 
@@ -205,7 +205,19 @@ pub(crate) fn is_queue_file_len(len: u64) -> bool {
 fn lost_range(text: &str) -> Option<Range<u64>> {
     let (start, end) = text.split_once(' ')?;
     let range = start.parse().ok()?..end.parse().ok()?;
-    (range.start < range.end && range.end <= Position::MAX_STORED.get()).then_some(range)
+    if range.is_empty() || range.end > Position::MAX_STORED.get() {
+        return None;
+    }
+    Some(range)
+}
+
+/// Returns the format version in the first line of a registry.
+fn version_of(text: &str) -> Option<u32> {
+    text.strip_prefix("spanlog ")?.lines().next()?.parse().ok()
+}
+
+fn corrupt_error(path: &Path) -> Error {
+    Error::new(ErrorKind::Corrupt, "the registry is corrupt").at(path)
 }
 
 fn directory(line: &str) -> Option<Directory> {
@@ -222,8 +234,7 @@ fn directory(line: &str) -> Option<Directory> {
 /// Returns true if a range of the log is inside one of the `lost` ranges.
 #[must_use]
 pub(crate) fn is_lost(lost: &[Range<u64>], range: &Range<u64>) -> bool {
-    let contains = |lost: &Range<u64>| lost.start <= range.start && range.end <= lost.end;
-    !range.is_empty() && lost.iter().any(contains)
+    !range.is_empty() && lost.iter().any(|lost| lost.start <= range.start && range.end <= lost.end)
 }
 
 /// Returns the parts of `ranges` that are in none of the segments of `len` bytes at `bases`.

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::directory::{Directories, Removal};
+use crate::directory::drives::Drives;
+use crate::directory::leftovers::Removal;
 use crate::error::Result;
 use crate::files::segment::Segment;
 
-impl Directories {
+impl Drives {
     /// Removes the file of a segment durably.
     ///
     /// # Errors
@@ -17,7 +18,7 @@ impl Directories {
         self.remove_path(segment.directory(), segment.path())
     }
 
-    /// Like [`Directories::remove_file`], for any file in directory `id`. It need not exist.
+    /// Like [`Drives::remove_file`], for any file in directory `id`. It need not exist.
     pub(crate) fn remove_path(&self, id: u64, path: &Path) -> Result<()> {
         let disk = self.disk_of(id);
         let path = path.to_owned();
@@ -41,7 +42,7 @@ impl Directories {
     /// Returns the files of deleted segments with their directories, oldest first.
     pub(crate) fn expired_files(&self) -> Vec<(u64, PathBuf)> {
         let mut files = Vec::new();
-        for (id, drive) in self.drives() {
+        for (id, drive) in self.by_id() {
             for path in drive.with_leftovers(|leftovers| leftovers.expired()) {
                 files.push((id, path));
             }
@@ -50,7 +51,7 @@ impl Directories {
         files
     }
 
-    /// Removes as many of the [`Directories::expired_files`] as possible. Requires: a start of the
+    /// Removes as many of the [`Drives::expired_files`] as possible. Requires: a start of the
     /// log was saved that is past them.
     pub(crate) fn remove_expired(&self, files: Vec<(u64, PathBuf)>) {
         for (id, path) in files {
@@ -70,7 +71,7 @@ impl Directories {
     /// call, in the directories that are online.
     pub(crate) fn take_removed_failures(&self) -> Vec<(u64, Position)> {
         let mut removed = Vec::new();
-        for (id, drive) in self.drives() {
+        for (id, drive) in self.by_id() {
             if drive.is_online() {
                 for base in drive.with_leftovers(|leftovers| leftovers.take_removed_failures()) {
                     removed.push((id, base));

@@ -2,10 +2,11 @@
 //! have to write metadata first, and the reserve makes that possible on a full disk.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::directory::{Directories, PRIVATE_DIR};
-use crate::disk::{Disk, is_not_found, is_out_of_resources};
+use crate::directory::drive::Machine;
+use crate::disk::{Disk, PRIVATE_DIR, is_not_found, is_out_of_resources};
 use crate::error::{ErrorKind, Result};
 use crate::files::RESERVE;
 
@@ -13,23 +14,35 @@ use crate::files::RESERVE;
 /// thousand queues.
 const FILE_BYTES: u64 = 64 * 1024;
 
-impl Directories {
+/// The reserve of an open store. Thread-safe.
+#[derive(Debug)]
+pub struct Reserve {
+    machine: Arc<Machine>,
+    /// Whether all of its files exist.
+    is_complete: AtomicBool,
+}
+
+impl Reserve {
+    pub(super) fn new(machine: Arc<Machine>) -> Self {
+        Self { machine, is_complete: AtomicBool::new(false) }
+    }
+
     /// Allocates the missing files of the reserve if there is space, and returns true if all of
     /// them exist. A store works without them.
-    pub fn refill_reserve(&self) -> bool {
-        if !self.is_reserve_complete.load(Ordering::Relaxed)
-            && let Err(error) = self.allocate_reserve()
+    pub fn refill(&self) -> bool {
+        if !self.is_complete.load(Ordering::Relaxed)
+            && let Err(error) = self.allocate()
         {
             log::debug!("cannot reserve space for metadata: {error}");
         }
-        self.is_reserve_complete.load(Ordering::Relaxed)
+        self.is_complete.load(Ordering::Relaxed)
     }
 
-    fn allocate_reserve(&self) -> Result<()> {
-        for path in reserve_paths(&self.root) {
-            if self.disk.stat(&path)?.is_none() {
-                let dir = self.root.join(PRIVATE_DIR);
-                let file = self.disk.create_reserved(&dir, FILE_BYTES)?;
+    fn allocate(&self) -> Result<()> {
+        for path in reserve_paths(&self.machine.root) {
+            if self.machine.disk.stat(&path)?.is_none() {
+                let dir = self.machine.root.join(PRIVATE_DIR);
+                let file = self.machine.disk.create_reserved(&dir, FILE_BYTES)?;
                 if cfg!(fallbacks) && !file.is_reserved() {
                     // On macOS, only writing allocates the blocks.
                     file.write_at(0, &vec![0; FILE_BYTES as usize])?;
@@ -38,7 +51,7 @@ impl Directories {
                 file.link(&path)?;
             }
         }
-        self.is_reserve_complete.store(true, Ordering::Relaxed);
+        self.is_complete.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -47,20 +60,20 @@ impl Directories {
     ///
     /// # Errors
     /// The last error of `write`.
-    pub fn write_with_reserve(&self, mut write: impl FnMut() -> Result<()>) -> Result<()> {
+    pub fn write(&self, mut write: impl FnMut() -> Result<()>) -> Result<()> {
         let mut attempts = 0;
-        let outcome = with_reserve(self.disk.as_ref(), &self.root, || {
+        let outcome = with_reserve(self.machine.disk.as_ref(), &self.machine.root, || {
             attempts += 1;
             write()
         });
         if attempts > 1 || outcome.is_err() {
-            self.is_reserve_complete.store(false, Ordering::Relaxed);
+            self.is_complete.store(false, Ordering::Relaxed);
         }
         outcome
     }
 }
 
-/// Like [`Directories::write_with_reserve`], for the store at `root` before it is open.
+/// Like [`Reserve::write`], for the store at `root` before it is open.
 pub fn with_reserve<T>(
     disk: &dyn Disk,
     root: &Path,

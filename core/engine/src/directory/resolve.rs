@@ -52,12 +52,14 @@ impl Plan {
         registry: Option<&Registry>,
         create: bool,
     ) -> Result<Self> {
-        let registered = registry.map_or(&[][..], |registry| &registry.directories);
-        let mut directories = Vec::new();
+        let registered = directories_of(registry);
+        let mut directories: Vec<Directory> = Vec::new();
         let mut missing = Vec::new();
         for requested in requested {
-            let highest = directories.iter().map(|directory: &Directory| directory.id).max();
-            let new_id = highest.map_or(0, |id| id + 1).max(registry.map_or(0, Registry::next_id));
+            let mut new_id = registry.map_or(0, Registry::next_id);
+            for directory in &directories {
+                new_id = new_id.max(directory.id + 1);
+            }
             let mut requested = requested.clone();
             if create && is_to_be_created(disk, registered, &requested)? {
                 disk.check_writable(&requested.path)?;
@@ -109,7 +111,10 @@ pub(super) fn resolve_existing_part(disk: &dyn Disk, path: &Path) -> Result<Path
         resolved.pop();
     }
     // After such a component, the path can lead to a link again.
-    Ok(disk.stat(&resolved)?.map_or(resolved, |stat| stat.canonical))
+    match disk.stat(&resolved)? {
+        Some(stat) => Ok(stat.canonical),
+        None => Ok(resolved),
+    }
 }
 
 /// Replaces each list of directories with its entries. A registered directory is never split, even
@@ -122,16 +127,26 @@ pub fn split_lists(
     requested: &[DirectoryOptions],
     registry: Option<&Registry>,
 ) -> Result<Vec<DirectoryOptions>> {
-    let registered = registry.map_or(&[][..], |registry| &registry.directories);
-    let exists = |path: &Path| {
-        let is_registered = registered.iter().any(|directory| directory.path.starts_with(path));
-        is_registered || disk.stat(path).is_ok_and(|stat| stat.is_some())
-    };
+    let registered = directories_of(registry);
     let mut entries = Vec::new();
     for list in requested {
-        entries.extend(list.split(&exists)?);
+        entries.extend(list.split(&|path| is_known(disk, registered, path))?);
     }
     Ok(entries)
+}
+
+/// Returns true if `path` leads to a registered directory, or exists.
+fn is_known(disk: &dyn Disk, registered: &[Directory], path: &Path) -> bool {
+    registered.iter().any(|directory| directory.path.starts_with(path))
+        || matches!(disk.stat(path), Ok(Some(_)))
+}
+
+/// Returns the directories of a registry. A new store has none.
+fn directories_of(registry: Option<&Registry>) -> &[Directory] {
+    match registry {
+        Some(registry) => &registry.directories,
+        None => &[],
+    }
 }
 
 /// Returns the registered directory at `path`, if there is one.
@@ -140,11 +155,18 @@ pub(super) fn find_path<'a>(
     registered: &'a [Directory],
     path: &Path,
 ) -> Option<&'a Directory> {
-    let canonical = |path: &Path| disk.stat(path).ok().flatten().map(|stat| stat.canonical);
-    let is_same = |other: &Path| {
-        other == path || canonical(other).is_some_and(|other| Some(other) == canonical(path))
-    };
-    registered.iter().find(|entry| is_same(&entry.path))
+    for entry in registered {
+        if entry.path == path {
+            return Some(entry);
+        }
+        if let Ok(Some(known)) = disk.stat(&entry.path)
+            && let Ok(Some(wanted)) = disk.stat(path)
+            && known.canonical == wanted.canonical
+        {
+            return Some(entry);
+        }
+    }
+    None
 }
 
 /// The metadata and the label of a directory, or the reason why it is inaccessible.
@@ -176,8 +198,7 @@ fn resolve_requested(
     registry: Option<&Registry>,
     new_id: u64,
 ) -> Result<Directory> {
-    let known =
-        registry.and_then(|registry| find_path(disk, &registry.directories, &requested.path));
+    let known = find_path(disk, directories_of(registry), &requested.path);
     let (stat, label) = match (inspect(disk, &requested.path)?, known) {
         (Ok(found), _) => found,
         (Err(reason), Some(entry)) => {
@@ -190,10 +211,12 @@ fn resolve_requested(
         }
     };
     let mut id = labeled_id(registry, label.as_deref(), &stat.canonical)?;
-    let namesake = registry.zip(id).and_then(|(registry, id)| registry.find(id));
     if known.is_none()
-        && let Some(namesake) = namesake
-        && inspect(disk, &namesake.path)?.is_ok_and(|(_, found)| found == label)
+        && let Some(registry) = registry
+        && let Some(labeled) = id
+        && let Some(namesake) = registry.find(labeled)
+        && let Ok((_, other_label)) = inspect(disk, &namesake.path)?
+        && other_label == label
         && !holds_segments(disk, &stat.canonical)?
     {
         // An addition has failed after it wrote the label, and a later one got the same id.
@@ -202,13 +225,18 @@ fn resolve_requested(
     let id = id.or(known.map(|entry| entry.id));
     // An unregistered id in a label of this store is left over from a change that a crash or an
     // error interrupted. The directory is new.
-    let entry = registry.zip(id).and_then(|(registry, id)| registry.find(id));
+    let entry = match (registry, id) {
+        (Some(registry), Some(id)) => registry.find(id),
+        _ => None,
+    };
     let offline = match (label, registry, entry) {
         (None, Some(registry), Some(_)) => reason_if_unmounted(disk, root, registry, &stat)?,
         _ => None,
     };
-    let new = || Directory::new(new_id, &stat.canonical, Role::default());
-    let entry = entry.cloned().unwrap_or_else(new);
+    let entry = match entry {
+        Some(entry) => entry.clone(),
+        None => Directory::new(new_id, &stat.canonical, Role::default()),
+    };
     let role = requested.role.unwrap_or(entry.role);
     let Stat { canonical: path, device, inode, .. } = stat;
     Ok(Directory { path, device, inode, role, offline, ..entry })
@@ -224,7 +252,9 @@ fn labeled_id(
     path: &Path,
 ) -> Result<Option<u64>> {
     let Some((store, id)) = label.and_then(parse_label) else { return Ok(None) };
-    if registry.is_some_and(|registry| registry.store == store) {
+    if let Some(registry) = registry
+        && registry.store == store
+    {
         return Ok(Some(id));
     }
     let mut text = String::from("the directory belongs to another store");
@@ -322,7 +352,10 @@ const STORE_DIRS: [&str; 5] = ["consumequeue", "batchconsumequeue", "index", "co
 fn is_internal_to_a_store(disk: &dyn Disk, path: &Path) -> bool {
     for dir in path.ancestors() {
         let has_name = STORE_DIRS.iter().any(|name| dir.ends_with(name));
-        if has_name && dir.parent().is_some_and(|above| is_root(disk, above)) {
+        if has_name
+            && let Some(above) = dir.parent()
+            && is_root(disk, above)
+        {
             return true;
         }
     }
@@ -337,10 +370,9 @@ fn check_nesting(
     found: &[Directory],
 ) -> Result<()> {
     let root = resolve_existing_part(disk, root)?;
-    let online = || found.iter().filter(|directory| directory.is_online());
-    for Directory { id, path, .. } in online() {
+    let online: Vec<_> = found.iter().filter(|directory| directory.is_online()).collect();
+    for Directory { id, path, .. } in &online {
         let is_new = registered.iter().all(|entry| entry.id != *id);
-        let inside = |other: &&Directory| other.path != *path && path.starts_with(&other.path);
         let text = if root.starts_with(path) {
             "a segment directory must not be or contain the store's root".to_owned()
         } else if is_new && is_root(disk, path) {
@@ -349,7 +381,9 @@ fn check_nesting(
             "a segment directory must not be inside an internal directory of the store".to_owned()
         } else if is_new && is_internal_to_a_store(disk, path) {
             "the directory is inside an internal directory of another store".to_owned()
-        } else if let Some(other) = online().find(inside) {
+        } else if let Some(other) =
+            online.iter().find(|other| other.path != *path && path.starts_with(&other.path))
+        {
             let other = other.path.display();
             format!("the directory is inside another segment directory, {other}")
         } else {

@@ -8,7 +8,7 @@ use super::registry::{parse_label, root_of_label};
 use super::{PRIVATE_DIR, Registry};
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::disk::{Access, Disk, Entry, EntryKind, Stat, ok_unless_exhausted};
+use crate::disk::{Access, Disk, EntryKind, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::REGISTRY;
 use crate::files::segment::name::parse_segment_file;
@@ -76,17 +76,21 @@ pub(crate) fn put_label(
 
 /// Returns true if the directory contains segment files.
 pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
-    let is_segment =
-        |entry: &Entry| entry.kind == EntryKind::File && parse_segment_file(&entry.name).is_some();
-    Ok(disk.list(dir)?.iter().any(is_segment))
+    for entry in disk.list(dir)? {
+        if entry.kind == EntryKind::File && parse_segment_file(&entry.name).is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns an error if `dir`, which is not registered, was removed from the store while it was
 /// offline. The log may have other records at the positions of its segments by now. A directory
 /// whose addition was interrupted has the label too, but no segments.
 pub(super) fn refuse_removed(disk: &dyn Disk, registry: &Registry, dir: &Path) -> Result<()> {
-    let label = disk.label(dir)?.as_deref().and_then(parse_label);
-    if label.is_none_or(|(store, _)| store != registry.store) || !holds_segments(disk, dir)? {
+    let Some(label) = disk.label(dir)? else { return Ok(()) };
+    let Some((store, _)) = parse_label(&label) else { return Ok(()) };
+    if store != registry.store || !holds_segments(disk, dir)? {
         return Ok(());
     }
     let text = "the directory was removed from the store and still has old segments: leave it \
@@ -101,8 +105,10 @@ pub(super) fn refuse_removed(disk: &dyn Disk, registry: &Registry, dir: &Path) -
 /// # Errors
 /// `Invalid`, with the root of the store that contains the segments, if it is known.
 pub fn refuse_segment_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
-    let is_directory = |stat: &Stat| stat.kind == EntryKind::Directory;
-    let Some(stat) = disk.stat(path)?.filter(is_directory) else { return Ok(()) };
+    let Some(stat) = disk.stat(path)? else { return Ok(()) };
+    if stat.kind != EntryKind::Directory {
+        return Ok(());
+    }
     let dir = stat.canonical;
     if disk.stat(&registry_path(&dir))?.is_some() {
         return Ok(());
@@ -124,7 +130,8 @@ pub fn refuse_segment_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
 /// # Errors
 /// `Invalid`, with the path of the DLedger log.
 pub(crate) fn refuse_dledger_root(disk: &dyn Disk, root: &Path) -> Result<()> {
-    if disk.stat(root)?.is_none_or(|stat| stat.kind != EntryKind::Directory) {
+    let Some(stat) = disk.stat(root)? else { return Ok(()) };
+    if stat.kind != EntryKind::Directory {
         return Ok(());
     }
     for entry in disk.list(root)? {
@@ -143,9 +150,13 @@ pub(crate) fn refuse_dledger_root(disk: &dyn Disk, root: &Path) -> Result<()> {
 /// `Invalid`. Files that cannot be read are ignored here.
 pub(super) fn refuse_dledger_segment(disk: &dyn Disk, path: &Path, base: Position) -> Result<()> {
     let mut start = [0; DLEDGER_PREFIX_BYTES];
-    let read = disk.open(path, Access::Read).and_then(|file| file.read_at(0, &mut start));
-    let is_entry = read.is_ok() && is_dledger_entry(&start, base.get());
-    if is_entry { Err(dledger(path)) } else { Ok(()) }
+    if let Ok(file) = disk.open(path, Access::Read)
+        && file.read_at(0, &mut start).is_ok()
+        && is_dledger_entry(&start, base.get())
+    {
+        return Err(dledger(path));
+    }
+    Ok(())
 }
 
 fn dledger(path: &Path) -> Error {
@@ -156,15 +167,20 @@ fn dledger(path: &Path) -> Error {
 
 /// Returns true if the directory is the root of a store, created by spanlog or RocketMQ.
 pub(super) fn is_root(disk: &dyn Disk, dir: &Path) -> bool {
-    let exists = |path: &Path| matches!(disk.stat(path), Ok(Some(_)));
-    exists(&registry_path(dir)) || exists(&default_directory(dir))
+    exists(disk, &registry_path(dir)) || exists(disk, &default_directory(dir))
+}
+
+fn exists(disk: &dyn Disk, path: &Path) -> bool {
+    matches!(disk.stat(path), Ok(Some(_)))
 }
 
 /// Returns true if the store was copied without its labels. An empty directory inside the root is
 /// then really empty, and not a mount point whose disk is offline.
 pub(super) fn labels_are_lost(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<bool> {
-    let below = |entry: &&Directory| entry.path.starts_with(root) && entry.role != Role::ReadOnly;
-    for entry in registry.directories.iter().filter(below) {
+    for entry in &registry.directories {
+        if !entry.path.starts_with(root) || entry.role == Role::ReadOnly {
+            continue;
+        }
         if ok_unless_exhausted(disk.label(&entry.path))? == Some(None)
             && ok_unless_exhausted(holds_segments(disk, &entry.path))? == Some(true)
         {
@@ -186,13 +202,12 @@ pub(super) fn resolve_paths(disk: &dyn Disk, root: &Path, registry: &mut Registr
         let Some(old) = path.parent() else { continue };
         let Some(name) = path.file_name() else { continue };
         let moved = root.join(name);
-        let is_abandoned = || {
-            matches!(disk.stat(old), Ok(None))
-                || matches!(disk.stat(&registry_path(old)), Ok(Some(_)))
-        };
-        let is_free = registry.directories.iter().all(|other| other.path != moved);
-        let may_have_moved = !path.starts_with(root) && is_free && is_abandoned();
-        if may_have_moved && has_id(disk, registry, *id, &moved)? {
+        let is_taken = registry.directories.iter().any(|other| other.path == moved);
+        if path.starts_with(root) || is_taken {
+            continue;
+        }
+        let is_abandoned = matches!(disk.stat(old), Ok(None)) || exists(disk, &registry_path(old));
+        if is_abandoned && has_id(disk, registry, *id, &moved)? {
             registry.directories[at].path = moved;
         }
     }

@@ -72,41 +72,58 @@ impl Shortage {
 /// A signal that is set except from a refused write until a background step has found space.
 #[derive(Debug, Default)]
 pub struct SpaceSignal {
-    /// The position up to which the refused writes need segments, and whether the signal is closed.
-    state: Mutex<(Option<Position>, bool)>,
+    state: Mutex<SignalState>,
     waiters: Waiters<()>,
-    /// Readable while the signal is set. Locked after `state`.
-    events: Mutex<Vec<Weak<EventFd>>>,
     /// The event of [`SpaceSignal::descriptor`]. Created on first use.
     local_event: OnceLock<Arc<EventFd>>,
+}
+
+#[derive(Debug, Default)]
+struct SignalState {
+    /// The position up to which the refused writes need segments. `None` while the signal is set.
+    needed: Option<Position>,
+    is_closed: bool,
+    /// Readable while the signal is set.
+    events: Vec<Weak<EventFd>>,
+}
+
+impl SignalState {
+    fn change_events(&mut self, change: fn(&EventFd)) {
+        self.events.retain(|event| {
+            let Some(event) = event.upgrade() else { return false };
+            change(&event);
+            true
+        });
+    }
 }
 
 impl SpaceSignal {
     /// Returns the position up to which refused writes need segments, unless the signal is set.
     pub fn needed(&self) -> Option<Position> {
-        self.state.lock().0
+        self.state.lock().needed
     }
 
     /// Clears the signal until there are segments up to `end`.
     pub fn clear(&self, end: Position) {
-        let (needed, is_closed) = &mut *self.state.lock();
-        if !*is_closed {
-            self.change_events(EventFd::clear);
-            *needed = Some(end).max(*needed);
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return;
         }
+        state.change_events(EventFd::clear);
+        state.needed = Some(state.needed.unwrap_or(end).max(end));
     }
 
     /// Sets the signal and wakes all waiters.
     pub fn set(&self) {
-        let (needed, _) = &mut *self.state.lock();
-        *needed = None;
-        self.change_events(EventFd::raise);
+        let mut state = self.state.lock();
+        state.needed = None;
+        state.change_events(EventFd::raise);
         self.waiters.notify(|()| true);
     }
 
     /// Sets the signal permanently.
     pub fn close(&self) {
-        self.state.lock().1 = true;
+        self.state.lock().is_closed = true;
         self.set();
     }
 
@@ -129,26 +146,17 @@ impl SpaceSignal {
 
     /// Makes `event` readable whenever the signal is set, until the result is dropped.
     pub fn subscribe(&self, event: EventFd) -> Arc<EventFd> {
-        let (needed, _) = &*self.state.lock();
+        let mut state = self.state.lock();
         let event = Arc::new(event);
-        self.events.lock().push(Arc::downgrade(&event));
-        self.change_events(if needed.is_none() { EventFd::raise } else { EventFd::clear });
+        state.events.push(Arc::downgrade(&event));
+        let change = if state.needed.is_none() { EventFd::raise } else { EventFd::clear };
+        state.change_events(change);
         event
     }
 
     /// Stops changing `event`, and leaves it readable.
     pub fn unsubscribe(&self, event: &Arc<EventFd>) {
-        self.events.lock().retain(|other| other.as_ptr() != Arc::as_ptr(event));
+        self.state.lock().events.retain(|other| other.as_ptr() != Arc::as_ptr(event));
         event.raise();
-    }
-
-    /// Requires: `state` is locked.
-    fn change_events(&self, change: fn(&EventFd)) {
-        debug_assert!(self.state.try_lock().is_none(), "events change only with the state");
-        self.events.lock().retain(|event| {
-            let Some(event) = event.upgrade() else { return false };
-            change(&event);
-            true
-        });
     }
 }

@@ -25,15 +25,15 @@ pub(super) fn list_while_moving(
     let mut previous = None;
     for _ in 1..MAX_LISTINGS {
         let listed = list();
-        let bases = listed
-            .as_ref()
-            .ok()
-            .map(|inventory| inventory.segments.iter().map(|found| found.base).collect::<Vec<_>>());
-        let is_complete = listed.as_ref().is_ok_and(|inventory| {
-            inventory.gaps.is_empty()
-                && inventory.segments.first().is_none_or(|first| first.base <= start)
-        });
-        if is_complete || previous.as_ref() == Some(&bases) {
+        let mut bases = None;
+        if let Ok(inventory) = &listed {
+            let has_start = inventory.segments.first().is_none_or(|first| first.base <= start);
+            if has_start && inventory.gaps.is_empty() {
+                return listed;
+            }
+            bases = Some(inventory.segments.iter().map(|found| found.base).collect::<Vec<_>>());
+        }
+        if previous.as_ref() == Some(&bases) {
             return listed;
         }
         previous = Some(bases);
@@ -61,9 +61,13 @@ impl CurrentDirectories {
                 continue;
             };
             // The disk of another store may be mounted there.
-            let label = disk.label(&directory.path)?.as_deref().and_then(parse_label);
-            let is_foreign = label.is_some_and(|(store, _)| store != registry.store);
-            if !is_foreign && !saved.has_failed(directory.id, base) {
+            if let Some(label) = disk.label(&directory.path)?
+                && let Some((store, _)) = parse_label(&label)
+                && store != registry.store
+            {
+                continue;
+            }
+            if !saved.has_failed(directory.id, base) {
                 return Ok(Some(file));
             }
         }

@@ -50,13 +50,11 @@ impl SavedWatermarks {
     /// `was_failing` means that earlier flushes in the directory failed and that no segments were
     /// moved there since. The last entry of the directory is then extended.
     pub(crate) fn add_failed(&mut self, directory: u64, base: Position, was_failing: bool) -> bool {
-        let mut entries = self.failed_segments.iter_mut().rev();
-        let is_same = |(id, bases): &&mut (u64, RangeInclusive<Position>)| {
-            *id == directory && (was_failing || *bases.end() == base)
-        };
-        if let Some((_, bases)) = entries.find(is_same) {
-            *bases = base.min(*bases.start())..=base.max(*bases.end());
-            return true;
+        for (id, bases) in self.failed_segments.iter_mut().rev() {
+            if *id == directory && (was_failing || *bases.end() == base) {
+                *bases = base.min(*bases.start())..=base.max(*bases.end());
+                return true;
+            }
         }
         let has_room = self.failed_segments.len() < Self::MAX_FAILED;
         if has_room {

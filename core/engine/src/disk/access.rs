@@ -50,14 +50,15 @@ pub fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
 /// Returns true if access was denied, or if a file or directory has the wrong type. Unlike an error
 /// of the device, this lasts until an operator changes it.
 pub(crate) fn is_inaccessible(error: &Error) -> bool {
-    error.io_error().is_some_and(|source| match source.kind() {
+    let Some(source) = error.io_error() else { return false };
+    match source.kind() {
         io::ErrorKind::PermissionDenied
         | io::ErrorKind::IsADirectory
         | io::ErrorKind::NotADirectory => true,
         // Not a regular file.
         io::ErrorKind::InvalidInput => source.raw_os_error().is_none(),
         _ => false,
-    })
+    }
 }
 
 /// Fails if the file is [inaccessible](is_inaccessible). Leaves other errors to its first use.
@@ -71,12 +72,14 @@ pub(crate) fn check_access(disk: &dyn Disk, path: &Path, access: Access) -> Resu
 /// Opens a small file for writing. If the process may only read it, replaces it with a copy of its
 /// own. Requires: no other process writes the file.
 pub fn open_or_take_over(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn File>> {
-    disk.open(path, Access::Write).or_else(|error| {
-        let bytes = if is_denied(&error) { disk.read(path)? } else { None };
-        disk.replace(path, &bytes.ok_or(error)?)?;
-        log::warn!("replaced a file that is not writable with a copy: {}", path.display());
-        disk.open(path, Access::Write)
-    })
+    let error = match disk.open(path, Access::Write) {
+        Err(error) if is_denied(&error) => error,
+        outcome => return outcome,
+    };
+    let Some(bytes) = disk.read(path)? else { return Err(error) };
+    disk.replace(path, &bytes)?;
+    log::warn!("replaced a file that is not writable with a copy: {}", path.display());
+    disk.open(path, Access::Write)
 }
 
 /// Returns true if `dir` exists. The store itself creates the last `depth` components of this path.
@@ -88,7 +91,9 @@ pub fn store_dir_exists(disk: &dyn Disk, dir: &Path, depth: usize) -> Result<boo
     let Some(found) = disk.stat(dir)? else { return Ok(false) };
     let base = dir.ancestors().nth(depth).unwrap_or(dir);
     let below = dir.strip_prefix(base).unwrap_or(dir);
-    if disk.stat(base)?.is_some_and(|base| base.canonical.join(below) == found.canonical) {
+    if let Some(base) = disk.stat(base)?
+        && base.canonical.join(below) == found.canonical
+    {
         return Ok(true);
     }
     let text = "unexpected symbolic link in the path of a directory that the store creates itself";

@@ -95,8 +95,9 @@ impl Clock {
     pub fn check_unit(&self, name: &str, time_ms: i64) -> Result<()> {
         let Some(unit) = unit_of_time(time_ms) else { return Ok(()) };
         // A clock that was never set really is in 1970.
-        let is_set = || unit_of_time(self.now_ms()) == Some(TimeUnit::Milliseconds);
-        if unit == TimeUnit::Milliseconds || !is_set() {
+        if unit == TimeUnit::Milliseconds
+            || unit_of_time(self.now_ms()) != Some(TimeUnit::Milliseconds)
+        {
             return Ok(());
         }
         let text = format!("{name} is {time_ms}, which looks like {unit}: expected milliseconds");

@@ -43,6 +43,7 @@ use super::resident::{PART_BYTES, PageCache, Residency, with_read_ahead};
 use super::{Access, File};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Published;
+use crate::disk::file_path::FilePath;
 use crate::error::{Error, Result};
 
 /// Number of bytes at the start of a batch that are stored last.
@@ -84,7 +85,7 @@ pub struct Map {
     unmap_on_fork: Option<UnmapOnFork>,
     /// The path to report in errors. None if the map does not belong to a file of the operating
     /// system.
-    path: Option<Arc<Mutex<PathBuf>>>,
+    path: Option<Arc<FilePath>>,
     /// Tracks the changes to an in-memory file.
     changes: Option<Arc<Mutex<Changes>>>,
     /// A simulated fault of an in-memory file: see [`Map::set_unreadable`].
@@ -93,7 +94,7 @@ pub struct Map {
 
 impl Map {
     /// Creates a map of a file. `path` is reported in errors.
-    pub(super) fn file(mapping: MmapRaw, access: Access, path: &Arc<Mutex<PathBuf>>) -> Arc<Self> {
+    pub(super) fn file(mapping: MmapRaw, access: Access, path: &Arc<FilePath>) -> Arc<Self> {
         let memory = Arc::new(mapping);
         // SAFETY: a child can reach only pinned maps (see the module docs).
         let unmap_on_fork = Some(unsafe { UnmapOnFork::new(&memory) });
@@ -359,7 +360,7 @@ impl Map {
         };
         let start = range.start as usize;
         let len = (end - range.start) as usize;
-        populate(&self.memory, access, start, len).map_err(|error| failure(&path.lock(), error))
+        populate(&self.memory, access, start, len).map_err(|error| failure(path.get(), error))
     }
 }
 
@@ -422,7 +423,7 @@ impl Map {
         let dirty = dirty.start / PAGE_BYTES * PAGE_BYTES..dirty.end.next_multiple_of(PAGE_BYTES);
         let first = if dirty.contains(&first) { dirty.end } else { first };
         let end = bytes.end.min(self.len as u64).next_multiple_of(PAGE_BYTES);
-        (first < end).then_some(first)
+        if first < end { Some(first) } else { None }
     }
 
     /// Returns true if there are other maps of the same in-memory file.

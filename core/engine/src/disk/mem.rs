@@ -160,7 +160,7 @@ impl Disk for MemDisk {
     fn label(&self, dir: &Path) -> Result<Option<String>> {
         let state = self.state.lock();
         let inode = state.directory(&canonical(dir));
-        inode.map(|inode| inode.label.lock().clone()).map_err(failed("read directory label", dir))
+        inode.map(|inode| inode.label()).map_err(failed("read directory label", dir))
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {

@@ -10,6 +10,7 @@
 mod access;
 mod changes;
 mod clock;
+mod file_path;
 mod gauge;
 mod limits;
 mod map;

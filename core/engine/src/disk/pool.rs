@@ -74,8 +74,7 @@ impl dyn Pool {
             return;
         }
         let queue = Arc::new(Mutex::new(VecDeque::from(jobs)));
-        let next = move || queue.lock().pop_front();
-        let jobs = std::iter::from_fn(next);
+        let jobs = std::iter::from_fn(move || queue.lock().pop_front());
         let in_turn = jobs.clone();
         let done = self.run(move || in_turn.for_each(|job| job()));
         if self.receive(&done, TURN_TIME).is_err() {
@@ -209,12 +208,13 @@ fn put_back(pool: &Weak<Threads>, thread: Sender<Job>) {
 
 fn start_pooled() -> Option<Sender<Job>> {
     let (sender, jobs) = channel::<Job>();
-    let work = move || {
+    start_thread("disk", move || {
         for job in jobs {
             job();
         }
-    };
-    start_thread("disk", work).ok().map(|_| sender)
+    })
+    .ok()?;
+    Some(sender)
 }
 
 /// Starts the thread `spanlog-NAME`, which receives none of the host's signals.

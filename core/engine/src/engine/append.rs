@@ -251,7 +251,7 @@ impl Engine {
     /// Returns true if appends are refused for lack of space on this store's disks.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let has_refused = self.directories.space.needed().is_some();
+        let has_refused = self.directories.space().needed().is_some();
         has_refused && !self.log.acks.has_full_followers() || self.directories.is_full()
     }
 }

@@ -15,7 +15,7 @@ impl Engine {
         let is_first = self.log.status.enter(LogState::Closing);
         if is_first {
             self.waiting.close(WaitCondition::raise);
-            self.directories.space.close();
+            self.directories.space().close();
             self.log.acks.end_term();
         }
         is_first
@@ -84,7 +84,7 @@ impl Engine {
         self.disk.remove(&self.root.join(ABORT))?;
         self.disk.sync_dir(&self.root)?;
         // Refill the reserve: the next open needs an inode.
-        self.directories.refill_reserve();
+        self.directories.reserve().refill();
         Ok(())
     }
 }

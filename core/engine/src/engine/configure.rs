@@ -15,19 +15,20 @@ impl Engine {
         self.check_writable()?;
         let directories = &self.directories;
         let before = self.policy();
-        let changed = directories.changed_options(&*before, changes)?;
+        let changed = directories.options().changed_options(&*before, changes)?;
         changed.check_capacity(directories.segment_len())?;
         if changed.durability != Durability::Group {
             // Before any append returns without a flush.
             self.log.stop_staging()?;
         }
-        let outcome = directories.save_options(changes, origin, &changed, changed.thresholds);
-        let in_force = directories.live_options(&*before)?;
+        let outcome =
+            directories.options().save_options(changes, origin, &changed, changed.thresholds);
+        let in_force = directories.options().live_options(&*before)?;
         if in_force != *before {
             self.flush_bytes.store(in_force.durability.flush_bytes(), Ordering::Release);
-            directories.set_policy(in_force);
+            directories.options().set_policy(in_force);
             self.probe();
-            directories.shortage.reconsider();
+            directories.shortage().reconsider();
             let notifiers = &self.notifiers;
             for notifier in [&notifiers.flush, &notifiers.probe] {
                 notifier.notify_always();

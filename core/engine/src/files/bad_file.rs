@@ -47,9 +47,10 @@ fn repeat_without<T>(
             Err(error) if is_about_content(&error) => error,
             outcome => return outcome,
         };
-        let is_new = |path: &&Path| !removed.iter().any(|known| known == path);
-        let is_bad = |path: &&Path| should_rebuild(disk, root, path);
-        let Some(path) = error.path().filter(is_new).filter(is_bad) else { return Err(error) };
+        let Some(path) = error.path() else { return Err(error) };
+        if removed.iter().any(|known| known == path) || !should_rebuild(disk, root, path) {
+            return Err(error);
+        }
         if let Err(failure) = remove(path) {
             log::warn!("cannot discard a file that is unreadable: {failure}");
             return Err(error);
@@ -65,7 +66,8 @@ fn is_about_content(error: &Error) -> bool {
 }
 
 fn should_rebuild(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
-    StoreFile::below(root, path).is_some_and(|file| file.if_bad == IfBad::Rebuilt)
+    let Some(file) = StoreFile::below(root, path) else { return false };
+    file.if_bad == IfBad::Rebuilt
         && is_unreadable(disk, path)
         // Otherwise the whole disk is failing, and may recover.
         && !is_unreadable(disk, &private_dir(root).join(REGISTRY))
@@ -78,8 +80,11 @@ pub fn is_unreadable(disk: &dyn Disk, path: &Path) -> bool {
         Some(FileKind::ConsumeQueue | FileKind::KeyIndex) => read_in_chunks(disk, path),
         _ => disk.read(path).map(drop),
     };
-    let exists = || disk.stat(path).is_ok_and(|found| found.is_some());
-    read.is_err_and(|error| is_inaccessible(&error) || is_about_content(&error) && exists())
+    let Err(error) = read else { return false };
+    if is_inaccessible(&error) {
+        return true;
+    }
+    is_about_content(&error) && matches!(disk.stat(path), Ok(Some(_)))
 }
 
 fn read_in_chunks(disk: &dyn Disk, path: &Path) -> Result<()> {
@@ -100,7 +105,9 @@ pub fn discard(disk: &dyn Disk, path: &Path) -> Result<()> {
         let inode = found.ok_or(error)?.inode;
         disk.rename(path, &path.with_extension(format!("bad-{inode}")))?;
     }
-    if StoreFile::of(path).is_some_and(|file| file.kind == FileKind::Abort) {
+    if let Some(file) = StoreFile::of(path)
+        && file.kind == FileKind::Abort
+    {
         // Its existence is what counts: the store may need recovery.
         return disk.replace(path, b"");
     }
@@ -111,8 +118,11 @@ pub fn discard(disk: &dyn Disk, path: &Path) -> Result<()> {
 #[must_use]
 pub fn with_remedy(error: Error) -> Error {
     // The error of a denied access already has its remedy, which loses nothing.
-    let is_bad = is_about_content(&error) && !is_denied(&error);
-    let Some(file) = error.path().filter(|_| is_bad).and_then(StoreFile::of) else { return error };
+    if !is_about_content(&error) || is_denied(&error) {
+        return error;
+    }
+    let Some(path) = error.path() else { return error };
+    let Some(file) = StoreFile::of(path) else { return error };
     let remedy = match file.if_bad {
         IfBad::Rebuilt => "remove the file, which is then rebuilt",
         IfBad::Isolated(remedy) | IfBad::Refused(remedy) => remedy,

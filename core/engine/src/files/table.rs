@@ -203,16 +203,20 @@ impl StoreFile {
     #[must_use]
     pub fn of(path: &Path) -> Option<Self> {
         let found = path.ancestors().find_map(|root| Self::below(root, path));
-        found.or(Self::SEGMENT.has_name(path.file_name()?.to_str()?).then_some(Self::SEGMENT))
+        let name = path.file_name()?.to_str()?;
+        if found.is_none() && Self::SEGMENT.has_name(name) {
+            return Some(Self::SEGMENT);
+        }
+        found
     }
 
     /// Returns the row of [`StoreFile::ALL`] for `path`, in the store at `root`.
     pub(crate) fn below(root: &Path, path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
-        let is_match = |file: &&Self| {
+        let found = Self::ALL.iter().find(|file| {
             file.has_name(name) && path.ancestors().nth(file.depth + 1) == Some(&file.dir(root))
-        };
-        Self::ALL.iter().find(is_match).copied()
+        });
+        found.copied()
     }
 
     /// Returns the directory below which the files are, in the store at `root`.
@@ -230,11 +234,13 @@ impl StoreFile {
     /// Returns true if one of the files may have this name.
     #[doc(hidden)]
     pub fn has_name(&self, name: &str) -> bool {
-        let is_base = |name| parse_segment_name(name).is_some();
         match self.kind {
             FileKind::Segment => parse_segment_file(name).is_some(),
-            FileKind::ConsumeQueue => is_base(name),
-            FileKind::Saved => name.split(['-', '.']).next().is_some_and(is_base),
+            FileKind::ConsumeQueue => parse_segment_name(name).is_some(),
+            FileKind::Saved => {
+                let base = name.split(['-', '.']).next().unwrap_or(name);
+                parse_segment_name(base).is_some()
+            }
             // The time of its creation.
             FileKind::KeyIndex => {
                 name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit())

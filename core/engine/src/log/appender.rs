@@ -372,7 +372,7 @@ pub(super) fn writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
 pub(super) fn reserved_writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
     if log.write_path() == WritePath::Staged {
         // Once its disk has died, the file can neither be read nor mapped for a failover.
-        if log.directories.can_work_without(segment.directory())
+        if log.directories.drives().can_work_without(segment.directory())
             && let Err(error) = segment.map_for_writing()
         {
             log::debug!("cannot map the active segment: {error}");

@@ -239,7 +239,7 @@ impl Log {
             segment.set_deleted();
             // Otherwise the process that writes the log has deleted them.
             if !self.status.is(LogState::ReadOnly) {
-                self.directories.remove_later(
+                self.directories.drives().remove_later(
                     segment.directory(),
                     segment.path(),
                     Removal::Expired,
@@ -284,12 +284,12 @@ impl Log {
     pub fn has_offline_segment(&self) -> bool {
         let snapshot = self.snapshot();
         if let Some(last) = snapshot.last()
-            && let Some(drive) = self.directories.drive(last.directory())
+            && let Some(drive) = self.directories.drives().drive(last.directory())
             && !drive.is_online()
         {
             return true;
         }
-        for (path, _) in self.directories.offline() {
+        for (path, _) in self.directories.drives().offline() {
             if snapshot.segments().iter().any(|segment| segment.path().starts_with(&path)) {
                 return true;
             }

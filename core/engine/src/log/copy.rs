@@ -121,7 +121,7 @@ impl SegmentCopy {
         let at = self.copied - self.source.base();
         let mut bytes = vec![0; (end - self.copied) as usize];
         let source = Arc::clone(&self.source);
-        let read = directories.call_to_read(source.directory(), move || {
+        let read = directories.drives().call_to_read(source.directory(), move || {
             let file = source.file_to_read()?;
             source.close_file();
             file.read_at(at, &mut bytes)?;
@@ -129,7 +129,7 @@ impl SegmentCopy {
         });
         let bytes = read.map_err(CopyError::Source)?;
         let file = self.target.file().map_err(CopyError::Target)?;
-        let written = directories.call(self.target.directory(), move || {
+        let written = directories.drives().call(self.target.directory(), move || {
             let written = write_used(file.as_ref(), at, &bytes)?;
             compare_with_device(file.as_ref(), at, &bytes)?;
             Ok(written)

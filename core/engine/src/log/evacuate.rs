@@ -18,7 +18,7 @@ impl Log {
     /// If bytes remain after the end of the log, and no other directory can take the segment.
     pub(crate) fn leave_sick_disks(&self, stuck: Stuck) -> Result<()> {
         for later in stuck.later.iter().rev() {
-            if ok_unless_exhausted(self.directories.remove_file(later))?.is_none() {
+            if ok_unless_exhausted(self.directories.drives().remove_file(later))?.is_none() {
                 // The segment that the log creates there takes precedence.
                 failed_files::mark(self, later, false)?;
                 failed_files::remove_later(self, later);
@@ -35,7 +35,7 @@ impl Log {
             return fail_over(self, last, extent, MoveReason::Failed(cause));
         }
         // Only an open file can be copied once its disk has failed or vanished.
-        if self.directories.has_several() && last.is_writable() {
+        if self.directories.drives().has_several() && last.is_writable() {
             ok_unless_exhausted(last.file())?;
         }
         self.evacuate_last();
@@ -127,8 +127,8 @@ impl Log {
 /// Returns the reason why the `last` segment should leave its directory now, if there is one and
 /// another directory can take it.
 fn why_leave(log: &Log, last: &Arc<Segment>) -> Option<Error> {
-    let drive = log.directories.drive(last.directory())?;
-    if !log.directories.has_other_than(last.directory()) {
+    let drive = log.directories.drives().drive(last.directory())?;
+    if !log.directories.drives().has_other_than(last.directory()) {
         return None;
     }
     if drive.is_online() {

@@ -51,7 +51,7 @@ pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearE
     }
     // A disk that has failed may show a deleted file again.
     let path = copy.path().with_file_name(segment_name(base));
-    log.directories.remove_path(id, &path).map_err(ClearError::Directory)?;
+    log.directories.drives().remove_path(id, &path).map_err(ClearError::Directory)?;
     if !log.saved.content.lock().remove_failed(id, base, copy.len_bytes()) {
         return Err(ClearError::Watermarks(too_many()));
     }
@@ -65,7 +65,7 @@ pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearE
 
 /// Deletes the file of `failed`, which a durable copy has replaced, if its disk allows that.
 pub(super) fn remove(log: &Log, failed: &Arc<Segment>) {
-    if let Err(error) = log.directories.remove_file(failed) {
+    if let Err(error) = log.directories.drives().remove_file(failed) {
         log::debug!("cannot delete the failed segment file yet: {error}");
         remove_later(log, failed);
         return;
@@ -78,14 +78,18 @@ pub(super) fn remove(log: &Log, failed: &Arc<Segment>) {
 
 /// Has the file of `failed` deleted before its directory is used again.
 pub(super) fn remove_later(log: &Log, failed: &Segment) {
-    log.directories.remove_later(failed.directory(), failed.path(), Removal::Failed(failed.base()));
+    log.directories.drives().remove_later(
+        failed.directory(),
+        failed.path(),
+        Removal::Failed(failed.base()),
+    );
 }
 
 impl Log {
     /// Forgets the marks of the files that were deleted in the meantime, so that a disk that fails
     /// again and again does not fill the list.
     pub(crate) fn forget_removed_files(&self) {
-        let removed = self.directories.take_removed_failures();
+        let removed = self.directories.drives().take_removed_failures();
         if removed.is_empty() {
             return;
         }

@@ -167,7 +167,8 @@ impl Failover<'_> {
         failed_files::mark(self.log, failed, was_failing)?;
         loop {
             // The copy only replaces a file, so a store that is full still needs it.
-            let target = directories.create_unnamed(failed.base(), used, Limit::Disk)?;
+            let target =
+                directories.allocator().create_unnamed(failed.base(), used, Limit::Disk)?;
             let error = match self.remove_earlier_file(&target) {
                 Ok(()) => return Ok(target),
                 Err(ClearError::Watermarks(error)) => return Err(error),

@@ -196,8 +196,8 @@ impl Flusher<'_> {
         let range = log.flushed().max(segment.base())..extent.end.min(segment.end());
         debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
         let is_suspect = log.has_suspect_tail();
-        let drive = match log.directories.drive(segment.directory()) {
-            Some(drive) if log.directories.has_several() => drive,
+        let drive = match log.directories.drives().drive(segment.directory()) {
+            Some(drive) if log.directories.drives().has_several() => drive,
             _ => return flush_segment(segment, range, extent.staged, is_suspect),
         };
         let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
@@ -231,7 +231,8 @@ impl Flusher<'_> {
         extent: Extent<'_>,
     ) -> Result<Option<T>> {
         let directories = &self.log.directories;
-        if let Some(outcome) = flush.wait(limit, || directories.has_other_than(segment.directory()))
+        if let Some(outcome) =
+            flush.wait(limit, || directories.drives().has_other_than(segment.directory()))
         {
             return outcome.map(Some);
         }
@@ -257,7 +258,9 @@ impl Flusher<'_> {
     ) -> bool {
         let directories = &self.log.directories;
         let attempt = Stranded { base: segment.base(), writing_disks: directories.writing_disks() };
-        if *self.stranded == Some(attempt) || !directories.has_other_than(segment.directory()) {
+        if *self.stranded == Some(attempt)
+            || !directories.drives().has_other_than(segment.directory())
+        {
             return false;
         }
         let Err(error) = fail_over(self.log, segment, extent, reason) else { return true };
@@ -320,7 +323,7 @@ pub(super) fn start_flush(log: &Log, full: Arc<Segment>) {
     if log.segments_in_flight() == 0 || log.has_suspect_tail() || range.is_empty() {
         return;
     }
-    let Some(drive) = log.directories.drive(full.directory()) else { return };
+    let Some(drive) = log.directories.drives().drive(full.directory()) else { return };
     let flushed = Arc::clone(&full);
     let pending = drive.spawn(move || flushed.sync_range(range));
     log.started.lock().push((full, pending));

@@ -35,7 +35,7 @@ impl Relocation {
         // The first read reports a source that fails.
         let used = measure(directories, &source).unwrap_or(source.len_bytes());
         let used_end = source.base() + used;
-        let target = directories.create_moving(target, source.base(), used)?;
+        let target = directories.allocator().create_moving(target, source.base(), used)?;
         let copy = SegmentCopy::new(source, target);
         Ok(Self { directories: Arc::clone(directories), copy, used_end })
     }
@@ -66,8 +66,12 @@ impl Relocation {
         assert!(self.is_complete(), "only a complete copy gets a name");
         assert!(source.end() <= log.flushed(), "failover moves segments that are not durable");
         failed_files::clear(log, target).map_err(ClearError::into_error)?;
-        if let Err(error) = self.directories.link_durably(target) {
-            self.directories.remove_later(target.directory(), target.path(), Removal::Incomplete);
+        if let Err(error) = self.directories.drives().link_durably(target) {
+            self.directories.drives().remove_later(
+                target.directory(),
+                target.path(),
+                Removal::Incomplete,
+            );
             return Err(error);
         }
         if !install_or_remove(log, target, source) {
@@ -86,17 +90,17 @@ impl Drop for Relocation {
     fn drop(&mut self) {
         let target = &self.copy.target;
         if let Some(file) = target.take_file() {
-            self.directories.close_unnamed(target.directory(), file);
+            self.directories.drives().close_unnamed(target.directory(), file);
         }
     }
 }
 
 /// Deletes the old files of a segment that was moved, and gives it its final name. See
-/// `Directories::finish_move`. Requires: no other thread moves segments.
+/// `Drives::finish_move`. Requires: no other thread moves segments.
 pub(crate) fn finish_move(log: &Log, moved: &Arc<Segment>, source: Option<u64>) -> Result<()> {
     let directory = moved.directory();
     let base = moved.base();
-    let path = log.directories.finish_move(directory, base, source)?;
+    let path = log.directories.drives().finish_move(directory, base, source)?;
     let location = SegmentLocation { base, len: moved.len_bytes(), path, directory };
     let renamed = log.directories.segment(location);
     renamed.set_name_durable();
@@ -114,7 +118,7 @@ fn install_or_remove(log: &Log, new: &Arc<Segment>, old: &Arc<Segment>) -> bool 
         return false;
     }
     old.set_deleted();
-    log.directories.remove_later(new.directory(), new.path(), Removal::Expired);
+    log.directories.drives().remove_later(new.directory(), new.path(), Removal::Expired);
     if let Err(error) = log.remove_expired_files() {
         log::warn!("cannot remove the copy of a deleted segment yet: {error}");
     }
@@ -128,7 +132,7 @@ fn measure(directories: &Directories, segment: &Arc<Segment>) -> Result<u64> {
         return Ok(len);
     }
     let segment = Arc::clone(segment);
-    directories.call_to_read(segment.directory(), move || {
+    directories.drives().call_to_read(segment.directory(), move || {
         let file = segment.file_to_read()?;
         segment.close_file();
         used_bytes(file.as_ref())

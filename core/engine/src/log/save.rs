@@ -122,12 +122,12 @@ impl Log {
     /// # Errors
     /// Those of saving the start. A file that cannot be removed is left to the next call.
     pub(crate) fn remove_expired_files(&self) -> Result<()> {
-        let files = self.directories.expired_files();
+        let files = self.directories.drives().expired_files();
         if files.is_empty() {
             return Ok(());
         }
         self.save_watermarks(false)?;
-        self.directories.remove_expired(files);
+        self.directories.drives().remove_expired(files);
         Ok(())
     }
 }

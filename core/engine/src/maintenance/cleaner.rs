@@ -560,14 +560,14 @@ impl Cleaner {
         let saved = engine.log.save_watermarks(false);
         if saved.is_ok() && engine.queues.is_deferred() {
             // Trimming may have to open all queues. Writers must not wait that long for space.
-            directories.remove_expired(directories.expired_files());
+            directories.drives().remove_expired(directories.drives().expired_files());
         }
         let trimmed = match &saved {
             Ok(()) => trim_derived(engine),
             Err(_) => engine.queues.raise_min(engine.log.start()),
         };
         saved?;
-        directories.remove_expired(directories.expired_files());
+        directories.drives().remove_expired(directories.drives().expired_files());
         if is_persisted {
             return trimmed.map(|()| reports);
         }

@@ -403,7 +403,7 @@ impl Mover {
             if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
                 continue;
             }
-            if !self.engine.directories.becomes_ready(id) {
+            if !self.engine.directories.drives().becomes_ready(id) {
                 let text = "the directory cannot take a segment now";
                 work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
                 return true;
@@ -462,7 +462,7 @@ impl Mover {
         let engine = &self.engine;
         let copy = &relocation.copy;
         // The target must not be removed from the store between the check and the switch.
-        let is_moved = engine.directories.exclusively(|| match self.resolve(planned) {
+        let is_moved = engine.directories.exclusively(|_| match self.resolve(planned) {
             Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
             _ => Ok(false),
         })?;

@@ -51,7 +51,7 @@ impl Engine {
     /// Sets [`Acks::has_full_followers`](crate::log::Acks::has_full_followers).
     pub fn set_full_followers(&self, are_full: bool) {
         if are_full != self.log.acks.has_full_followers() {
-            self.directories.space.set();
+            self.directories.space().set();
             self.log.acks.set_full_followers(are_full);
         }
     }

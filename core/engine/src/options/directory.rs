@@ -95,9 +95,10 @@ impl DirectoryOptions {
     /// ```
     pub fn parse(text: impl AsRef<OsStr>, defaults: Thresholds) -> Result<Self> {
         let bytes = text.as_ref().as_bytes();
-        let at = bytes.iter().rposition(|&byte| byte == b'=');
-        let settings = at.map(|at| &bytes[at + 1..]).filter(|settings| !settings.contains(&b'/'));
-        let path = settings.map_or(bytes, |settings| &bytes[..bytes.len() - settings.len() - 1]);
+        let (path, settings) = match bytes.iter().rposition(|&byte| byte == b'=') {
+            Some(at) if !bytes[at + 1..].contains(&b'/') => (&bytes[..at], Some(&bytes[at + 1..])),
+            _ => (bytes, None),
+        };
         let mut directory = Self::new(OsStr::from_bytes(path));
         directory.validate()?;
         for setting in settings.iter().flat_map(|settings| settings.split(|&byte| byte == b',')) {
@@ -192,8 +193,8 @@ fn entry_len(list: &[u8], exists: &dyn Fn(&Path) -> bool) -> usize {
     let mut from = 0;
     while let Some(at) = (from..list.len()).find(|&at| is_separator(&list[at])) {
         let name_end = (at..list.len()).find(|&end| list[end] == b'/').unwrap_or(list.len());
-        let ends_name = |&end: &usize| end == name_end || is_separator(&list[end]);
-        let mut ends = (at + 1..=name_end).rev().filter(ends_name);
+        let mut ends =
+            (at + 1..=name_end).rev().filter(|&end| end == name_end || is_separator(&list[end]));
         match ends.find(|&end| exists(path(&list[..end]))) {
             Some(end) => from = end,
             None => return at,
@@ -212,11 +213,18 @@ fn check_list(
         return Err("the list of directories has both absolute and relative paths; to use a \
                     directory with ':' or ',' in its name, create it first");
     }
-    let has_settings = |path: &&Path| {
-        path.file_name().is_some_and(|name| name.as_bytes().contains(&b'=')) && !exists(path)
-    };
-    if paths.len() > 1 && paths.iter().any(has_settings) {
-        return Err("a directory in a list cannot have settings of its own: give it separately");
+    if paths.len() == 1 {
+        return Ok(());
+    }
+    for path in paths {
+        if let Some(name) = path.file_name()
+            && name.as_bytes().contains(&b'=')
+            && !exists(path)
+        {
+            return Err(
+                "a directory in a list cannot have settings of its own: give it separately",
+            );
+        }
     }
     Ok(())
 }

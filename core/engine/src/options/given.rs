@@ -89,14 +89,20 @@ impl Given {
     ) -> Option<String> {
         let whole = self.of(name);
         if whole == Some(false) || kind != OptionKind::Thresholds {
-            return whole.unwrap_or(text != default).then(|| text.to_owned());
+            let is_given = whole.unwrap_or(text != default);
+            return if is_given { Some(text.to_owned()) } else { None };
         }
-        let is_given = |part: &&str| {
-            let differs = || default.split(',').all(|other| other != *part);
-            self.of(&part_key(name, part)).or(whole).unwrap_or_else(differs)
-        };
-        let parts: Vec<_> = text.split(',').filter(is_given).collect();
-        (!parts.is_empty()).then(|| parts.join(","))
+        let mut parts = Vec::new();
+        for part in text.split(',') {
+            let is_given = match self.of(&part_key(name, part)).or(whole) {
+                Some(is_given) => is_given,
+                None => default.split(',').all(|other| other != part),
+            };
+            if is_given {
+                parts.push(part);
+            }
+        }
+        if parts.is_empty() { None } else { Some(parts.join(",")) }
     }
 }
 

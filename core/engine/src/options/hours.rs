@@ -69,16 +69,17 @@ impl FromStr for DeleteHours {
         if text.trim() == "never" {
             return Ok(Self::NEVER);
         }
-        let invalid = || {
-            let message = format!(
-                "option delete_hours is {text:?}: it must be never, or hours from 0 to 23: 4;16"
-            );
-            Error::new(ErrorKind::Invalid, message)
-        };
-        text.split(';').try_fold(Self::NEVER, |set, part| {
-            let hour = parse_hour(part.trim()).ok_or_else(invalid)?;
-            Ok(Self { bits: set.bits | 1 << hour })
-        })
+        let mut set = Self::NEVER;
+        for part in text.split(';') {
+            let Some(hour) = parse_hour(part.trim()) else {
+                let message = format!(
+                    "option delete_hours is {text:?}: it must be never, or hours from 0 to 23: 4;16"
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            };
+            set.bits |= 1 << hour;
+        }
+        Ok(set)
     }
 }
 

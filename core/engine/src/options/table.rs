@@ -91,11 +91,17 @@ pub trait Table: Clone + Default {
     /// Returns the given values of the options whose scope is `selected`.
     fn given_settings(&self, selected: fn(OptionScope) -> bool) -> Vec<Setting> {
         let defaults = Self::default();
-        let given = |&OptionInfo { name, kind, .. }: &OptionInfo| {
-            let text = self.marks().filter(name, kind, &self.text(name)?, &defaults.text(name)?);
-            Some((name.to_owned(), text?))
-        };
-        Self::OPTIONS.iter().filter(|option| selected(option.scope)).filter_map(given).collect()
+        let mut settings = Vec::new();
+        for &OptionInfo { name, kind, scope, .. } in Self::OPTIONS {
+            if selected(scope)
+                && let Some(text) = self.text(name)
+                && let Some(default) = defaults.text(name)
+                && let Some(given) = self.marks().filter(name, kind, &text, &default)
+            {
+                settings.push((name.to_owned(), given));
+            }
+        }
+        settings
     }
 
     /// Returns these options with other values.
@@ -422,14 +428,14 @@ pub const fn range(limits: &[&'static str]) -> Option<[&'static str; 2]> {
 
 /// Splits `name=value`.
 pub fn split(text: &OsStr) -> Result<(&str, &OsStr)> {
-    let invalid = || {
-        let message = format!("option is {text:?}: it must have the form name=value");
-        Error::new(ErrorKind::Invalid, message)
-    };
     let bytes = text.as_bytes();
-    let at = bytes.iter().position(|&byte| byte == b'=').ok_or_else(invalid)?;
-    let name = str::from_utf8(&bytes[..at]).map_err(|_| invalid())?;
-    Ok((name, OsStr::from_bytes(&bytes[at + 1..])))
+    if let Some(at) = bytes.iter().position(|&byte| byte == b'=')
+        && let Ok(name) = str::from_utf8(&bytes[..at])
+    {
+        return Ok((name, OsStr::from_bytes(&bytes[at + 1..])));
+    }
+    let message = format!("option is {text:?}: it must have the form name=value");
+    Err(Error::new(ErrorKind::Invalid, message))
 }
 
 /// Returns the description of the option `name`.

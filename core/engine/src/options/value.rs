@@ -142,7 +142,10 @@ pub(super) const MAX_DELAY_LEVELS: usize = 64;
 
 fn delay_levels(text: &str) -> Option<Vec<Duration>> {
     let levels: Vec<_> = text.split_whitespace().map(duration).collect::<Option<_>>()?;
-    (1..=MAX_DELAY_LEVELS).contains(&levels.len()).then_some(levels)
+    if levels.is_empty() || levels.len() > MAX_DELAY_LEVELS {
+        return None;
+    }
+    Some(levels)
 }
 
 fn delay_levels_text(levels: &[Duration]) -> String {

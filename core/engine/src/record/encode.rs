@@ -186,13 +186,16 @@ fn check_text(what: &str, text: &str, highest: u8) -> Result<()> {
 /// Returns true if all eight bytes are valid, see [`check_text`].
 #[inline(always)]
 fn is_text(word: u64, highest: u8) -> bool {
-    let any_below = |word: u64, limit: u8| {
-        word.wrapping_sub(REPEAT_BYTE * u64::from(limit)) & !word & (REPEAT_BYTE * 0x80) != 0
-    };
     let is_key = highest == 0x20;
     let is_bad =
         any_below(word, highest + 1) || (is_key && any_below(word ^ (REPEAT_BYTE * 0x7F), 1));
     !is_bad
+}
+
+/// Returns true if a byte of `word` is below `limit`.
+#[inline]
+fn any_below(word: u64, limit: u8) -> bool {
+    word.wrapping_sub(REPEAT_BYTE * u64::from(limit)) & !word & (REPEAT_BYTE * 0x80) != 0
 }
 
 #[cold]

@@ -51,8 +51,10 @@ pub fn split_properties(bytes: &[u8]) -> impl Iterator<Item = (&str, &str)> {
         let mut parts = pair.splitn(2, |byte| *byte == NAME_END);
         let name = parts.next()?;
         let value = parts.next()?;
-        let pair = (str::from_utf8(name).ok()?, str::from_utf8(value).ok()?);
-        (!name.is_empty() && !value.is_empty()).then_some(pair)
+        if name.is_empty() || value.is_empty() {
+            return None;
+        }
+        Some((str::from_utf8(name).ok()?, str::from_utf8(value).ok()?))
     })
 }
 
@@ -90,8 +92,10 @@ fn value_of<'a>(pair: &'a [u8], name: &str) -> Option<&'a str> {
         return None;
     }
     let value = pair.strip_prefix(name.as_bytes())?.get(1..)?;
-    let is_name = !name.as_bytes().contains(&NAME_END) && !value.is_empty();
-    str::from_utf8(value).ok().filter(|_| is_name)
+    if name.as_bytes().contains(&NAME_END) || value.is_empty() {
+        return None;
+    }
+    str::from_utf8(value).ok()
 }
 
 /// Returns the offset of the last `byte`. Compares eight bytes at a time, since the properties of

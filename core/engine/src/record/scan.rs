@@ -65,8 +65,8 @@ fn padding(rest: &[u8]) -> Content<'_> {
 /// Returns true if `head` begins a padding that fills the last `left` bytes of its segment.
 #[must_use]
 pub fn is_padding(head: &[u8], left: u64) -> bool {
-    let size = read_i32(head, SIZE).and_then(|size| u64::try_from(size).ok());
-    read_i32(head, MAGIC) == Some(MAGIC_PADDING) && size == Some(left)
+    let Some(size) = read_i32(head, SIZE) else { return false };
+    read_i32(head, MAGIC) == Some(MAGIC_PADDING) && u64::try_from(size) == Ok(left)
 }
 
 /// Length of the header that DLedger writes before each record, in bytes.

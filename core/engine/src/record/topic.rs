@@ -28,15 +28,19 @@ const TOPIC_BYTES: [bool; 256] = {
 /// invalid character.
 #[inline]
 pub fn check_topic(topic: &str) -> Result<()> {
-    let all =
-        |bytes: &[u8]| bytes.iter().fold(true, |all, &byte| all & TOPIC_BYTES[usize::from(byte)]);
     // The loop over a group is unrolled.
     let (groups, rest) = topic.as_bytes().as_chunks::<8>();
-    let allowed = groups.iter().all(|group| all(group)) && all(rest);
+    let allowed = groups.iter().all(|group| are_allowed(group)) && are_allowed(rest);
     if allowed && !topic.is_empty() && !topic.starts_with('.') && topic.len() <= MAX_TOPIC_BYTES {
         return Ok(());
     }
     Err(bad_topic(topic))
+}
+
+/// Returns true if a topic may contain all of `bytes`. Has no branch for each byte.
+#[inline]
+fn are_allowed(bytes: &[u8]) -> bool {
+    bytes.iter().fold(true, |all, &byte| all & TOPIC_BYTES[usize::from(byte)])
 }
 
 #[cold]
@@ -108,8 +112,13 @@ pub fn escape_topic(name: &str) -> Result<String> {
 /// `Invalid` if there is no such name, as for a dead-letter topic.
 pub fn unescape_topic(topic: &str) -> Result<String> {
     check_topic(topic)?;
-    let name = decode(topic).filter(|name| escape_topic(name).is_ok_and(|again| again == topic));
-    name.ok_or_else(|| Error::new(ErrorKind::Invalid, format!("{topic} is not an escaped name")))
+    if let Some(name) = decode(topic)
+        && let Ok(again) = escape_topic(&name)
+        && again == topic
+    {
+        return Ok(name);
+    }
+    Err(Error::new(ErrorKind::Invalid, format!("{topic} is not an escaped name")))
 }
 
 fn decode(topic: &str) -> Option<String> {

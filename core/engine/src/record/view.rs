@@ -504,7 +504,10 @@ fn split_fields(record: &[u8], magic: i32) -> Option<(&[u8], &[u8], &[u8])> {
     let (topic, rest) = rest.split_at_checked(usize::try_from(topic_len).ok()?)?;
     let properties_len = usize::try_from(read_i16(rest, 0)?).ok()?;
     let properties = rest.get(2..)?;
-    (properties.len() == properties_len).then_some((body, topic, properties))
+    if properties.len() != properties_len {
+        return None;
+    }
+    Some((body, topic, properties))
 }
 
 fn read_topic(bytes: &[u8]) -> Result<&str, Damage> {

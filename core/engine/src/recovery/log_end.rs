@@ -63,7 +63,7 @@ impl Survey {
             return None;
         }
         let end = report.end;
-        let offline = self.directories.offline();
+        let offline = self.directories.drives().offline();
         let last = self.inventory.segments.last();
         let is_copied = |watermarks: &SavedWatermarks| {
             last.is_some_and(|last| watermarks.has_failed(last.directory, last.base))
@@ -88,7 +88,7 @@ impl Survey {
     /// Returns the position at which the log continues if it ends in an abandoned range.
     pub(crate) fn end_of_lost(&self, end: Position) -> Option<Position> {
         let lost = self.directories.registry().lost.last().map(|lost| Position::new(lost.end));
-        lost.filter(|&lost| end < lost && self.directories.offline().is_empty())
+        lost.filter(|&lost| end < lost && self.directories.drives().offline().is_empty())
     }
 
     /// Moves the end of the log to `base`, after an abandoned range.

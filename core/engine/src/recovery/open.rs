@@ -64,7 +64,7 @@ pub fn open<T>(
     options.validate()?;
     if options.read_only {
         let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, load)?;
-        opened.engine.directories.warn_of_ignored(options);
+        opened.engine.directories.options().warn_of_ignored(options);
         return Ok(opened);
     }
     let root = find_root(disk.as_ref(), root, options)?;
@@ -86,7 +86,7 @@ pub fn open<T>(
         let _ = disk.remove(&root.join(ABORT));
     }
     let opened = opened?;
-    opened.engine.directories.warn_of_ignored(options);
+    opened.engine.directories.options().warn_of_ignored(options);
     Ok(Opened { lock: Some(lock), ..opened })
 }
 
@@ -130,7 +130,7 @@ impl Survey {
         if !options.read_only {
             survey.options.check_capacity(survey.directories.segment_len())?;
         }
-        if !options.read_only && survey.directories.finish_moves(&survey.inventory) {
+        if !options.read_only && survey.directories.drives().finish_moves(&survey.inventory) {
             // It has the old names, and the locks of the directories.
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
@@ -244,7 +244,7 @@ impl Survey {
         };
         // The log wakes this step when it begins a segment.
         let prepare = Arc::clone(&log.prepare_notifier);
-        let clean = Arc::clone(&self.directories.shortage.notifier);
+        let clean = Arc::clone(&self.directories.shortage().notifier);
         Engine {
             encoding,
             ids: unique_ids(&options, clock),
@@ -373,9 +373,9 @@ impl Survey {
         let directories = &self.directories;
         inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
         for found in &inventory.failed_segments {
-            directories.remove_later(found.directory, &found.path, Removal::Incomplete);
+            directories.drives().remove_later(found.directory, &found.path, Removal::Incomplete);
         }
-        let is_partial = !directories.offline().is_empty();
+        let is_partial = !directories.drives().offline().is_empty();
         let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
         let mut surplus = entries.len().saturating_sub(SavedWatermarks::MAX_FAILED / 2);
         entries.retain(|(id, bases)| {
@@ -398,7 +398,7 @@ impl Survey {
         let disk = Arc::clone(&self.disk);
         let directories = Arc::clone(&self.directories);
         directories.persist()?;
-        directories.save_policy()?;
+        directories.options().save_policy()?;
         self.inventory.set_aside(disk.as_ref())?;
         directories.remove_unnamed_files()?;
         let mut stuck = Stuck::default();

@@ -211,7 +211,7 @@ impl Survey {
         }
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
         let has_log = watermarks.is_some() || !inventory.segments.is_empty();
-        let options = &directories.load_policy(options, has_log)?;
+        let options = &directories.options().load_policy(options, has_log)?;
         let private = private_dir(root);
         let registry = directories.registry();
         let storage = QueueStorage::new(
@@ -297,7 +297,7 @@ impl Survey {
         let missing = end..self.flushed();
         !missing.is_empty() && !self.is_lost(&missing)
             || !self.inventory.gaps.is_empty()
-            || !self.directories.offline().is_empty()
+            || !self.directories.drives().offline().is_empty()
     }
 
     /// Returns the start of the first segment.
@@ -357,7 +357,7 @@ impl Survey {
     pub fn is_complete(&self) -> bool {
         let registry = read_registry(self.disk.as_ref(), &self.root).ok().flatten();
         registry.is_some_and(|known| !known.directories.is_empty())
-            && self.directories.offline().is_empty()
+            && self.directories.drives().offline().is_empty()
     }
 
     /// Returns the segment files that a repair set aside, each with its start position and original

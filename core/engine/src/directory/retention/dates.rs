@@ -39,7 +39,6 @@ pub fn dates(
     jump: Option<ClockJump>,
     options: &Options,
 ) -> Dates {
-    let is_before_jump = |time_ms, later_ms| is_jump(time_ms, later_ms, options);
     let mut dates = Dates { times_ms: vec![None; segments.len()], has_new_jump: false };
     let mut later = None;
     let mut later_before_jump = None;
@@ -49,15 +48,20 @@ pub fn dates(
         // A segment with a time in the future precedes the jump if a later one does.
         let is_future = stored.is_none() && segment.last_store_ms.is_some();
         let stored = if is_future && later.is_none() { later_before_jump } else { stored };
-        if stored.is_some_and(|stored_ms| is_before_jump(stored_ms, later_ms)) {
+        if let Some(stored_ms) = stored
+            && is_jump(stored_ms, later_ms, options)
+        {
             later_before_jump = stored;
-            let noticed = jump.filter(|jump| {
-                segment.base + segment.len <= jump.position
-                    && jump.time_ms <= now_ms
-                    && !is_before_jump(jump.time_ms, later_ms)
-            });
-            dates.has_new_jump |= noticed.is_none() && at + 1 < segments.len();
-            dates.times_ms[at] = Some(noticed.map_or(later_ms, |jump| jump.time_ms.min(later_ms)));
+            if let Some(jump) = jump
+                && segment.base + segment.len <= jump.position
+                && jump.time_ms <= now_ms
+                && !is_jump(jump.time_ms, later_ms, options)
+            {
+                dates.times_ms[at] = Some(jump.time_ms.min(later_ms));
+            } else {
+                dates.has_new_jump |= at + 1 < segments.len();
+                dates.times_ms[at] = Some(later_ms);
+            }
         } else {
             later = stored.or(later);
             dates.times_ms[at] = later.or(segment.last_store_ms);

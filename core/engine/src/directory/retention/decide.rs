@@ -29,9 +29,21 @@ impl Holder {
 
     /// Returns true if the holder keeps `segment`, in a log that ends at `end`.
     fn keeps(&self, segment: &SegmentInfo, age_ms: Option<u64>, end: Position) -> bool {
-        self.from < segment.base + segment.len
-            && self.max_age_ms.is_none_or(|most| age_ms.is_none_or(|age_ms| age_ms <= most))
-            && self.max_bytes.is_none_or(|most| end.since(segment.base) <= most)
+        if self.from >= segment.base + segment.len {
+            return false;
+        }
+        if let Some(most) = self.max_age_ms
+            && let Some(age_ms) = age_ms
+            && age_ms > most
+        {
+            return false;
+        }
+        if let Some(most) = self.max_bytes
+            && end.since(segment.base) > most
+        {
+            return false;
+        }
+        true
     }
 }
 
@@ -113,8 +125,10 @@ impl Round<'_> {
                 } else {
                     self.decide_by_age_and_usage(stored_ms, deletes_expired, forced)
                 };
-                let holder = self.holder_of(segment, stored_ms, end);
-                holder.filter(|_| reason.deletes()).unwrap_or(reason)
+                match self.holder_of(segment, stored_ms, end) {
+                    Some(held) if reason.deletes() => held,
+                    _ => reason,
+                }
             };
             if reason.deletes() {
                 self.count_as_free(segment);
@@ -129,7 +143,10 @@ impl Round<'_> {
         );
         assert!(decisions.last().is_none_or(|last| !last.deletes), "the last segment is kept");
         assert!(forced <= self.options.max_forced_per_round, "forced deletions are limited");
-        let start = segments.get(delete_count).filter(|_| delete_count > 0).map(|kept| kept.base);
+        let start = match segments.get(delete_count) {
+            Some(kept) if delete_count > 0 => Some(kept.base),
+            _ => None,
+        };
         CleanPlan { delete_count, start, decisions }
     }
 
@@ -160,17 +177,17 @@ impl Round<'_> {
         forced: u32,
     ) -> Reason {
         let end = segment.base + segment.len;
-        let holders = self.holders.iter().filter(|holder| holder.from < end);
-        let mut reasons = holders.map(|holder| &holder.reason);
-        // The record that has ended a parked message may not have arrived yet. A full follower
-        // cannot wait for it.
-        let is_parked = reasons.clone().any(|reason| *reason == Reason::KeptForParked);
-        let is_local = |reason: &&Reason| {
-            !matches!(reason, Reason::KeptForCursor { .. } | Reason::KeptForParked)
-        };
-        if let Some(reason) = reasons.find(is_local) {
-            reason.clone()
-        } else if end <= leader_start && !is_parked {
+        let mut is_parked = false;
+        for holder in self.holders.iter().filter(|holder| holder.from < end) {
+            match &holder.reason {
+                Reason::KeptForCursor { .. } => {}
+                // The record that has ended a parked message may not have arrived yet. A full
+                // follower cannot wait for it.
+                Reason::KeptForParked => is_parked = true,
+                local => return local.clone(),
+            }
+        }
+        if end <= leader_start && !is_parked {
             Reason::DeletedByLeader
         } else if end > self.trim || !evaluate(&self.directories, self.options).force {
             Reason::KeptForLeader
@@ -191,25 +208,26 @@ impl Round<'_> {
     ) -> Reason {
         let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
         let retention_ms = millis(self.options.retention);
-        let must_free_space =
-            || self.options.may_force() && evaluate(&self.directories, self.options).force;
-        match (age_ms.filter(|&age_ms| age_ms >= retention_ms), stored_ms) {
-            (Some(age_ms), _) if deletes_expired => Reason::Expired { age_ms },
-            _ if must_free_space() => {
-                if forced < self.options.max_forced_per_round {
-                    Reason::Forced { age_ms }
-                } else {
-                    Reason::KeptRoundLimit
-                }
-            }
-            (Some(age_ms), _) => Reason::KeptNoPressure { age_ms },
-            (None, Some(stored_ms)) => {
-                let until_ms = stored_ms.saturating_add_unsigned(retention_ms);
-                let left_ms = until_ms.saturating_sub(self.now_ms).max(0).unsigned_abs();
-                Reason::KeptYoung { age_ms: self.age_ms(stored_ms), left_ms, until_ms }
-            }
-            (None, None) => Reason::KeptUndated,
+        if let Some(age_ms) = age_ms
+            && age_ms >= retention_ms
+            && deletes_expired
+        {
+            return Reason::Expired { age_ms };
         }
+        if self.options.may_force() && evaluate(&self.directories, self.options).force {
+            if forced >= self.options.max_forced_per_round {
+                return Reason::KeptRoundLimit;
+            }
+            return Reason::Forced { age_ms };
+        }
+        let Some(stored_ms) = stored_ms else { return Reason::KeptUndated };
+        let age_ms = self.age_ms(stored_ms);
+        if age_ms >= retention_ms {
+            return Reason::KeptNoPressure { age_ms };
+        }
+        let until_ms = stored_ms.saturating_add_unsigned(retention_ms);
+        let left_ms = until_ms.saturating_sub(self.now_ms).max(0).unsigned_abs();
+        Reason::KeptYoung { age_ms, left_ms, until_ms }
     }
 
     /// Returns the time since `stored_ms`, or 0 if it is in the future.

@@ -108,8 +108,14 @@ impl Directory {
     /// by the caller is a disk of its own, because its quota does not apply to other directories.
     #[must_use]
     pub fn shares_disk(&self, other: &Self) -> bool {
-        let disk = |row: &Self| (row.device, row.usage_override.map(|_| row.id));
-        self.is_online() && other.is_online() && disk(self) == disk(other)
+        if !self.is_online() || !other.is_online() || self.device != other.device {
+            return false;
+        }
+        match (self.usage_override, other.usage_override) {
+            (None, None) => true,
+            (Some(_), Some(_)) => self.id == other.id,
+            _ => false,
+        }
     }
 
     /// Returns true if the directory is online and can receive new segments.
@@ -124,8 +130,12 @@ impl Directory {
 
     /// Returns true if its disk stays below `force` with `bytes` more.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
-        self.usage.is_none_or(|usage| usage.available_bytes() >= bytes)
-            && self.pressure_after(bytes) < Pressure::Force
+        if let Some(usage) = self.usage
+            && usage.available_bytes() < bytes
+        {
+            return false;
+        }
+        self.pressure_after(bytes) < Pressure::Force
     }
 
     /// Returns the thresholds that apply to its disk. Those in free bytes have their ratios too.
@@ -150,8 +160,10 @@ impl Directory {
     /// Returns the pressure that `usage` causes on its disk, after that of the last probe.
     pub(super) fn pressure_at(&self, usage: Option<Usage>) -> Pressure {
         let level = pressure(self.pressure, usage, &self.disk_thresholds());
-        let lacks_room = usage.is_some_and(|usage| usage.available_bytes() < self.segment_len);
-        if lacks_room { level.max(Pressure::Force) } else { level }
+        match usage {
+            Some(usage) if usage.available_bytes() < self.segment_len => level.max(Pressure::Force),
+            _ => level,
+        }
     }
 
     /// Returns true if the directory is online and retention deletes its segments.

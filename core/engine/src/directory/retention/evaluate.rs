@@ -34,15 +34,19 @@ pub struct Evaluation {
 /// Returns the directories with the usage and pressure of their disks: the highest usage that any
 /// directory on the disk reports, and the highest pressure that it causes in any of them.
 fn with_disks(directories: &[Directory]) -> Vec<Directory> {
-    let with_disk = |directory: &Directory| {
-        let sharers = || directories.iter().filter(|other| directory.shares_disk(other));
-        let usage = sharers().map(|other| other.usage).fold(None, fuller);
-        let previous = sharers().map(|other| other.pressure).max().unwrap_or_default();
-        let on_disk = |other: &Directory| Directory { usage, pressure: previous, ..other.clone() };
-        let pressure = sharers().map(|other| on_disk(other).pressure_at(usage)).max();
-        Directory { pressure: pressure.unwrap_or_default(), ..on_disk(directory) }
-    };
-    directories.iter().map(with_disk).collect()
+    let mut rows = Vec::with_capacity(directories.len());
+    for directory in directories {
+        let sharers = directories.iter().filter(|other| directory.shares_disk(other));
+        let usage = sharers.clone().map(|other| other.usage).fold(None, fuller);
+        let previous = sharers.clone().map(|other| other.pressure).max().unwrap_or_default();
+        let mut pressure = Pressure::None;
+        for other in sharers {
+            let on_disk = Directory { usage, pressure: previous, ..other.clone() };
+            pressure = pressure.max(on_disk.pressure_at(usage));
+        }
+        rows.push(Directory { usage, pressure, ..directory.clone() });
+    }
+    rows
 }
 
 fn fuller(a: Option<Usage>, b: Option<Usage>) -> Option<Usage> {
@@ -73,46 +77,55 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 #[must_use]
 pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let rows = with_disks(directories);
-    let capacity = rows.iter().find_map(|row| row.capacity).filter(|_| options.capacity > 0);
-    let capacity_pressure = capacity.map_or(Pressure::None, |used| used.next_pressure(options));
-    let full_capacity = capacity.filter(|_| capacity_pressure == Pressure::Refuse);
+    let capacity =
+        if options.capacity > 0 { rows.iter().find_map(|row| row.capacity) } else { None };
+    let capacity_pressure = match capacity {
+        Some(used) => used.next_pressure(options),
+        None => Pressure::None,
+    };
     let has_known_writer = rows.iter().any(|row| row.is_writer() && row.usage.is_some());
-    let is_candidate =
-        |row: &&Directory| row.is_writer() && (row.usage.is_some() || !has_known_writer);
-    let writers: Vec<_> = rows.iter().filter(is_candidate).collect();
+    let mut writable: Vec<_> = (0..rows.len()).collect();
+    writable.retain(|&at| rows[at].is_writer() && (rows[at].usage.is_some() || !has_known_writer));
+    let writers: Vec<_> = writable.iter().map(|&at| &rows[at]).collect();
     let limit =
         if writers.iter().all(above(Pressure::Force)) { Pressure::Refuse } else { Pressure::Force };
-    let has_room = |row: &Directory| is_candidate(&row) && row.pressure < limit;
-    let needs_cold = !rows.iter().any(|row| has_room(row) && row.role != Role::Cold);
-    let writable = |row: &Directory| has_room(row) && (row.role != Role::Cold || needs_cold);
+    writable.retain(|&at| rows[at].pressure < limit);
+    if writable.iter().any(|&at| rows[at].role != Role::Cold) {
+        writable.retain(|&at| rows[at].role != Role::Cold);
+    }
     let is_full = options.refuse_on.holds(&writers, above(Pressure::Refuse));
     let is_root_full = rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Refuse);
     let force = has_known_writer && options.force_on.holds(&writers, above(Pressure::Force));
     let force = (force || is_full) && !awaits_room(&rows, options);
-    let force = capacity.map_or(force, |_| capacity_pressure >= Pressure::Force);
+    let force = if capacity.is_some() { capacity_pressure >= Pressure::Force } else { force };
     let reason = if writers.is_empty() {
         Some("no directory is writable")
     } else if is_full {
         Some("disks exceeded the refuse threshold")
+    } else if is_root_full {
+        Some("the disk of the root exceeded the refuse threshold")
     } else {
-        is_root_full.then_some("the disk of the root exceeded the refuse threshold")
+        None
     };
     debug_assert!(
-        reason.is_some() || rows.iter().any(writable),
+        reason.is_some() || !writable.is_empty(),
         "a directory can take the next segment while appends are accepted"
     );
+    let refused = if let Some(used) = capacity
+        && capacity_pressure == Pressure::Refuse
+    {
+        writable.clear();
+        Some(capacity_refusal(used, options))
+    } else {
+        reason.map(|reason| refusal(reason, &rows))
+    };
     Evaluation {
         pressures: rows.iter().map(|row| row.pressure).collect(),
-        writable: (0..rows.len())
-            .filter(|&at| full_capacity.is_none() && writable(&rows[at]))
-            .collect(),
+        writable,
         capacity_pressure,
         clean: capacity_pressure >= Pressure::Clean || needs_cleaning(&rows, options),
         force,
-        refused: match full_capacity {
-            Some(used) => Some(capacity_refusal(used, options)),
-            None => reason.map(|reason| refusal(reason, &rows)),
-        },
+        refused,
     }
 }
 
@@ -161,15 +174,14 @@ fn lowest_thresholds(directory: &Directory, directories: &[Directory]) -> Thresh
 /// Returns true if not all disks are full, because one that had room is only offline. It may be
 /// back in a second, and deleted messages would not.
 fn awaits_room(rows: &[Directory], options: &Options) -> bool {
-    let may_return =
-        |row: &Directory| row.has_writing_role() && row.had_room && row.usage.is_none();
-    options.force_on == Quantifier::All && rows.iter().any(may_return)
+    options.force_on == Quantifier::All
+        && rows.iter().any(|row| row.has_writing_role() && row.had_room && row.usage.is_none())
 }
 
 /// Returns true if expired segments should be deleted at any hour.
 fn needs_cleaning(rows: &[Directory], options: &Options) -> bool {
-    let is_cleaned = |row: &&Directory| row.is_cleaned() && row.usage.is_some();
-    let cleaned: Vec<_> = rows.iter().filter(is_cleaned).collect();
+    let cleaned: Vec<_> =
+        rows.iter().filter(|row| row.is_cleaned() && row.usage.is_some()).collect();
     options.clean_on.holds(&cleaned, above(Pressure::Clean))
         || rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Clean)
 }
@@ -186,8 +198,8 @@ fn way_out(rows: &[Directory]) -> &'static str {
     if rows.iter().any(|row| row.has_writing_role() && row.had_room && !row.is_online()) {
         return "bring the offline disk back or remove its directory, or add a directory";
     }
-    let is_needed = |row: &&Directory| row.is_root || row.is_writer();
-    match rows.iter().filter(is_needed).find(|row| row.pressure == Pressure::Refuse) {
+    let mut needed = rows.iter().filter(|row| row.is_root || row.is_writer());
+    match needed.find(|row| row.pressure == Pressure::Refuse) {
         None => "add a directory, or make one writable",
         Some(full) if full.has_capacity => "free space, add a directory, or lower the capacity",
         Some(_) => {
@@ -201,13 +213,15 @@ fn way_out(rows: &[Directory]) -> &'static str {
 /// above its `refuse` threshold. The message contains the state of all segment directories, and of
 /// the root if its disk is above `refuse`.
 fn refusal(reason: &str, rows: &[Directory]) -> Error {
-    let is_full = |row: &&Directory| row.pressure == Pressure::Refuse;
-    let states = rows.iter().filter(|row| !row.is_root || is_full(row)).map(Directory::to_string);
+    let states = rows
+        .iter()
+        .filter(|row| !row.is_root || row.pressure == Pressure::Refuse)
+        .map(Directory::to_string);
     let states = states.collect::<Vec<_>>().join("; ");
     let separator = if states.is_empty() { "" } else { ": " };
     let message = format!("appends are refused because {reason}{separator}{states}");
     let error = Error::new(ErrorKind::Full, message).with_advice(way_out(rows));
-    let mut full = rows.iter().filter(is_full);
+    let mut full = rows.iter().filter(|row| row.pressure == Pressure::Refuse);
     match (full.next(), full.next()) {
         (Some(only), None) => error.at(&only.path),
         _ => error,
@@ -232,13 +246,21 @@ pub fn probe_delay_ms(directories: &[Directory], interval_ms: u64) -> u64 {
 /// Returns true if the disk is above `force` or slightly below a threshold.
 fn is_near(row: &Directory) -> bool {
     let Some(usage) = row.usage else { return false };
-    let near = |level| {
+    if row.pressure >= Pressure::Force {
+        return true;
+    }
+    if let Some(used) = row.capacity
+        && used.pressure >= Pressure::Force
+    {
+        return true;
+    }
+    for level in [Pressure::Clean, Pressure::Force, Pressure::Refuse] {
         let threshold = row.disk_thresholds().threshold(level, usage);
-        (threshold - NEAR..=threshold).contains(&usage.used_ratio())
-    };
-    row.pressure >= Pressure::Force
-        || row.capacity.is_some_and(|used| used.pressure >= Pressure::Force)
-        || [Pressure::Clean, Pressure::Force, Pressure::Refuse].into_iter().any(near)
+        if (threshold - NEAR..=threshold).contains(&usage.used_ratio()) {
+            return true;
+        }
+    }
+    false
 }
 
 #[cfg(test)]

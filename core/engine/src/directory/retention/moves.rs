@@ -126,11 +126,8 @@ impl MovePlanner {
         if source.shares_disk(target) {
             return self.counts[from] > self.counts[to] + 1;
         }
-        let usages = source.usage.zip(target.usage);
-        usages.is_some_and(|(source, target)| {
-            target.taken(self.segment_len).used_ratio()
-                <= source.freed(self.segment_len).used_ratio()
-        })
+        let (Some(source), Some(target)) = (source.usage, target.usage) else { return false };
+        target.taken(self.segment_len).used_ratio() <= source.freed(self.segment_len).used_ratio()
     }
 
     /// Returns the directory with this role that has the lowest usage and room for a segment.
@@ -141,15 +138,16 @@ impl MovePlanner {
     /// Returns the directories with this role that can be written, ordered by the usage of their
     /// disks and then by their number of segments.
     fn by_load(&self, role: Role) -> Vec<usize> {
-        let is_match = |&at: &usize| {
-            let directory = &self.directories[at];
-            directory.is_writer() && directory.role == role
-        };
-        let ratio = |at: usize| self.directories[at].usage.map_or(1.0, Usage::used_ratio);
-        let count = |at: usize| self.counts[at];
-        let mut found: Vec<_> = (0..self.directories.len()).filter(is_match).collect();
-        found.sort_by(|&a, &b| ratio(a).total_cmp(&ratio(b)).then(count(a).cmp(&count(b))));
-        found
+        let mut found = Vec::new();
+        for (at, directory) in self.directories.iter().enumerate() {
+            if directory.is_writer() && directory.role == role {
+                found.push((at, directory.usage.map_or(1.0, Usage::used_ratio)));
+            }
+        }
+        found.sort_by(|(a, a_ratio), (b, b_ratio)| {
+            a_ratio.total_cmp(b_ratio).then(self.counts[*a].cmp(&self.counts[*b]))
+        });
+        found.into_iter().map(|(at, _)| at).collect()
     }
 
     /// Returns the segments in the directories with this role, oldest first, each with the index

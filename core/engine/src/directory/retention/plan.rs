@@ -93,7 +93,10 @@ impl Reason {
                 ("expired", format!("deleted: expired, {} old", age(age_ms)))
             }
             Self::Forced { age_ms } => {
-                let age = age_ms.map_or("age unknown".to_owned(), |ms| format!("{} old", age(ms)));
+                let age = match age_ms {
+                    Some(ms) => format!("{} old", age(*ms)),
+                    None => "age unknown".to_owned(),
+                };
                 ("forced", format!("deleted before it expired: disks are full, {age}"))
             }
             Self::Trimmed => ("trimmed", "deleted: the log was trimmed".to_owned()),

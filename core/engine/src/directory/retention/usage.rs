@@ -25,7 +25,10 @@ impl Usage {
     /// the usage is unknown.
     #[must_use]
     pub fn new(used_bytes: u64, available_bytes: u64) -> Option<Self> {
-        (used_bytes > 0 || available_bytes > 0).then_some(Self { used_bytes, available_bytes })
+        if used_bytes == 0 && available_bytes == 0 {
+            return None;
+        }
+        Some(Self { used_bytes, available_bytes })
     }
 
     /// Returns used / (used + available), from 0 to 1. It is not rounded and never NaN.
@@ -164,13 +167,14 @@ choices!(
 #[must_use]
 pub fn pressure(previous: Pressure, usage: Option<Usage>, thresholds: &Thresholds) -> Pressure {
     let Some(usage) = usage else { return Pressure::None };
-    let in_effect = |&level: &Pressure| {
-        thresholds.begins(level, usage) || (previous >= level && thresholds.continues(level, usage))
-    };
-    [Pressure::Refuse, Pressure::Force, Pressure::Clean]
-        .into_iter()
-        .find(in_effect)
-        .unwrap_or_default()
+    for level in [Pressure::Refuse, Pressure::Force, Pressure::Clean] {
+        if thresholds.begins(level, usage)
+            || (previous >= level && thresholds.continues(level, usage))
+        {
+            return level;
+        }
+    }
+    Pressure::None
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::inode::Inode;
@@ -10,6 +10,7 @@ use super::names::canonical;
 use super::state::DiskState;
 use crate::base::sync::Mutex;
 use crate::disk::access::failed;
+use crate::disk::file_path::FilePath;
 use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -21,8 +22,8 @@ pub struct MemFile {
     /// Keeps the file marked as in use.
     memory: Arc<Map>,
     access: Access,
-    /// The path to report in errors: the file, or its directory while it has no name.
-    path: Mutex<PathBuf>,
+    /// The path to report in errors.
+    path: FilePath,
 }
 
 impl MemFile {
@@ -34,20 +35,23 @@ impl MemFile {
         access: Access,
     ) -> Self {
         let memory = inode.memory.share(access);
-        Self { state, inode, memory, access, path: Mutex::new(path.to_owned()) }
+        Self { state, inode, memory, access, path: FilePath::new(path.to_owned()) }
     }
 
     fn io_error(&self, operation: &str, error: io::Error) -> Error {
-        Error::io(operation, &self.path.lock(), error)
+        Error::io(operation, self.path.get(), error)
     }
 
     /// Fails if the range is not within the file. Files never grow.
     fn check(&self, from: u64, to: Option<u64>) -> Result<()> {
-        if to.is_some_and(|to| from <= to && to <= self.inode.len()) {
+        if let Some(to) = to
+            && from <= to
+            && to <= self.inode.len()
+        {
             return Ok(());
         }
         let error = Error::new(ErrorKind::Invalid, "the range is not within the file");
-        Err(error.at(&self.path.lock()).with_offset(from).with_limit(self.inode.len()))
+        Err(error.at(self.path.get()).with_offset(from).with_limit(self.inode.len()))
     }
 
     /// Fails if the file was opened read-only or its file system is read-only.
@@ -59,9 +63,8 @@ impl MemFile {
         if read_only { Err(io::ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(()) }
     }
 
-    fn link_to(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.state.lock();
-        self.check_writable(&state)?;
+    fn link_to(&self, state: &mut DiskState, path: &Path) -> io::Result<()> {
+        self.check_writable(state)?;
         let path = canonical(path);
         state.check_free(&path)?;
         if state.mount(&path).device != self.inode.device {
@@ -110,18 +113,20 @@ impl File for MemFile {
     /// Also allocates the blocks before the range.
     fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
         self.check(range.start, Some(range.end))?;
-        let to_error = |error| self.io_error("allocate file blocks", error);
-        self.allocate_blocks(range.end).map_err(|error| to_error(error).with_limit(range.end))?;
+        self.allocate_blocks(range.end)
+            .map_err(|error| self.io_error("allocate file blocks", error).with_limit(range.end))?;
         Ok(true)
     }
 
     fn link(&self, path: &Path) -> Result<()> {
-        let mut current = self.path.lock();
+        let mut state = self.state.lock();
         if self.inode.is_named() {
-            return Err(Error::new(ErrorKind::Invalid, "the file already has a name").at(&current));
+            return Err(
+                Error::new(ErrorKind::Invalid, "the file already has a name").at(self.path.get())
+            );
         }
-        self.link_to(path).map_err(failed("link file", path))?;
-        path.clone_into(&mut current);
+        self.link_to(&mut state, path).map_err(failed("link file", path))?;
+        self.path.set_linked(path);
         Ok(())
     }
 
@@ -145,8 +150,8 @@ impl File for MemFile {
 
     fn zero(&self, from: u64, to: u64) -> Result<()> {
         self.check(from, Some(to))?;
-        let to_error = |error| self.io_error("zero file range", error).with_offset(from);
-        self.check_writable(&self.state.lock()).map_err(to_error)?;
+        self.check_writable(&self.state.lock())
+            .map_err(|error| self.io_error("zero file range", error).with_offset(from))?;
         self.memory.clear(from..to);
         Ok(())
     }

@@ -24,14 +24,20 @@ pub struct Inode {
     /// The current bytes. Handles and their maps share them, which shows whether the file is in
     /// use.
     pub memory: Arc<Map>,
-    /// The label of a directory.
-    pub label: Mutex<Option<String>>,
-    /// Shared with copies of the file until one of them changes: tests copy a disk many times.
-    durable: Mutex<Arc<Vec<u8>>>,
+    durable: Mutex<Durable>,
     /// All blocks before this offset are allocated.
     reserved: AtomicU64,
     named: AtomicBool,
     locked: AtomicBool,
+}
+
+/// The part of an inode that survives a crash.
+#[derive(Debug)]
+struct Durable {
+    /// Shared with copies of the file until one of them changes: tests copy a disk many times.
+    bytes: Arc<Vec<u8>>,
+    /// The label of a directory.
+    label: Option<String>,
 }
 
 impl Inode {
@@ -68,8 +74,7 @@ impl Inode {
             device,
             kind: EntryKind::File,
             memory,
-            label: Mutex::default(),
-            durable: Mutex::new(durable),
+            durable: Mutex::new(Durable { bytes: durable, label: None }),
             reserved: AtomicU64::new(0),
             named: AtomicBool::new(false),
             locked: AtomicBool::new(false),
@@ -78,6 +83,16 @@ impl Inode {
 
     fn changes(&self) -> MutexGuard<'_, Changes> {
         self.memory.changes().expect("an in-memory file tracks its changes")
+    }
+
+    /// Returns the label of a directory.
+    pub fn label(&self) -> Option<String> {
+        self.durable.lock().label.clone()
+    }
+
+    /// Sets the label of a directory, durably.
+    pub fn set_label(&self, label: Option<String>) {
+        self.durable.lock().label = label;
     }
 
     /// Returns the offset of the first data at or after `from`.
@@ -148,7 +163,7 @@ impl Inode {
     /// Makes all writes to a range durable.
     pub fn sync(&self, range: Range<u64>) {
         let mut durable = self.durable.lock();
-        self.memory.sync_into(Arc::make_mut(&mut durable).as_mut_slice(), range);
+        self.memory.sync_into(Arc::make_mut(&mut durable.bytes).as_mut_slice(), range);
     }
 
     /// Returns true if any write is not durable yet.
@@ -158,7 +173,7 @@ impl Inode {
 
     /// Returns the current bytes.
     pub fn bytes(&self) -> Vec<u8> {
-        let mut bytes = vec![0; self.durable.lock().len()];
+        let mut bytes = vec![0; self.durable.lock().bytes.len()];
         self.memory.read(0, &mut bytes);
         bytes
     }
@@ -168,7 +183,7 @@ impl Inode {
     pub fn damage(&self, at: u64, change: impl Fn(&mut [u8]), len: usize) -> Option<()> {
         let mut durable = self.durable.lock();
         let start = usize::try_from(at).ok()?;
-        let target = Arc::make_mut(&mut durable).get_mut(start..start.checked_add(len)?)?;
+        let target = Arc::make_mut(&mut durable.bytes).get_mut(start..start.checked_add(len)?)?;
         let mut current = vec![0; len];
         self.memory.read(at, &mut current);
         change(&mut current);
@@ -183,9 +198,9 @@ impl Inode {
     }
 
     fn with_contents_of(&self, contents: Self) -> Self {
+        contents.set_label(self.label());
         Self {
             kind: self.kind,
-            label: Mutex::new(self.label.lock().clone()),
             reserved: AtomicU64::new(self.reserved.load(Ordering::Relaxed)),
             ..contents
         }
@@ -204,7 +219,7 @@ impl Inode {
             memory.write(at, block);
             from = at + BLOCK_BYTES;
         }
-        let copy = Self::new(self.number, self.device, memory, self.durable.lock().clone());
+        let copy = Self::new(self.number, self.device, memory, self.durable.lock().bytes.clone());
         *copy.changes() = self.changes().clone();
         self.with_contents_of(copy)
     }
@@ -212,7 +227,7 @@ impl Inode {
     /// Returns the file after a crash. Each sector that changed since the last sync contains its
     /// new bytes if `choose` returns true, otherwise its old ones.
     pub fn crash(&self, choose: &mut dyn FnMut() -> bool) -> Self {
-        let mut survived = self.durable.lock().clone();
+        let mut survived = self.durable.lock().bytes.clone();
         let dirty = self.changes().dirty();
         let mut at = dirty.start / SECTOR_BYTES * SECTOR_BYTES;
         while at < dirty.end {

@@ -35,28 +35,35 @@ impl Change {
     /// new directory are an exception: they may become durable before the directory's own name, and
     /// are unreachable until then.
     pub fn must_precede(&self, path: &Path) -> bool {
-        let made = self.to.as_deref().filter(|_| self.from.is_none());
-        let holds_it = made.is_some_and(|made| made != path && path.starts_with(made));
-        self.overlaps(path) && !holds_it
+        if let Some(made) = &self.to
+            && self.from.is_none()
+            && made != path
+            && path.starts_with(made)
+        {
+            return false;
+        }
+        self.overlaps(path)
     }
 
     /// Returns the directory that must be synced to make the change durable.
     pub fn directory(&self) -> Option<&Path> {
-        self.to.as_deref().or(self.from.as_deref()).and_then(Path::parent)
+        self.to.as_deref().or(self.from.as_deref())?.parent()
     }
 
     /// Applies the change. Does nothing if an earlier change that it depends on is missing.
     pub fn apply(&self, tree: &mut Tree) {
-        let holds_it = |path| tree.get(path).is_some_and(|inode| inode.number == self.inode.number);
-        let exists = self.from.as_ref().is_none_or(holds_it);
-        let is_rename = self.from.is_some();
-        let is_free = is_rename || self.to.as_ref().is_none_or(|path| !tree.contains_key(path));
-        let is_empty = self.from.as_ref().is_none_or(|path| below(tree, path).next().is_none());
-        if !(exists && is_free && is_empty) {
-            return;
-        }
         if let Some(from) = &self.from {
+            let Some(found) = tree.get(from) else { return };
+            let is_empty = below(tree, from).next().is_none();
+            if found.number != self.inode.number || !is_empty {
+                return;
+            }
             tree.remove(from);
+        } else if let Some(to) = &self.to
+            && tree.contains_key(to)
+        {
+            // Only a rename replaces an entry.
+            return;
         }
         if let Some(to) = &self.to {
             tree.insert(to.clone(), Arc::clone(&self.inode));

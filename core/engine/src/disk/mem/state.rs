@@ -157,20 +157,21 @@ impl DiskState {
 
     pub fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
         self.directory(dir)?;
-        let entry = |(path, inode): (&PathBuf, &Arc<Inode>)| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            Entry { name, kind: inode.kind, len: inode.len() }
-        };
-        let below = below(&self.entries, dir);
-        Ok(below.filter(|(path, _)| path.parent() == Some(dir)).map(entry).collect())
+        let mut entries = Vec::new();
+        for (path, inode) in below(&self.entries, dir) {
+            if path.parent() == Some(dir) {
+                let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                entries.push(Entry { name, kind: inode.kind, len: inode.len() });
+            }
+        }
+        Ok(entries)
     }
 
     pub fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
         self.directory(dir)?;
-        let is_inside = |change: &Change| change.directory() == Some(dir);
-        if self.unsynced.iter().any(is_inside) {
+        if self.unsynced.iter().any(|change| change.directory() == Some(dir)) {
             self.writable(dir)?;
-            self.make_durable(is_inside);
+            self.make_durable(|change| change.directory() == Some(dir));
         }
         Ok(())
     }
@@ -194,7 +195,7 @@ impl DiskState {
     pub fn set_label(&self, dir: &Path, label: Option<&str>) -> io::Result<()> {
         let inode = self.directory(dir)?;
         self.writable(dir)?;
-        *inode.label.lock() = label.map(str::to_owned);
+        inode.set_label(label.map(str::to_owned));
         Ok(())
     }
 
@@ -341,8 +342,9 @@ impl DiskState {
         let mut durable: Vec<Change> = Vec::new();
         let mut unsynced = Vec::new();
         for change in std::mem::take(&mut self.unsynced).into_iter().rev() {
-            let is_needed = |later: &Change| later.paths().any(|path| change.must_precede(path));
-            if wanted(&change) || durable.iter().any(is_needed) {
+            if wanted(&change)
+                || durable.iter().flat_map(Change::paths).any(|path| change.must_precede(path))
+            {
                 durable.push(change);
             } else {
                 unsynced.push(change);
@@ -373,14 +375,18 @@ impl DiskState {
         let unsynced = self.unsynced.iter().map(|change| &change.inode);
         let all = self.entries.values().chain(self.durable.values()).chain(unsynced);
         let all: BTreeMap<u64, &Arc<Inode>> = all.map(|inode| (inode.number, inode)).collect();
-        let swapped = |(number, inode): (u64, &Arc<Inode>)| (number, Arc::new(other(inode)));
-        let inodes: BTreeMap<u64, Arc<Inode>> = all.into_iter().map(swapped).collect();
-        let swap = |inode: &mut Arc<Inode>| *inode = Arc::clone(&inodes[&inode.number]);
+        let mut inodes = BTreeMap::new();
+        for (number, inode) in all {
+            inodes.insert(number, Arc::new(other(inode)));
+        }
         let mut disk = self.clone();
-        disk.entries.values_mut().for_each(swap);
-        disk.durable.values_mut().for_each(swap);
-        disk.unsynced.iter_mut().map(|change| &mut change.inode).for_each(swap);
-        disk.entries.values().for_each(|inode| inode.set_named(true));
+        let unsynced = disk.unsynced.iter_mut().map(|change| &mut change.inode);
+        for inode in disk.entries.values_mut().chain(disk.durable.values_mut()).chain(unsynced) {
+            *inode = Arc::clone(&inodes[&inode.number]);
+        }
+        for inode in disk.entries.values() {
+            inode.set_named(true);
+        }
         disk.inodes = inodes.values().map(Arc::downgrade).collect();
         disk
     }

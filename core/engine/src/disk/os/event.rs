@@ -1,6 +1,6 @@
 //! Descriptors that signal an event to `poll` or `epoll`, and deadlines.
 
-use std::fs::{File as SystemFile, FileType};
+use std::fs::File as SystemFile;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileTypeExt;
@@ -32,7 +32,7 @@ impl EventFd {
 
     /// Like [`EventFd::new`], with the error of the operating system.
     pub fn open() -> io::Result<Self> {
-        system::event().and_then(Self::adopt)
+        Self::adopt(system::event()?)
     }
 
     /// Takes over the descriptors of an event. Fails if one is missing.
@@ -47,13 +47,15 @@ impl EventFd {
 
     /// Returns false for received descriptors that could block a write or raise `SIGPIPE`.
     pub fn is_plausible(&self) -> bool {
-        self.0.iter().all(|file| {
-            let is_stream = |kind: FileType| kind.is_socket() || kind.is_fifo();
-            let has_type = file
-                .metadata()
-                .is_ok_and(|found| is_stream(found.file_type()) == (EVENT_DESCRIPTORS > 1));
-            has_type && fcntl_setfl(file, OFlags::NONBLOCK).is_ok()
-        })
+        for file in &self.0 {
+            let Ok(found) = file.metadata() else { return false };
+            let is_stream = found.file_type().is_socket() || found.file_type().is_fifo();
+            if is_stream != (EVENT_DESCRIPTORS > 1) || fcntl_setfl(file, OFlags::NONBLOCK).is_err()
+            {
+                return false;
+            }
+        }
+        true
     }
 
     /// Returns the descriptors that another process needs for [`EventFd::adopt`].
@@ -167,7 +169,10 @@ impl Deadline {
     /// Returns the remaining time, or zero after the deadline.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.0.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()))
+        match self.0 {
+            Some(at) => at.saturating_duration_since(Instant::now()),
+            None => Duration::MAX,
+        }
     }
 }
 

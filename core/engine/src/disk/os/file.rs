@@ -20,6 +20,7 @@ use super::rights::Rights;
 use super::{calls, system};
 use crate::base::sync::Mutex;
 use crate::disk::access::failed;
+use crate::disk::file_path::FilePath;
 use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -47,9 +48,8 @@ pub struct OsFile {
     rights: Arc<Rights>,
     len: u64,
     reserved: AtomicBool,
-    /// The path to report in errors: the file, or its directory while it has no name. Its mappings
-    /// share it.
-    path: Arc<Mutex<PathBuf>>,
+    /// The path to report in errors. The mappings of the file share it.
+    path: Arc<FilePath>,
     naming: Mutex<Naming>,
 }
 
@@ -101,7 +101,7 @@ impl OsFile {
             rights: Arc::clone(rights),
             len,
             reserved: AtomicBool::new(false),
-            path: Arc::new(Mutex::new(path)),
+            path: Arc::new(FilePath::new(path)),
             naming: Mutex::new(naming),
         }
     }
@@ -126,13 +126,12 @@ impl OsFile {
     /// Implements [`File::reserve_range`].
     fn allocate_range(&self, range: Range<u64>) -> io::Result<bool> {
         let blocks = range.end.div_ceil(STAT_BLOCK_BYTES);
-        let has_blocks = || self.file.metadata().map(|found| found.blocks() >= blocks);
         let is_in_place = self.overwrites_in_place();
         // A full copy-on-write file system refuses even blocks that the file already has.
-        if is_in_place || !has_blocks()? {
+        if is_in_place || self.file.metadata()?.blocks() < blocks {
             self.allocate_blocks(range.start, range.end)?;
         }
-        Ok(is_in_place && has_blocks()?)
+        Ok(is_in_place && self.file.metadata()?.blocks() >= blocks)
     }
 
     /// Sets the length of a new file.
@@ -142,21 +141,20 @@ impl OsFile {
         Ok(self)
     }
 
-    fn path(&self) -> PathBuf {
-        self.path.lock().clone()
-    }
-
     fn io_error(&self, operation: &str, error: io::Error) -> Error {
-        Error::io(operation, &self.path(), error)
+        Error::io(operation, self.path.get(), error)
     }
 
     /// Fails if the range is not within the file. Files never grow.
     fn check(&self, from: u64, to: Option<u64>) -> Result<()> {
-        if to.is_some_and(|to| from <= to && to <= self.len) {
+        if let Some(to) = to
+            && from <= to
+            && to <= self.len
+        {
             return Ok(());
         }
         let error = Error::new(ErrorKind::Invalid, "the range is not within the file");
-        Err(error.at(&self.path()).with_offset(from).with_limit(self.len))
+        Err(error.at(self.path.get()).with_offset(from).with_limit(self.len))
     }
 
     /// Zeroes a range and keeps its blocks allocated, with the best method that the file system
@@ -188,7 +186,7 @@ impl OsFile {
         if let Err(error) = calls::touch(&self.file) {
             log::debug!(
                 "cannot update the modification time of {}: {error}",
-                self.path().display()
+                self.path.get().display()
             );
         }
     }
@@ -249,7 +247,7 @@ impl File for OsFile {
 
     fn link(&self, path: &Path) -> Result<()> {
         let mut naming = self.naming.lock();
-        let current = &self.path();
+        let current = self.path.get();
         let outcome = match *naming {
             Naming::Named => {
                 return Err(
@@ -262,20 +260,20 @@ impl File for OsFile {
             }),
         };
         outcome.map_err(|error| self.rights.error("link file", path, error))?;
-        path.clone_into(&mut self.path.lock());
+        self.path.set_linked(path);
         *naming = Naming::Named;
         Ok(())
     }
 
     fn map(&self, access: Access) -> Result<Arc<Map>> {
-        let path = self.path();
+        let path = self.path.get();
         let _until_registered = ForkDelay::begin();
         match map(&self.file, self.len, access) {
             Ok(mapping) => Ok(Map::file(mapping, access, &self.path)),
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
-                Err(mapping_error(&path, error))
+                Err(mapping_error(path, error))
             }
-            Err(error) => Err(Error::io("map file", &path, error)),
+            Err(error) => Err(Error::io("map file", path, error)),
         }
     }
 
@@ -325,9 +323,13 @@ impl File for OsFile {
         self.check(range.start, Some(range.end))?;
         self.touch();
         let at = range.start;
-        let complete = |()| if system::IS_MSYNC_DURABLE { Ok(()) } else { self.file.sync_data() };
-        let outcome = map.sync(range).and_then(complete).map_err(flush_error);
-        outcome.map_err(|error| self.io_error("sync file range", error).with_offset(at))
+        let mut outcome = map.sync(range);
+        if outcome.is_ok() && !system::IS_MSYNC_DURABLE {
+            outcome = self.file.sync_data();
+        }
+        outcome
+            .map_err(flush_error)
+            .map_err(|error| self.io_error("sync file range", error).with_offset(at))
     }
 
     fn next_data(&self, from: u64) -> Result<Option<u64>> {
@@ -345,7 +347,7 @@ impl Drop for OsFile {
         if matches!(self.naming.get_mut(), Naming::Temporary(creator) if *creator == process::id())
         {
             // If this fails, the file is found by its prefix when the store is next opened.
-            let _ = self.rights.access(&self.path(), |path| {
+            let _ = self.rights.access(self.path.get(), |path| {
                 fs::remove_file(path).map(|()| remove_private_dir(path))
             });
         }
@@ -421,13 +423,12 @@ fn flush_error(error: io::Error) -> io::Error {
 /// Explains an "out of memory" error of `mmap`. It usually means that one of two process limits was
 /// reached.
 fn mapping_error(path: &Path, error: io::Error) -> Error {
-    let number = |text: String| text.trim().parse::<u64>().ok();
-    let allowed = fs::read_to_string("/proc/sys/vm/max_map_count").ok().and_then(number);
+    let setting = fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();
     let maps = fs::read("/proc/self/maps").unwrap_or_default();
     let count = maps.iter().filter(|byte| **byte == b'\n').count() as u64;
-    match allowed {
+    match setting.trim().parse::<u64>() {
         // The list contains one line for a mapping of the kernel, which does not count.
-        Some(allowed) if count >= allowed => {
+        Ok(allowed) if count >= allowed => {
             let operation = "map file: the process has reached the limit vm.max_map_count";
             Error::io(operation, path, error).with_limit(allowed)
         }

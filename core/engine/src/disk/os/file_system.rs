@@ -216,13 +216,13 @@ impl OsDisk {
         if !is_listable || dir.ends_with(PRIVATE_DIR) || self.label(dir)?.is_some() {
             return Ok(false);
         }
-        let is_segment = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
         let mut entries = self.list(dir)?;
         entries.retain(|entry| is_foreign(&entry.name));
         if entries.is_empty() {
             return Ok(!is_writable_by_all(dir));
         }
-        Ok(entries.iter().any(|entry| !is_segment(&entry.name)))
+        // The name of a segment has only digits.
+        Ok(entries.iter().any(|entry| !entry.name.bytes().all(|byte| byte.is_ascii_digit())))
     }
 }
 
@@ -287,9 +287,11 @@ impl Disk for OsDisk {
         let Some(bytes) = self.access("read directory label", dir, label::get)? else {
             return Ok(None);
         };
-        let not_utf8 =
-            |_| Error::new(ErrorKind::Corrupt, "the directory label is not valid UTF-8").at(dir);
-        String::from_utf8(bytes).map(Some).map_err(not_utf8)
+        let Ok(label) = String::from_utf8(bytes) else {
+            let text = "the directory label is not valid UTF-8";
+            return Err(Error::new(ErrorKind::Corrupt, text).at(dir));
+        };
+        Ok(Some(label))
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {

@@ -237,7 +237,7 @@ impl Drop for ForkDelay {
     fn drop(&mut self) {
         // A delay of an earlier generation is no longer counted.
         let _ = DELAYS.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |delays| {
-            (delays / GENERATION == self.generation).then(|| delays - 1)
+            if delays / GENERATION == self.generation { Some(delays - 1) } else { None }
         });
     }
 }

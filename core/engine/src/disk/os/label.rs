@@ -31,7 +31,8 @@ pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
 pub fn set(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
     match calls::set_label(&*open_dir(dir)?, label) {
         Err(error) if calls::is_unsupported(&error) => set_in_file(dir, label, mode),
-        outcome => outcome.and_then(|()| sync_dir(dir)),
+        Err(error) => Err(error),
+        Ok(()) => sync_dir(dir),
     }
 }
 

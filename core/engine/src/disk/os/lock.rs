@@ -65,8 +65,10 @@ pub fn held_by(file: CloseOnFork<SystemFile>, unlock: fn(&SystemFile) -> io::Res
 /// Writes the content of RocketMQ's lock file, if the file is empty. The lock works without it, so
 /// errors such as a full disk are ignored.
 pub fn initialize_lock_file(file: &SystemFile) {
-    if file.metadata().is_ok_and(|found| found.len() == 0) {
-        let allowed = calls::check_length(LOCK_TEXT.len() as u64);
-        let _ = allowed.and_then(|()| file.write_all_at(LOCK_TEXT, 0));
+    if let Ok(found) = file.metadata()
+        && found.len() == 0
+        && calls::check_length(LOCK_TEXT.len() as u64).is_ok()
+    {
+        let _ = file.write_all_at(LOCK_TEXT, 0);
     }
 }

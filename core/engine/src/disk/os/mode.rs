@@ -211,7 +211,10 @@ impl Mode {
         if !found.is_dir() {
             bits &= READ_WRITE;
         }
-        (bits != found.mode() & 0o7777).then(|| Permissions::from_mode(bits))
+        if bits == found.mode() & 0o7777 {
+            return None;
+        }
+        Some(Permissions::from_mode(bits))
     }
 }
 

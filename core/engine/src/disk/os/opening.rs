@@ -29,12 +29,15 @@ pub fn open_file(
     flags: i32,
 ) -> io::Result<CloseOnFork<SystemFile>> {
     let flags = flags | libc::O_NOFOLLOW | libc::O_NONBLOCK;
-    let irregular = || io::Error::new(io::ErrorKind::InvalidInput, "not a regular file");
     match CloseOnFork::new(|| options.clone().custom_flags(flags).open(path)) {
-        Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(irregular()),
-        Ok(file) if !file.metadata()?.is_file() => Err(irregular()),
+        Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(not_regular()),
+        Ok(file) if !file.metadata()?.is_file() => Err(not_regular()),
         opened => opened,
     }
+}
+
+fn not_regular() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")
 }
 
 /// Opens a file for reading. Does not change its access time if the process may suppress that.

@@ -53,7 +53,10 @@ impl Destination {
         if found.uid() == 0 {
             found = fs::symlink_metadata(root.join(PRIVATE_DIR)).ok()?;
         }
-        (found.uid() != 0).then(|| Owner { user: found.uid(), group: found.gid() })
+        if found.uid() == 0 {
+            return None;
+        }
+        Some(Owner { user: found.uid(), group: found.gid() })
     }
 
     /// Creates the missing directories, and gives the last one to `owner`. Does nothing to the

@@ -78,7 +78,10 @@ impl Rights {
 
     fn delegation(&self) -> Option<&Delegation> {
         // The host may have given up its privileges after it opened the store.
-        self.delegation.as_ref().filter(|_| is_root())
+        match &self.delegation {
+            Some(delegation) if is_root() => Some(delegation),
+            _ => None,
+        }
     }
 
     /// Runs `call` with these rights. It gets an equivalent of `path` that is valid until it
@@ -136,11 +139,16 @@ impl Delegation {
     /// `found` describes the last directory of the path `root` that exists.
     fn new(owner: Owner, root: &Path, found: &fs::Metadata) -> Result<Self> {
         let credentials = Credentials::of(owner.user, owner.group);
-        let is_found = |dir: &Path| {
-            dir.metadata()
-                .is_ok_and(|other| other.dev() == found.dev() && other.ino() == found.ino())
-        };
-        let existing = root.ancestors().find(|dir| is_found(dir)).unwrap_or(root);
+        let mut existing = root;
+        for dir in root.ancestors() {
+            if let Ok(other) = dir.metadata()
+                && other.dev() == found.dev()
+                && other.ino() == found.ino()
+            {
+                existing = dir;
+                break;
+            }
+        }
         let canonical = fs::canonicalize(existing).map_err(failed("resolve path", existing))?;
         let is_reachable = credentials.assume(|| existing.is_dir() && canonical.is_dir());
         let is_reachable = is_reachable.map_err(|error| {

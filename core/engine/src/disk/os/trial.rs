@@ -49,9 +49,13 @@ pub fn try_out(disk: &dyn Disk, dir: &Path) -> Result<()> {
         return Ok(());
     }
     if is_denied(&error) || is_out_of_resources(&error) {
-        let is_private_denied =
-            had_private && disk.create(&private, PAGE_BYTES).is_err_and(|error| is_denied(&error));
-        return Err(error.at(if is_private_denied { &private } else { dir }));
+        if had_private
+            && let Err(other) = disk.create(&private, PAGE_BYTES)
+            && is_denied(&other)
+        {
+            return Err(error.at(&private));
+        }
+        return Err(error.at(dir));
     }
     let advice = "a store needs a working file system that can map and rename files, such as ext4 \
                   or XFS; one in user space (FUSE) must have its page cache turned on";

@@ -76,7 +76,7 @@ impl Engine {
         }
         let index_ms = keys.and_then(|keys| self.write_catalogue(&keys));
         self.write_metadata(|| RocketmqCheckpoint::write(disk, &self.root, last, index_ms))?;
-        self.directories.refill_reserve();
+        self.directories.reserve().refill();
         Ok(())
     }
 
@@ -90,7 +90,7 @@ impl Engine {
     /// Returns true if there are queues that could not be written, and they may try again.
     fn may_retry_queues(&self) -> bool {
         // The reserve is completed first, because it is not meant for them.
-        self.queues.has_failures() && self.directories.refill_reserve()
+        self.queues.has_failures() && self.directories.reserve().refill()
     }
 
     /// Returns the growth of the log that justifies the next checkpoint, in bytes.

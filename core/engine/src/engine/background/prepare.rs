@@ -131,7 +131,7 @@ impl Preparation {
         let base = active.end();
         let prepared = directories.preallocate(base).and_then(|is_new| {
             if target > base && (is_new || self.next_populated <= base) {
-                directories.populate_preallocated(STEP_BYTES, active.directory())?;
+                directories.allocator().populate_preallocated(STEP_BYTES, active.directory())?;
                 self.next_populated = base + STEP_BYTES;
             }
             Ok(())

@@ -22,7 +22,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
     Box::new(move |now_ms| {
         engine.adopt_returned();
         let mut delay_ms = engine.probe();
-        if engine.directories.space.needed().is_some() {
+        if engine.directories.space().needed().is_some() {
             delay_ms = delay_ms.min(REFUSED_PROBE_MS);
         }
         engine.log.evacuate_last();
@@ -55,8 +55,8 @@ impl Engine {
 
     /// Called when a hold no longer needs some records. Starts cleaning if space is short.
     pub fn note_released(&self) {
-        if self.directories.shortage.is_short() {
-            self.directories.shortage.request_round();
+        if self.directories.shortage().is_short() {
+            self.directories.shortage().request_round();
         }
     }
 
@@ -67,7 +67,7 @@ impl Engine {
             count(&self.log.counters.refused_appends, 1);
             // If the thresholds are not the reason, the append needs a new or grown segment.
             let needs_segment = !self.directories.is_full();
-            self.directories.space.clear(self.segments_end() + u64::from(needs_segment));
+            self.directories.space().clear(self.segments_end() + u64::from(needs_segment));
             self.notifiers.probe.keep_active();
         }
     }
@@ -78,12 +78,12 @@ impl Engine {
         let directories = &self.directories;
         let end = self.segments_end();
         let delay_ms = directories.probe_and_recover();
-        if let Some(needed) = directories.space.needed()
+        if let Some(needed) = directories.space().needed()
             && !directories.is_full()
             && !self.log.acks.has_full_followers()
             && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
         {
-            directories.space.set();
+            directories.space().set();
         }
         delay_ms
     }
@@ -94,7 +94,7 @@ impl Engine {
     pub fn has_calm_disks(&self) -> bool {
         let is_calm = |row: &Directory| row.is_online() && row.pressure < Pressure::Force;
         self.policy().probe_interval >= ROUND_INTERVAL
-            && self.directories.space.needed().is_none()
+            && self.directories.space().needed().is_none()
             && self.directories.all().iter().all(is_calm)
     }
 

@@ -319,7 +319,11 @@ impl Segment {
 
     /// Like [`Segment::file`], but opens the file read-only if its disk has become read-only.
     pub(crate) fn file_to_read(&self) -> Result<Arc<dyn File>> {
-        self.file().or_else(|_| self.open_or_read_only().map(|(file, _)| file))
+        if let Ok(file) = self.file() {
+            return Ok(file);
+        }
+        let (file, _) = self.open_or_read_only()?;
+        Ok(file)
     }
 
     /// Opens the file. If this fails, tries again read-only, since the disk may have become
@@ -334,8 +338,13 @@ impl Segment {
     }
 
     fn open_file(&self, access: Access) -> Result<Arc<dyn File>> {
-        let opened = self.disk.open(&self.path, access);
-        let opened = opened.or_else(|error| self.open_moved(access)?.ok_or(error));
+        let opened = match self.disk.open(&self.path, access) {
+            Ok(file) => Ok(file),
+            Err(error) => match self.open_moved(access) {
+                Ok(moved) => moved.ok_or(error),
+                Err(other) => Err(other),
+            },
+        };
         // The segment may have been replaced in the meantime, and its own file removed.
         if opened.is_err()
             && let Some(copy) = self.moved_to.get()
@@ -463,7 +472,8 @@ impl Segment {
             Some(map) => file.sync_range(&map, range.start - self.base..range.end - self.base),
             None => file.sync(),
         };
-        flushed.inspect_err(|_| *has_failed = true)
+        *has_failed = flushed.is_err();
+        flushed
     }
 
     /// Makes the file's name durable, unless it is known to be. After a failure, it can be called
@@ -482,10 +492,11 @@ impl Segment {
     /// allocated.
     pub fn remove(&self) -> Result<()> {
         self.set_deleted();
-        self.disk.remove(&self.path).or_else(|error| match self.disk.stat(&self.path) {
+        let Err(error) = self.disk.remove(&self.path) else { return Ok(()) };
+        match self.disk.stat(&self.path) {
             Ok(None) => Ok(()),
             _ => Err(error),
-        })
+        }
     }
 
     /// Like [`Segment::remove`], but also makes the removal durable.
@@ -529,7 +540,11 @@ impl Segment {
 
     /// Takes the mapping unless a reader holds it.
     fn take_map_unless_held(&self) -> Option<Arc<Map>> {
-        self.map.lock().take_if(|map| Arc::strong_count(map) == 1)
+        let mut map = self.map.lock();
+        if Arc::strong_count(map.as_ref()?) > 1 {
+            return None;
+        }
+        map.take()
     }
 }
 
@@ -598,7 +613,7 @@ impl Budget {
     /// # Errors
     /// `Full` if all mappings are in use by batches and slices.
     fn reserve(&self) -> Result<()> {
-        let grow = |count| (count < self.max).then_some(count + 1);
+        let grow = |count| if count < self.max { Some(count + 1) } else { None };
         while self.count.fetch_update(Ordering::AcqRel, Ordering::Relaxed, grow).is_err() {
             self.evict_one()?;
         }

@@ -72,7 +72,7 @@ impl Grants {
     pub fn follow(&self, grant: Grant) {
         let before = mem::replace(&mut self.exchange.lock().grant, grant);
         if before != grant {
-            self.directories.shortage.request_round();
+            self.directories.shortage().request_round();
         }
     }
 
@@ -95,7 +95,7 @@ impl Grants {
             };
             if is_due {
                 exchange.repeated = Some((exchange.asked, Deadline::after(REPEAT)));
-                self.directories.shortage.request_round();
+                self.directories.shortage().request_round();
             }
         }
         Grant { start, released }
@@ -120,7 +120,7 @@ impl Grants {
             (None, _) => false,
         };
         if are_fewer {
-            self.directories.shortage.request_round();
+            self.directories.shortage().request_round();
         }
     }
 

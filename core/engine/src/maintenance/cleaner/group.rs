@@ -16,7 +16,7 @@ impl Cleaner {
     /// Returns true if enough nodes have room to continue without those that are full.
     fn group_has_room(&self) -> bool {
         // A leader that is short of space needs a follower to replace it.
-        let needed = if self.engine.directories.shortage.is_short() { 1 } else { 0 };
+        let needed = if self.engine.directories.shortage().is_short() { 1 } else { 0 };
         self.grants.has_spare_followers(needed)
     }
 
@@ -28,7 +28,7 @@ impl Cleaner {
             if asked > Position::ZERO {
                 self.release(asked, now_ms);
             }
-        } else if self.engine.directories.shortage.is_short() {
+        } else if self.engine.directories.shortage().is_short() {
             let policy = self.engine.policy();
             wanted = self.plan_for(&policy, now_ms, false, Position::MAX_STORED, &Vec::new).start;
         }

@@ -39,7 +39,7 @@ impl Cleaner {
 
     #[cold]
     fn make_room<T>(&self, error: Error, write: &mut dyn FnMut() -> Result<T>) -> Result<T> {
-        let shortage = &self.engine.directories.shortage;
+        let shortage = self.engine.directories.shortage();
         if lacks_space(&error) {
             self.engine.probe();
         }
@@ -60,7 +60,7 @@ impl Cleaner {
 
     /// Has cleaning do one step. Returns false if it can free nothing.
     fn clean_once(&self) -> bool {
-        let shortage = &self.engine.directories.shortage;
+        let shortage = self.engine.directories.shortage();
         if !shortage.is_short() {
             return false;
         }
@@ -90,7 +90,7 @@ impl Cleaner {
     #[must_use]
     pub fn explain(&self, error: Error) -> Error {
         let Counts { obstacle, failure, .. } = self.progress.counts();
-        if !self.engine.directories.shortage.is_short() {
+        if !self.engine.directories.shortage().is_short() {
             return error;
         }
         if let Some(failure) = failure {

@@ -37,7 +37,7 @@ impl Cleaner {
     }
 
     fn advance(&self, schedule: &mut Schedule, now_ms: i64) -> Result<Next> {
-        let shortage = &self.engine.directories.shortage;
+        let shortage = self.engine.directories.shortage();
         if shortage.take_stale() {
             schedule.restart();
             self.grants.release(Position::ZERO);
@@ -54,7 +54,7 @@ impl Cleaner {
             self.delete_if_needed(schedule, &decision, now_ms)?;
         } else {
             self.delete_first(&decision, now_ms)?;
-            if shortage.is_short() || self.engine.directories.space.needed().is_some() {
+            if shortage.is_short() || self.engine.directories.space().needed().is_some() {
                 self.engine.probe();
             }
         }
@@ -71,7 +71,7 @@ impl Cleaner {
     /// Begins a round if there is a reason. Returns true if it has moved records instead of
     /// selecting segments.
     fn begin_round(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
-        let shortage = &self.engine.directories.shortage;
+        let shortage = self.engine.directories.shortage();
         let interval = millis(self.engine.policy().clean_interval);
         let latest_ms = now_ms.saturating_add_unsigned(interval);
         // A clock that was set back must not delay cleaning.
@@ -112,7 +112,7 @@ impl Cleaner {
         let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
         if !schedule.remaining.is_empty() {
             // Holds may end while the segments are deleted.
-            schedule.continues = is_parked || self.engine.directories.shortage.is_short();
+            schedule.continues = is_parked || self.engine.directories.shortage().is_short();
             return false;
         }
         let request = || self.vacate_request(&policy, now_ms, None, &holders);

@@ -46,7 +46,7 @@ impl Engine {
         let detach = |directory: &Directory| {
             self.log.wait_for_running_flush();
             self.log.wait_for_appends();
-            if self.directories.has_returned(directory.id) {
+            if self.directories.drives().has_returned(directory.id) {
                 let text = "the directory was offline when the store was opened, and is back: \
                             reopen the store to use its segments";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
@@ -70,7 +70,7 @@ impl Engine {
         let finish = |directory: &Directory| {
             if directory.is_online() { Ok(()) } else { self.continue_without(directory, resume) }
         };
-        self.directories.remove(path, detach, finish)
+        self.directories.begin_change()?.remove(path, detach, finish)
     }
 
     /// Abandons the ranges without a segment. The next open continues without them.
@@ -129,7 +129,7 @@ impl Engine {
         if !is_moving(segment.path()) {
             return Ok(false);
         }
-        let files = self.directories.files_of(segment.base())?;
+        let files = self.directories.drives().files_of(segment.base())?;
         let old = files.into_iter().find(|found| {
             found.directory != segment.directory()
                 && found.len == segment.len_bytes()
@@ -151,7 +151,7 @@ impl Engine {
         let outcome = if directory.is_missing() {
             // A disk that has failed may also hang.
             let segment = Arc::clone(segment);
-            self.directories.call(directory.id, move || scan_to_padding(&segment))
+            self.directories.drives().call(directory.id, move || scan_to_padding(&segment))
         } else {
             scan_to_padding(segment)
         };
@@ -168,7 +168,7 @@ impl Engine {
     fn copy_segment(&self, segment: &Arc<Segment>, used_end: Position) -> Result<()> {
         self.directories.probe();
         let used = used_end - segment.base();
-        let target = self.directories.create_below_force(segment.base(), used)?;
+        let target = self.directories.allocator().create_below_force(segment.base(), used)?;
         let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
         copy.copy_to(None, used_end).map_err(CopyError::into_error)?;
         let file = target.file()?;
@@ -176,10 +176,10 @@ impl Engine {
         // The check has to read what the device has.
         file.drop_cache(0..target.len_bytes());
         copy.verify_records(segment.end()).map_err(CopyError::into_error)?;
-        self.directories.link_durably(&target)?;
+        self.directories.drives().link_durably(&target)?;
         if !self.log.install(&target, Some(segment)) {
             // Retention has deleted the segment meanwhile.
-            self.directories.remove_file(&target)?;
+            self.directories.drives().remove_file(&target)?;
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl Engine {
     /// Returns true if a directory other than `id` has segments that are not known.
     fn has_unlisted_besides(&self, id: Option<u64>) -> bool {
         let mut ids = self.directories.registry().directories.into_iter().map(|other| other.id);
-        ids.any(|other| Some(other) != id && self.directories.is_unlisted(other))
+        ids.any(|other| Some(other) != id && self.directories.drives().is_unlisted(other))
     }
 
     /// Returns what is lost without `directory`, and what is in doubt.
@@ -204,7 +204,7 @@ impl Engine {
         }
         let unknown = snapshot.gaps_in(self.log.start()..Position::MAX_STORED);
         let lost = without(&missing, &unknown);
-        if directory.is_none_or(|id| self.directories.is_unlisted(id)) {
+        if directory.is_none_or(|id| self.directories.drives().is_unlisted(id)) {
             let open = without(&missing, &self.directories.registry().lost_positions());
             doubtful.extend(numbers(&without(&open, &lost)));
         }
@@ -252,7 +252,7 @@ impl Engine {
         self.losses.count_change();
         let is_waiting = self.log.status.is(LogState::EndMissing);
         // Another offline directory may have the end of the log.
-        if !is_waiting || self.directories.offline().is_empty() {
+        if !is_waiting || self.directories.drives().offline().is_empty() {
             self.continue_after_loss()?;
             if is_waiting {
                 resume()?;
@@ -266,7 +266,7 @@ impl Engine {
             }
         }
         self.record_losses()?;
-        if self.directories.offline().is_empty() {
+        if self.directories.drives().offline().is_empty() {
             self.checkpoints.accept_gaps();
         }
         self.losses.count_change();

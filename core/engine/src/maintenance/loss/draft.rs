@@ -31,7 +31,7 @@ impl Draft {
     pub(super) fn new(directories: &Directories, base: Position) -> Result<Self> {
         directories.probe();
         Ok(Self {
-            segment: directories.create_below_force(base, 0)?,
+            segment: directories.allocator().create_below_force(base, 0)?,
             end: base,
             last: None,
             buffer: Vec::new(),

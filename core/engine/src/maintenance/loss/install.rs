@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::ChangeGuard;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
@@ -98,7 +99,7 @@ impl Engine {
             && restored.keys.iter().flatten().all(is_indexed);
         let last = restored.draft.last;
         let segment = restored.draft.finish()?;
-        self.directories.exclusively(|| {
+        self.directories.exclusively(|guard| {
             let registry = self.directories.registry();
             if !registry.find(segment.directory()).is_some_and(|target| target.is_online()) {
                 let text = "the directory of the restored segment was removed or is offline";
@@ -110,7 +111,7 @@ impl Engine {
                 self.rebuild_keys()?;
             }
             let _reporting = self.losses.report.lock();
-            let outcome = self.switch_to_restored(&segment, old.as_ref(), &changes, last);
+            let outcome = self.switch_to_restored(guard, &segment, old.as_ref(), &changes, last);
             self.losses.count_change();
             outcome
         })
@@ -119,7 +120,7 @@ impl Engine {
     /// Fails if a directory has a file of the segment at `base`, other than `old`. It may have more
     /// messages than the backup, and the next opening could not choose between the two.
     fn check_no_other_file(&self, base: Position, old: Option<&Segment>) -> Result<()> {
-        let mut files = self.directories.files_of(base)?.into_iter();
+        let mut files = self.directories.drives().files_of(base)?.into_iter();
         let other = files.find(|found| old.is_none_or(|old| old.path() != found.path));
         let Some(other) = other else { return Ok(()) };
         let text = "a directory of the store has a file of a lost segment: reopen the store to \
@@ -130,6 +131,7 @@ impl Engine {
     /// Replaces `old` by `segment`, whose `last` record has this position and store time.
     fn switch_to_restored(
         &self,
+        guard: &ChangeGuard<'_>,
         segment: &Arc<Segment>,
         old: Option<&Arc<Segment>>,
         changes: &[Change<'_>],
@@ -140,7 +142,7 @@ impl Engine {
             // It is lost again for a moment. The backup has all of its messages.
             let lost = positions.start.get()..positions.end.get();
             let lost = std::slice::from_ref(&lost);
-            self.directories.change_lost(|registry| registry.add_lost(lost))?;
+            guard.save_registry(|registry| registry.add_lost(lost))?;
             let Some(old) = self.log.snapshot().find(old.base()).cloned() else { return Ok(false) };
             old.remove_durably()?;
             self.log.remove_lost(|other| other.base() == old.base());
@@ -164,7 +166,7 @@ impl Engine {
         if starts_earlier || has_other_last {
             self.write_checkpoint(false)?;
         }
-        self.directories.link_durably(segment)?;
+        self.directories.drives().link_durably(segment)?;
         let is_inserted = self.log.install(segment, None);
         if !is_inserted {
             // Retention has passed it.

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::ChangeGuard;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
@@ -45,19 +46,20 @@ impl Engine {
         if restore.slots.is_empty() {
             return Ok(Restoration { missing: before, ..Restoration::default() });
         }
-        self.directories.exclusively(|| {
+        self.directories.exclusively(|_| {
             self.fill_lost_offsets();
             self.write_checkpoint(false)
         })?;
         let outcome = restore.run(&backup, &before);
-        let finished = self.directories.exclusively(|| self.finish_restore(restore.lacks_keys));
+        let finished =
+            self.directories.exclusively(|guard| self.finish_restore(guard, restore.lacks_keys));
         outcome.and(finished)?;
         let missing = self.losses()?;
         Ok(Restoration { missing, ..restore.result })
     }
 
     /// Saves what is still lost.
-    fn finish_restore(&self, lacks_keys: bool) -> Result<()> {
+    fn finish_restore(&self, guard: &ChangeGuard<'_>, lacks_keys: bool) -> Result<()> {
         if lacks_keys {
             self.rebuild_keys()?;
             self.keys.set_stale(false);
@@ -68,7 +70,7 @@ impl Engine {
         let snapshot = self.log.snapshot();
         let segments = snapshot.segments().iter();
         let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
-        self.directories.change_lost(|registry| {
+        guard.save_registry(|registry| {
             let lost = without(&registry.lost_positions(), &present).into_iter();
             registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
         })?;

@@ -35,34 +35,35 @@ use crate::record::{Encoding, UniqueIds};
 /// The parts of one open store, shared by callers and background steps.
 ///
 /// [`recovery::open`](crate::recovery::open()) creates it. Its methods are grouped by subject, in
-/// `append.rs`, `deletions.rs`, `close.rs` and the files of [`background`]. The parts themselves do
-/// not know the engine.
+/// the files of this module. The parts themselves do not know the engine.
 ///
 /// # Lock order
 ///
 /// Locks are taken in this order, outermost first. `Watermark::wait_or_run` lets one thread at a
-/// time do the work, so its *turn* counts as a lock.
+/// time do the work, so its *turn* counts as a lock. A test checks that the list is complete.
 ///
-/// 1. `Engine::configuring`, then `Directories::locks`, which a change of the directories holds
-///    while it waits for appends and flushes. `Cleaner::deleting`.
-///    In a read-only store, `ReadOnlyView::scan`.
-/// 2. The caller's locks that a [`Hold`](crate::maintenance::cleaner::Hold) takes, or that are held during an
-///    append or a read. The last of them is the one that [`Changes`](crate::engine::changes::Changes)
-///    takes.
-/// 3. `Losses::report`, then `Losses::ranges`.
-///    Checkpoints: `Checkpoints::floors`.
-/// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.
-/// 5. Flushing: turn of `flushed`, `Log::flushing`, `Log::stranded`, `Log::tail` (the append lock),
-///    `Log::started`, `Acks::state`. Never flush while you hold `tail`.
-/// 6. Saved watermarks: `Log::watermarks_file`, `Log::saved`.
-/// 7. Directories: `policy_file`, `probing`, `preallocated`, `state`. They come after 5 because
-///    appends create segments and flushes move them.
-/// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
-///    `Cleaner::exchange`, `Progress::state`, `SpaceSignal::state`, `Queues::spellings`,
-///    `Throttle::state`, lists of waiters.
-/// 9. Consume queues: `opening`, `synced_dirs`, `gap_limit`, `unpublished`, `changed`, `grown`,
-///    then `state` of one queue, and `cached` of its files.
-/// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.
+/// 1. Whole operations: `Losses::restoring`, `Mover::work` or `Engine::configuring`; then
+///    `Drives::locks`, which a `ChangeGuard` holds while it waits for appends and flushes; then
+///    `Cleaner::deleting`. In a read-only store, `ReadOnlyView::worker` and `ReadOnlyView::seen`.
+/// 2. The caller's locks that a `Hold` takes, or that are held during an append or a read. The last
+///    of them is the one that `Changes` takes.
+/// 3. `Engine::unreadable`, `Losses::known`, then the `Checkpointer`'s `Checkpoints::floors`.
+/// 4. Indexing: the turn of `indexed`, `Indexer::state`, `KeyIndex::active`, then `KeyIndex::files`
+///    or `IndexFile::storing`.
+/// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
+///    `Log::tail`, `Log::started`, `Acks::state`. Never flush while you hold `tail`.
+/// 6. Saved watermarks: `WatermarksFile::file`, `WatermarksFile::content`.
+/// 7. Directories: `SavedOptions::file`, `Directories::probing`, `Allocator::preallocated`,
+///    `Drives::state`, `Drive::state`. They come after 5 because appends create segments and
+///    flushes move them.
+/// 8. Bookkeeping, one at a time: `Mover::schedule`, `Progress::state`, `Grants::exchange`,
+///    `SpaceSignal::state`, `Throttle::state`, `Shared::state` of the workers, `TopicQueues::list`.
+/// 9. Consume queues: `Queues::opening` or `Queues::syncing`; `Queues::worklists`;
+///    `ConsumeQueue::state` of one queue; `EntryFiles::state` or `TopicTotals::grown`.
+/// 10. Segments: `Budget::mapped`, `Segment::map`, `Segment::file`, `Segment::has_sync_failed`.
+/// 11. Leaves, under which none of the above is taken: `Log::segments`, `Status::leader`,
+///     `Suspects::reported`, `SavedOptions::in_force`, `Indexer::last`, `Pending`, `Queues::times`,
+///     `QueueTable::lists`, and the locks in `base` and `disk`.
 #[derive(Debug)]
 pub struct Engine {
     /// The root directory of the store.

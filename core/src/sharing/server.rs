@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::fmt::Debug;
+use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
@@ -19,7 +19,7 @@ const MAX_HANDLES: usize = 1 << 16;
 
 /// An object of the owner that clients call. A request that waits for an event has a
 /// [`WaitTime`](crate::sharing::wire::WaitTime).
-pub trait Service: Any + Debug + Send + Sync {
+pub trait Service: Any + Send + Sync {
     /// Executes an encoded request and returns the encoded result.
     fn call(&self, _request: &[u8]) -> Result<Vec<u8>> {
         Err(unsupported())
@@ -58,6 +58,13 @@ pub trait Service: Any + Debug + Send + Sync {
     /// Closes the object. Unlike dropping it, this returns errors.
     fn shut_down(&self) -> Result<()> {
         Ok(())
+    }
+}
+
+// Not a supertrait: the code that prints all implementations would be in every program.
+impl fmt::Debug for dyn Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Service")
     }
 }
 

@@ -9,13 +9,14 @@ use spanlog_engine::disk::Clock;
 use spanlog_engine::engine::append::{Receipt, append_record};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
-use spanlog_engine::maintenance::cleaner::{Cleaner, skip_first_segment};
+use spanlog_engine::maintenance::cleaner::skip_first_segment;
 use spanlog_engine::record::{Message, MessageView, property, record_bytes};
 
 use crate::delay::prepare;
 use crate::delay::record::due_ms;
 use crate::store::LocalStore;
 use crate::store::id_records::Written;
+use crate::store::writable::when_writable;
 
 impl LocalStore {
     /// Appends a batch.
@@ -83,14 +84,14 @@ impl LocalStore {
     }
 
     pub(crate) fn wait_space(&self, timeout: Duration) -> Result<bool> {
-        let has_space = self.engine.directories().space.wait(timeout);
+        let has_space = self.engine.directories().space().wait(timeout);
         self.engine.check_writable()?;
         Ok(has_space)
     }
 
     pub(crate) fn space_fd(&self) -> Result<BorrowedFd<'_>> {
         self.engine.check_writable()?;
-        self.engine.directories().space.descriptor()
+        self.engine.directories().space().descriptor()
     }
 
     #[inline]
@@ -141,17 +142,6 @@ impl LocalStore {
         let is_new = self.engine.log().appended() == Position::ZERO;
         if is_new { skip_first_segment(&self.engine) } else { Ok(()) }
     }
-}
-
-/// Waits until there are enough followers, and then calls [`Cleaner::with_room`].
-#[inline]
-pub(super) fn when_writable<T>(
-    engine: &Engine,
-    cleaner: &Cleaner,
-    write: impl FnMut() -> Result<T>,
-) -> Result<T> {
-    engine.log().acks().wait_for_followers()?;
-    cleaner.with_room(write)
 }
 
 /// Calls `write` with messages whose properties contain their ids and times to live.

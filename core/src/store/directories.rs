@@ -33,16 +33,17 @@ impl LocalStore {
 
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
-        if self.engine.directories().was_removed(path) {
+        if self.engine.directories().options().was_removed(path) {
             return Ok(());
         }
         let was_waiting = self.engine.log().status().is(LogState::EndMissing);
         // A follower with a gap would acknowledge records that it lacks.
         let may_lose = !self.replica.forbids_gaps();
-        let outcome = remove_directory(&self.engine, path, self.recovery.was_clean, may_lose, || {
-            self.journal.abandon_end()?;
-            self.cursors.truncate()
-        });
+        let outcome =
+            remove_directory(&self.engine, path, self.recovery.was_clean, may_lose, || {
+                self.journal.abandon_end()?;
+                self.cursors.truncate()
+            });
         if was_waiting && !self.engine.log().status().is(LogState::EndMissing) {
             self.parking.restart();
         }

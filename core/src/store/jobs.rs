@@ -11,7 +11,7 @@ use spanlog_engine::record::{Message, MessageView};
 use crate::cursor::{Appender, CursorView, Entry, JobCounts, JobReport, JobState};
 use crate::delay::{ParkedMessage, TIMER};
 use crate::store::LocalStore;
-use crate::store::append::when_writable;
+use crate::store::writable::when_writable;
 
 impl LocalStore {
     pub(crate) fn job_counts(&self, topic: &str, name: &str) -> Result<JobCounts> {

@@ -26,10 +26,10 @@ use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::{Replica, can_refetch, saved_group};
-use crate::store::append::when_writable;
 use crate::store::deleted_ids::DeletedIds;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
+use crate::store::writable::when_writable;
 
 /// How often the step that delivers looks whether there are enough followers again.
 const FOLLOWER_POLL_MS: i64 = 250;
@@ -122,7 +122,7 @@ impl LocalStore {
         if !options.read_only {
             remove_stale_snapshot(&store.engine)?;
             store.engine.log().save_watermarks(false)?;
-            store.engine.directories().refill_reserve();
+            store.engine.directories().reserve().refill();
         }
         announce_losses(&store.engine);
         Ok(store)

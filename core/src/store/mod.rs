@@ -7,10 +7,10 @@
 //! Locks are taken in this order, outermost first. In a shared store, those of `sharing` come
 //! before all of them. `Node::changing` of replication comes between 1 and 2.
 //!
-//! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Directories::locks`. `close`
+//! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Drives::locks`. `close`
 //!    joins the background threads while it holds the first two, so no step may take them. A change
 //!    of the directories holds the last one while it waits for appends and flushes.
-//! 2. In a read-only store, the scan of its view. In others, `Cleaner::deleting`.
+//! 2. In a read-only store, `ReadOnlyView::seen`. In others, `Cleaner::deleting`.
 //! 3. The lock of `Ids`, then that of `DeletedIds` or of `Parking`.
 //! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.
@@ -48,6 +48,7 @@ mod task;
 mod tests;
 #[cfg(test)]
 mod watch_tests;
+mod writable;
 
 pub(crate) use destroy::{destroy, discard_log};
 pub(crate) use local::LocalStore;

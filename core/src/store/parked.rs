@@ -9,8 +9,8 @@ use spanlog_engine::options::millis;
 
 use crate::delay::{HALF, ParkedMessage, ParkingState, TIMER};
 use crate::store::LocalStore;
-use crate::store::append::when_writable;
 use crate::store::task::Task;
+use crate::store::writable::when_writable;
 
 /// The time that `advance_clock` may skip in total: 100 years.
 const MAX_SKIPPED_MS: u64 = 36_525 * 24 * 3_600_000;

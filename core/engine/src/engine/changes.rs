@@ -2,7 +2,6 @@
 //! written to the log before each later record, so that every prefix of the log contains all
 //! changes that were made before its last message.
 
-use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, Weak};
 
@@ -13,7 +12,7 @@ use crate::log::Purpose;
 pub const JOURNAL_TOPIC: &str = "rmq_sys_journal";
 
 /// Something above the engine whose changes belong into the log.
-pub trait Changes: Debug + Send + Sync {
+pub trait Changes: Send + Sync {
     /// Writes the changes that the log lacks with [`write_changes`], and then calls
     /// [`Unlogged::set`]. After an error, the write for `purpose` that needed this fails too.
     ///

@@ -16,7 +16,7 @@ impl Engine {
         let is_first = self.log.status.enter(LogState::Closing);
         if is_first {
             self.waiting.close(WaitCondition::raise);
-            self.directories.space.close();
+            self.directories.space().close();
             self.log.acks.end_term();
         }
         is_first
@@ -87,6 +87,6 @@ fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
     engine.disk.remove(&engine.root.join(ABORT))?;
     engine.disk.sync_dir(&engine.root)?;
     // Refill the reserve: the next open needs an inode.
-    engine.directories.refill_reserve();
+    engine.directories.reserve().refill();
     Ok(())
 }

@@ -9,7 +9,7 @@
 //! whatever order the records arrive.
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{Log, LogState};
+use crate::log::{Log, LogState, Status};
 
 /// Why something is written to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +32,13 @@ pub enum Purpose {
     DrainingCopy,
     /// A change at the end of the log that adds no bytes, such as a truncation.
     Maintenance,
+}
+
+impl Purpose {
+    /// Returns true if the bytes come from outside of the store.
+    fn brings_new_data(self) -> bool {
+        matches!(self, Self::Message | Self::Copy | Self::DrainingCopy)
+    }
 }
 
 /// How short space is.
@@ -83,7 +90,7 @@ fn admit(
 
     let is_allowed = match state {
         LogState::Writable => true,
-        LogState::Closing => !matches!(purpose, Message | Copy | DrainingCopy),
+        LogState::Closing => !purpose.brings_new_data(),
         LogState::Following => matches!(purpose, Copy | DrainingCopy | Maintenance),
         LogState::EndMissing => purpose == Maintenance,
         LogState::Poisoned | LogState::ReadOnly | LogState::Closed => false,
@@ -120,7 +127,7 @@ impl Log {
     /// Applies [`admit`] to the current state.
     #[inline]
     pub(super) fn allowance(&self, pressure: SpacePressure, purpose: Purpose) -> Result<Allowance> {
-        match admit(self.status.state(), pressure, purpose) {
+        match admit(state_for(&self.status, purpose), pressure, purpose) {
             Ok(allowance) => Ok(allowance),
             Err(refusal) => Err(refusal_error(self, refusal)),
         }
@@ -137,6 +144,17 @@ impl Log {
         }
         SpacePressure::None
     }
+}
+
+/// Returns the state that decides about `purpose`. A store that closes refuses new data for that
+/// reason, whatever else applies: a leader, for example, is fenced while it closes.
+#[inline]
+fn state_for(status: &Status, purpose: Purpose) -> LogState {
+    let state = status.state();
+    if state != LogState::Writable && purpose.brings_new_data() && status.is(LogState::Closing) {
+        return LogState::Closing;
+    }
+    state
 }
 
 #[cold]
@@ -208,6 +226,16 @@ mod tests {
 
     fn cell(row: &'static str, column: usize) -> &'static str {
         row.split(' ').nth(column).unwrap()
+    }
+
+    #[test]
+    fn closing_precedes_other_states_only_for_new_data() {
+        let status = Status::default();
+        status.enter(LogState::Following);
+        status.enter(LogState::Closing);
+        assert_eq!(state_for(&status, Purpose::Message), LogState::Closing);
+        assert_eq!(state_for(&status, Purpose::Copy), LogState::Closing);
+        assert_eq!(state_for(&status, Purpose::Changes), LogState::Following);
     }
 
     #[test]

@@ -11,7 +11,6 @@ use crate::base::watermark::{Published, Watermark};
 use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
 use crate::files::segment::{Segment, SegmentList};
-use crate::log::flush::Stranded;
 use crate::log::tail::Tail;
 use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
 
@@ -61,6 +60,14 @@ pub struct Log {
     pub(crate) found_end: Position,
     /// Counts flushes, reads and refusals.
     pub(crate) counters: Box<Counters>,
+}
+
+/// A segment that could not be moved off its sick directory. It is not tried again until the number
+/// of disks that take segments changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stranded {
+    pub base: Position,
+    pub writing_disks: usize,
 }
 
 /// What recovery has found out about a log.
@@ -239,7 +246,7 @@ impl Log {
             segment.set_deleted();
             // Otherwise the process that writes the log has deleted them.
             if !self.status.is(LogState::ReadOnly) {
-                self.directories.remove_later(
+                self.directories.drives().remove_later(
                     segment.directory(),
                     segment.path(),
                     Removal::Expired,
@@ -284,12 +291,12 @@ impl Log {
     pub fn has_offline_segment(&self) -> bool {
         let snapshot = self.snapshot();
         if let Some(last) = snapshot.last()
-            && let Some(drive) = self.directories.drive(last.directory())
+            && let Some(drive) = self.directories.drives().drive(last.directory())
             && !drive.is_online()
         {
             return true;
         }
-        for (path, _) in self.directories.offline() {
+        for (path, _) in self.directories.drives().offline() {
             if snapshot.segments().iter().any(|segment| segment.path().starts_with(&path)) {
                 return true;
             }

@@ -15,10 +15,10 @@ use crate::disk::{File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, used_bytes};
 use crate::log::Log;
-use crate::log::appender::{reserved_writer, writer};
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::failed_files::{self, ClearError};
 use crate::log::tail::{Staged, Tail, Writer};
+use crate::log::writer::{reserved_writer, writer};
 
 /// Why a segment that is not finished leaves its directory.
 #[derive(Debug)]
@@ -167,7 +167,8 @@ impl Failover<'_> {
         failed_files::mark(self.log, failed, was_failing)?;
         loop {
             // The copy only replaces a file, so a store that is full still needs it.
-            let target = directories.create_unnamed(failed.base(), used, Limit::Disk)?;
+            let target =
+                directories.allocator().create_unnamed(failed.base(), used, Limit::Disk)?;
             let error = match self.remove_earlier_file(&target) {
                 Ok(()) => return Ok(target),
                 Err(ClearError::Watermarks(error)) => return Err(error),

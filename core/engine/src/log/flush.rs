@@ -15,6 +15,7 @@ use crate::directory::{CALL_LIMIT, Pending};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::{Error, Result};
 use crate::files::segment::{Segment, SegmentList};
+use crate::log::commit_log::Stranded;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::tail::Staged;
@@ -32,14 +33,6 @@ const MAX_UNFLUSHED_SEGMENTS: usize = 16;
 pub(super) struct Flusher<'a> {
     pub(super) log: &'a Log,
     pub(super) stranded: MutexGuard<'a, Option<Stranded>>,
-}
-
-/// A segment that could not be moved off its sick directory. It is not tried again until the number
-/// of disks that take segments changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stranded {
-    base: Position,
-    writing_disks: usize,
 }
 
 impl Log {
@@ -196,8 +189,8 @@ impl Flusher<'_> {
         let range = log.flushed().max(segment.base())..extent.end.min(segment.end());
         debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
         let is_suspect = log.has_suspect_tail();
-        let drive = match log.directories.drive(segment.directory()) {
-            Some(drive) if log.directories.has_several() => drive,
+        let drive = match log.directories.drives().drive(segment.directory()) {
+            Some(drive) if log.directories.drives().has_several() => drive,
             _ => return flush_segment(segment, range, extent.staged, is_suspect),
         };
         let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
@@ -231,7 +224,8 @@ impl Flusher<'_> {
         extent: Extent<'_>,
     ) -> Result<Option<T>> {
         let directories = &self.log.directories;
-        if let Some(outcome) = flush.wait(limit, || directories.has_other_than(segment.directory()))
+        if let Some(outcome) =
+            flush.wait(limit, || directories.drives().has_other_than(segment.directory()))
         {
             return outcome.map(Some);
         }
@@ -257,7 +251,9 @@ impl Flusher<'_> {
     ) -> bool {
         let directories = &self.log.directories;
         let attempt = Stranded { base: segment.base(), writing_disks: directories.writing_disks() };
-        if *self.stranded == Some(attempt) || !directories.has_other_than(segment.directory()) {
+        if *self.stranded == Some(attempt)
+            || !directories.drives().has_other_than(segment.directory())
+        {
             return false;
         }
         let Err(error) = fail_over(self.log, segment, extent, reason) else { return true };
@@ -320,7 +316,7 @@ pub(super) fn start_flush(log: &Log, full: Arc<Segment>) {
     if log.segments_in_flight() == 0 || log.has_suspect_tail() || range.is_empty() {
         return;
     }
-    let Some(drive) = log.directories.drive(full.directory()) else { return };
+    let Some(drive) = log.directories.drives().drive(full.directory()) else { return };
     let flushed = Arc::clone(&full);
     let pending = drive.spawn(move || flushed.sync_range(range));
     log.started.lock().push((full, pending));

@@ -8,8 +8,9 @@
 //! | Files | Contents |
 //! |---|---|
 //! | `state.rs`, `admission.rs` | the [`LogState`] of the log; which writes it admits |
-//! | `appender.rs`, `tail.rs` | writing at the end, with the append lock |
-//! | `flush.rs`, `save.rs` | flushing, with the flush lock; the saved watermarks |
+//! | `appender.rs`, `tail.rs`, `writer.rs` | writing at the end, with the append lock |
+//! | `flush.rs` | flushing, with the flush lock |
+//! | `save.rs`, `watermarks_file.rs` | the saved watermarks |
 //! | `read.rs`, `walk.rs` | reading |
 //! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
@@ -38,6 +39,8 @@ mod tail;
 #[cfg(test)]
 mod tests;
 mod walk;
+mod watermarks_file;
+mod writer;
 
 pub use admission::Purpose;
 pub use commit_log::Log;
@@ -47,9 +50,9 @@ pub use recover::{Damaged, Scan, StopReason};
 pub use replica::{Acks, Grant, Grants, RawLog, Suspect, Suspects, Term};
 pub use replica::{not_the_end, read_acknowledged};
 pub use salvage::{as_precaution, rewrite, written_after};
-pub use save::WatermarksFile;
 pub use state::{LogState, Status};
 pub use tail::erase;
+pub use watermarks_file::WatermarksFile;
 
 pub(crate) use appender::Appender;
 pub(crate) use commit_log::Recovered;

@@ -1,71 +1,10 @@
-//! Saves the watermarks of the log, and which segment files must not be used.
+//! Saves the watermarks of the log.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
-use crate::base::sync::Mutex;
-use crate::directory::SavedWatermarks;
-use crate::disk::slots::Slots;
 use crate::error::Result;
-use crate::files::segment::Segment;
 use crate::log::{Log, LogState};
-
-/// The file of the saved watermarks, and its content.
-#[derive(Debug, Default)]
-pub struct WatermarksFile {
-    /// `None` in a read-only or closed store. Taken before `content`: the watermarks are read with
-    /// this lock held, so that older ones never replace newer ones in the file.
-    pub(super) file: Mutex<Option<Slots>>,
-    /// The watermarks that were saved last. Their list of failed segments is always current.
-    pub(super) content: Mutex<SavedWatermarks>,
-    /// The file may list failed segments that `content` no longer does.
-    pub(super) has_forgotten_failed: AtomicBool,
-}
-
-impl WatermarksFile {
-    /// Requires: `file` contains `content`, apart from its list of failed segments.
-    pub(crate) fn new(file: Option<Slots>, content: SavedWatermarks) -> Self {
-        Self { file: Mutex::new(file), content: Mutex::new(content), ..Self::default() }
-    }
-
-    /// Returns the position up to which the log was durable when it was last saved.
-    #[must_use]
-    pub fn flushed(&self) -> Position {
-        self.content.lock().flushed
-    }
-
-    /// Returns true if a flush of the file has failed. Checkpoints and retention cannot continue
-    /// then. Does not wait for a save that is running.
-    #[must_use]
-    pub fn is_poisoned(&self) -> bool {
-        let Some(file) = self.file.try_lock() else { return false };
-        let Some(file) = file.as_ref() else { return false };
-        file.check_writable().is_err()
-    }
-
-    /// Returns true if the file of `base` in `directory` could not be flushed.
-    pub(crate) fn has_failed(&self, directory: u64, base: Position) -> bool {
-        self.content.lock().has_failed(directory, base)
-    }
-
-    /// Returns true if a file of `base` could not be flushed in any directory.
-    pub(super) fn has_failed_anywhere(&self, base: Position) -> bool {
-        self.content.lock().failed_segments.iter().any(|(_, bases)| bases.contains(&base))
-    }
-
-    /// Removes a segment from those whose flush failed, without saving that.
-    pub(super) fn forget_failed(&self, failed: &Segment) {
-        let entry = (failed.directory(), failed.base()..=failed.base());
-        self.content.lock().failed_segments.retain(|other| *other != entry);
-        self.has_forgotten_failed.store(true, Ordering::Release);
-    }
-
-    /// Forgets the files whose flush failed in a directory that was removed: the next directory may
-    /// get its id.
-    pub(crate) fn forget_directory(&self, id: u64) {
-        self.content.lock().failed_segments.retain(|(other, _)| *other != id);
-    }
-}
 
 impl Log {
     /// Saves the watermarks. `clean` marks the store as closed cleanly.
@@ -122,12 +61,12 @@ impl Log {
     /// # Errors
     /// Those of saving the start. A file that cannot be removed is left to the next call.
     pub(crate) fn remove_expired_files(&self) -> Result<()> {
-        let files = self.directories.expired_files();
+        let files = self.directories.drives().expired_files();
         if files.is_empty() {
             return Ok(());
         }
         self.save_watermarks(false)?;
-        self.directories.remove_expired(files);
+        self.directories.drives().remove_expired(files);
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ mod rounds;
 mod state;
 
 use std::cell::OnceCell;
-use std::fmt::Debug;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,11 +29,10 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below};
 use crate::error::{ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList, resident_from};
+use crate::files::segment::{Segment, SegmentList, last_store_ms};
 use crate::log::{Grants, Purpose};
 use crate::maintenance::cleaner::state::{Progress, Schedule};
 use crate::options::{Options, millis};
-use crate::record::MessageView;
 
 pub use rounds::clean_step;
 pub use state::DeletedSegment;
@@ -45,7 +44,7 @@ const MIN_STEP_MS: u64 = 100;
 const LOGGED_STEP_MS: u64 = 60_000;
 
 /// Something above the engine that needs records, and so keeps their segments from being deleted.
-pub trait Hold: Debug + Send + Sync {
+pub trait Hold: Send + Sync {
     /// Returns the positions from which records are needed.
     fn holders(&self) -> Vec<Holder>;
 
@@ -68,6 +67,13 @@ pub trait Hold: Debug + Send + Sync {
     /// stop early. Returns true if it has copied any.
     fn vacate(&self, _request: VacateRequest) -> bool {
         false
+    }
+}
+
+// Not a supertrait: the code that prints all implementations would be in every program.
+impl fmt::Debug for dyn Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hold")
     }
 }
 
@@ -528,7 +534,6 @@ impl Cleaner {
     /// and files below it, and readers ignore those.
     fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<Vec<DeletedSegment>> {
         let engine = &self.engine;
-        let directories = &engine.directories;
         let start = end_of(decision);
         if start > engine.log.acknowledged_end() {
             return Ok(Vec::new());
@@ -549,24 +554,24 @@ impl Cleaner {
             Err(error) => return Err(error),
         };
         let mut reports = Vec::new();
-        for segment in deleted {
+        for segment in &deleted {
             assert!(segment.end() <= engine.log.start(), "a deleted segment is below the start");
             log::info!("deleted segment {}: {}", segment.path().display(), decision.text);
-            reports.push(self.remember(&segment, decision, now_ms));
+            reports.push(self.remember(segment, decision, now_ms));
         }
         // Saved before any file is removed: a reader in another process learns from the watermarks
         // that a missing segment was deleted.
         let saved = engine.log.save_watermarks(false);
         if saved.is_ok() && engine.queues.is_deferred() {
             // Trimming may have to open all queues. Writers must not wait that long for space.
-            directories.remove_expired(directories.expired_files());
+            remove_files(engine, &deleted);
         }
         let trimmed = match &saved {
             Ok(()) => trim_derived(engine),
             Err(_) => engine.queues.raise_min(engine.log.start()),
         };
         saved?;
-        directories.remove_expired(directories.expired_files());
+        remove_files(engine, &deleted);
         if is_persisted {
             return trimmed.map(|()| reports);
         }
@@ -597,6 +602,17 @@ pub fn skip_first_segment(engine: &Engine) -> Result<()> {
     engine.log.remove_expired_files()
 }
 
+/// Removes the files of the segments that were just `deleted`, and of earlier ones. Requires: the
+/// start of the log is saved.
+fn remove_files(engine: &Engine, deleted: &[Arc<Segment>]) {
+    let drives = engine.directories.drives();
+    drives.remove_expired(drives.expired_files());
+    // A reader may have mapped one again, which would keep its space.
+    for segment in deleted {
+        segment.set_deleted();
+    }
+}
+
 /// Returns the holders whose records cannot be moved.
 fn fixed(holders: &[Holder]) -> Vec<Holder> {
     holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
@@ -625,25 +641,4 @@ fn trim_derived(engine: &Engine) -> Result<()> {
 fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
     let id = segment.directory();
     directories.iter().position(|directory| directory.id == id).unwrap_or(usize::MAX)
-}
-
-/// Returns the store time of a segment's last record. If that record was not read yet, uses the
-/// first record of the next segment instead, which costs only one page.
-pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
-    let segments = snapshot.segments();
-    // Until a segment is indexed to its end, it has the time of an earlier record.
-    let is_current = segments[at].end() <= indexed || at + 1 == segments.len();
-    if is_current && let Some(time) = segments[at].last_store_ms() {
-        return Some(time);
-    }
-    let next = segments.get(at + 1)?;
-    let time = first_store_ms(next).unwrap_or_default()?;
-    segments[at].set_last_store_ms(time);
-    Some(time)
-}
-
-fn first_store_ms(segment: &Arc<Segment>) -> Result<Option<i64>> {
-    let map = segment.map()?;
-    let first = MessageView::parse(resident_from(&map, 0)?);
-    Ok(first.ok().map(|view| view.store_ms()))
 }

@@ -19,9 +19,8 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
-use crate::files::segment::{Segment, SegmentList};
+use crate::files::segment::{Segment, SegmentList, last_store_ms};
 use crate::log::{CopyError, Relocation, finish_move};
-use crate::maintenance::cleaner::last_store_ms;
 use crate::options::{Role, millis};
 
 /// The fewest bytes that one step copies, however low the rate is.
@@ -421,7 +420,7 @@ impl Mover {
             if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
                 continue;
             }
-            if !self.engine.directories.becomes_ready(id) {
+            if !self.engine.directories.drives().becomes_ready(id) {
                 let text = "the directory cannot take a segment now";
                 work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
                 return true;
@@ -484,7 +483,7 @@ impl Mover {
         let engine = &self.engine;
         let copy = &relocation.copy;
         // The target must not be removed from the store between the check and the switch.
-        let is_moved = engine.directories.exclusively(|| match self.resolve(planned) {
+        let is_moved = engine.directories.exclusively(|_| match self.resolve(planned) {
             Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
             _ => Ok(false),
         })?;

@@ -41,7 +41,7 @@ pub fn set_replicated(engine: &Engine, position: Position) {
 /// Sets [`Acks::has_full_followers`](crate::log::Acks::has_full_followers).
 pub fn set_full_followers(engine: &Engine, are_full: bool) {
     if are_full != engine.log.acks.has_full_followers() {
-        engine.directories.space.set();
+        engine.directories.space().set();
         engine.log.acks.set_full_followers(are_full);
     }
 }

@@ -64,7 +64,7 @@ impl Survey {
         if self.end_of_lost(report.end).is_some() {
             return None;
         }
-        let offline = self.directories.offline();
+        let offline = self.directories.drives().offline();
         let is_complete = offline.is_empty() && report.offline.is_empty();
         if expected <= report.end && (is_complete || self.was_closed_at_end(report)) {
             return None;
@@ -102,7 +102,11 @@ impl Survey {
     /// Returns the position at which the log continues if it ends in an abandoned range.
     pub(crate) fn end_of_lost(&self, end: Position) -> Option<Position> {
         let lost_end = Position::new(self.directories.registry().lost.last()?.end);
-        if end < lost_end && self.directories.offline().is_empty() { Some(lost_end) } else { None }
+        if end < lost_end && self.directories.drives().offline().is_empty() {
+            Some(lost_end)
+        } else {
+            None
+        }
     }
 
     /// Moves the end of the log to `base`, after an abandoned range.

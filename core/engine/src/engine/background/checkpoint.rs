@@ -97,7 +97,7 @@ impl<'a> Checkpointer<'a> {
             }
         }
         write_metadata(engine, || RocketmqCheckpoint::write(disk, &engine.root, last, index_ms))?;
-        engine.directories.refill_reserve();
+        engine.directories.reserve().refill();
         Ok(())
     }
 
@@ -190,7 +190,7 @@ pub(crate) fn write_metadata(engine: &Engine, write: impl Fn() -> Result<()>) ->
 /// Returns true if there are queues that could not be written, and they may try again.
 fn may_retry_queues(engine: &Engine) -> bool {
     // The reserve is completed first, because it is not meant for them.
-    engine.queues.has_failures() && engine.directories.refill_reserve()
+    engine.queues.has_failures() && engine.directories.reserve().refill()
 }
 
 /// Returns the growth of the log that justifies the next checkpoint, in bytes.

@@ -141,7 +141,7 @@ impl Preparation {
         let base = active.end();
         let is_new = directories.preallocate(base)?;
         if target > base && (is_new || self.next_populated <= base) {
-            directories.populate_preallocated(STEP_BYTES, active.directory())?;
+            directories.allocator().populate_preallocated(STEP_BYTES, active.directory())?;
             self.next_populated = base + STEP_BYTES;
         }
         Ok(())

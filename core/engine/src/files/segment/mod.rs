@@ -7,6 +7,7 @@ mod list;
 mod resident;
 #[allow(clippy::module_inception)]
 mod segment;
+mod store_time;
 #[cfg(test)]
 mod tests;
 
@@ -17,3 +18,4 @@ pub use segment::{Budget, Segment, SegmentLocation};
 pub(crate) use growth::increment_end;
 pub(crate) use resident::resident_from;
 pub(crate) use segment::FindMoved;
+pub(crate) use store_time::last_store_ms;

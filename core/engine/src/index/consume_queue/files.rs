@@ -1,7 +1,6 @@
 //! The files of a consume queue. Entries have fixed offsets, are written with system calls and are
 //! read through memory mappings, or with system calls once the budget for mappings is used up.
 
-use std::fmt::Debug;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -52,7 +51,7 @@ struct FileState {
 }
 
 /// Opens the files of a queue on first use. It has the log, from which bad ones are rebuilt.
-pub(crate) trait Opener: Debug + Send + Sync {
+pub(crate) trait Opener: Send + Sync {
     /// Opens the files of an existing queue.
     fn open_queue(&self, topic: &str, id: u32) -> Result<()>;
 }

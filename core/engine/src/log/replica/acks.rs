@@ -15,9 +15,8 @@ use crate::base::offsets::Position;
 use crate::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use crate::base::watermark::{Published, Watermark};
 use crate::directory::Directories;
-use crate::disk::{Access, Deadline, Disk, File};
+use crate::disk::{Access, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
 use crate::log::replica::acknowledged_file::{encode, read_acknowledged};
 use crate::log::tail::Staged;
 
@@ -36,7 +35,7 @@ pub struct Term(pub u64);
 /// The watermark, and the callers that wait for it or for followers. Thread-safe.
 #[derive(Debug)]
 pub struct Acks {
-    watermark: Watermark,
+    pub(super) watermark: Watermark,
     /// That of the log.
     flushed: Arc<Watermark>,
     term: AtomicU64,
@@ -44,37 +43,37 @@ pub struct Acks {
     lacks_followers: AtomicBool,
     has_full_followers: AtomicBool,
     /// Taken after the append lock.
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     /// Notified when anything in `state` changes that does not only concern its `waiters`.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+pub(super) struct State {
     /// The position up to which enough other nodes have the log.
     replicated: Position,
     file: Option<Arc<dyn File>>,
     /// How long callers wait. `None` unless this node leads.
-    timeout: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
     /// The watermark at the end of the last term.
-    last_term_end: Position,
+    pub(super) last_term_end: Position,
     /// The callers that sleep, each with the end of its records.
-    waiters: Vec<(Position, Arc<Notifier>)>,
+    pub(super) waiters: Vec<(Position, Arc<Notifier>)>,
     /// The end of the records that are being flushed and copied. Later ones gather meanwhile.
-    round_end: Position,
+    pub(super) round_end: Position,
     /// Number of threads that are waking the writers of the last round.
-    wakers: usize,
+    pub(super) wakers: usize,
     /// The staged bytes of the last flush, which followers get while it runs, and their end.
     offered: Vec<(Position, Vec<u8>)>,
     offered_end: Position,
 }
 
 impl State {
-    fn is_leading(&self) -> bool {
+    pub(super) fn is_leading(&self) -> bool {
         self.timeout.is_some()
     }
 
-    fn wake_all(&mut self) {
+    pub(super) fn wake_all(&mut self) {
         wake(&mut self.waiters);
     }
 }
@@ -293,7 +292,7 @@ impl Acks {
     }
 
     #[inline]
-    fn is_acknowledged(&self, term: Term, end: Position) -> bool {
+    pub(super) fn is_acknowledged(&self, term: Term, end: Position) -> bool {
         // In this order, the watermark is one of the term.
         end <= self.watermark.load() && self.term() == term
     }
@@ -336,72 +335,6 @@ impl Acks {
     /// Closes the file of the watermark.
     pub(in crate::log) fn close(&self) {
         self.state.lock().file = None;
-    }
-}
-
-impl Log {
-    /// Returns once the records below `end`, which were appended in `term`, are acknowledged. One
-    /// of the waiting threads flushes for all; each of the others is woken once.
-    ///
-    /// # Errors
-    /// `Unreplicated` after the timeout or at the end of the term; those of [`Log::flush_to`].
-    #[inline]
-    pub fn wait_acknowledged(&self, term: Term, end: Position) -> Result<()> {
-        if self.acks.is_acknowledged(term, end) {
-            return Ok(());
-        }
-        self.sleep_until_acknowledged(term, end, Duration::MAX)
-    }
-
-    /// Like [`Log::wait_acknowledged`], but waits at most for `limit`.
-    pub fn sleep_until_acknowledged(
-        &self,
-        term: Term,
-        end: Position,
-        limit: Duration,
-    ) -> Result<()> {
-        let waiter = Arc::<Notifier>::default();
-        let mut state = self.acks.state.lock();
-        let timeout = state.timeout.unwrap_or_default().min(limit);
-        let deadline = Deadline::after(timeout);
-        loop {
-            let acknowledged = self.acks.watermark.load();
-            let ended_terms = self.acks.term().0 - term.0;
-            if ended_terms == 0 && end <= acknowledged
-                || ended_terms == 1 && end <= state.last_term_end
-            {
-                return Ok(());
-            }
-            if ended_terms > 0 || !state.is_leading() {
-                let text = "the store was closed or stopped leading before followers acknowledged";
-                return Err(Error::new(ErrorKind::Unreplicated, text));
-            }
-            if state.round_end <= acknowledged && state.wakers == 0 {
-                let round_end = self.appended().max(end);
-                state.round_end = round_end;
-                drop(state);
-                let outcome = self.flush_to(round_end);
-                state = self.acks.state.lock();
-                if outcome.is_err() {
-                    state.round_end = Position::ZERO;
-                    state.wake_all();
-                }
-                outcome?;
-            } else if deadline.remaining().is_zero() {
-                state.waiters.retain(|(_, other)| !Arc::ptr_eq(other, &waiter));
-                let text = format!("followers have not acknowledged the write within {timeout:?}");
-                let advice = "if they are only slow, raise the option replication_timeout";
-                return Err(Error::new(ErrorKind::Unreplicated, text).with_advice(advice));
-            } else {
-                state.waiters.push((end, Arc::clone(&waiter)));
-                drop(state);
-                waiter.wait(deadline.remaining());
-                if self.acks.is_acknowledged(term, end) {
-                    return Ok(());
-                }
-                state = self.acks.state.lock();
-            }
-        }
     }
 }
 

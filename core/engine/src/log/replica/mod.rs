@@ -4,6 +4,7 @@ mod acknowledged_file;
 mod acks;
 mod grants;
 mod raw;
+mod rounds;
 mod suspects;
 
 pub use acknowledged_file::read_acknowledged;

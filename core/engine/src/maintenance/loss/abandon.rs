@@ -48,10 +48,10 @@ pub fn remove_directory(
     resume: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     engine.directories.probe();
-    engine.directories.remove(
+    engine.directories.begin_change()?.remove(
         path,
-        |directory| Removal { engine, directory }.detach(was_clean, may_lose),
-        |directory| Removal { engine, directory }.finish(resume),
+        |directory| DirectoryRemoval { engine, directory }.detach(was_clean, may_lose),
+        |directory| DirectoryRemoval { engine, directory }.finish(resume),
     )
 }
 
@@ -62,18 +62,18 @@ pub fn abandon_missing(engine: &Engine, was_clean: bool) -> Result<()> {
 
 /// The removal of one directory. Requires: no other change of the directories runs.
 #[derive(Debug)]
-struct Removal<'a> {
+struct DirectoryRemoval<'a> {
     engine: &'a Engine,
     directory: &'a Directory,
 }
 
-impl Removal<'_> {
+impl DirectoryRemoval<'_> {
     /// Takes the log off the directory, and returns what the registry has to abandon with it.
     fn detach(&self, was_clean: bool, may_lose: bool) -> Result<Abandoned> {
         let Self { engine, directory } = *self;
         engine.log.wait_for_running_flush();
         engine.log.wait_for_appends();
-        if engine.directories.has_returned(directory.id) {
+        if engine.directories.drives().has_returned(directory.id) {
             let text = "the directory was offline when the store was opened, and is back: \
                         reopen the store to use its segments";
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
@@ -82,6 +82,10 @@ impl Removal<'_> {
             if !self.segments().is_empty() {
                 let text = "the directory still contains segments: drain it first";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
+            }
+            // The list of these files ends with the directory.
+            if let Err(error) = engine.log.remove_expired_files() {
+                log::warn!("cannot remove the files of deleted segments: {error}");
             }
             let doubtful = engine.directories.registry().doubtful;
             return Ok(Abandoned { lost: Vec::new(), doubtful });
@@ -152,7 +156,7 @@ impl Removal<'_> {
         if !is_moving(segment.path()) {
             return Ok(false);
         }
-        for old in engine.directories.files_of(segment.base())? {
+        for old in engine.directories.drives().files_of(segment.base())? {
             if old.directory != segment.directory()
                 && old.len == segment.len_bytes()
                 && !engine.log.saved.has_failed(old.directory, old.base)
@@ -173,7 +177,7 @@ impl Removal<'_> {
         let outcome = if directory.is_missing() {
             // A disk that has failed may also hang.
             let segment = Arc::clone(segment);
-            engine.directories.call(directory.id, move || scan_to_padding(&segment))
+            engine.directories.drives().call(directory.id, move || scan_to_padding(&segment))
         } else {
             scan_to_padding(segment)
         };
@@ -191,7 +195,7 @@ impl Removal<'_> {
         let engine = self.engine;
         engine.directories.probe();
         let used = used_end - segment.base();
-        let target = engine.directories.create_below_force(segment.base(), used)?;
+        let target = engine.directories.allocator().create_below_force(segment.base(), used)?;
         let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
         copy.copy_to(None, used_end).map_err(CopyError::into_error)?;
         let file = target.file()?;
@@ -199,10 +203,10 @@ impl Removal<'_> {
         // The check has to read what the device has.
         file.drop_cache(0..target.len_bytes());
         copy.verify_records(segment.end()).map_err(CopyError::into_error)?;
-        engine.directories.link_durably(&target)?;
+        engine.directories.drives().link_durably(&target)?;
         if !engine.log.install(&target, Some(segment)) {
             // Retention has deleted the segment meanwhile.
-            engine.directories.remove_file(&target)?;
+            engine.directories.drives().remove_file(&target)?;
         }
         Ok(())
     }
@@ -223,7 +227,7 @@ impl Removal<'_> {
         engine.losses.count_change();
         let is_waiting = engine.log.status.is(LogState::EndMissing);
         // Another offline directory may have the end of the log.
-        if !is_waiting || engine.directories.offline().is_empty() {
+        if !is_waiting || engine.directories.drives().offline().is_empty() {
             continue_after_loss(engine)?;
             if is_waiting {
                 resume()?;
@@ -237,7 +241,7 @@ impl Removal<'_> {
             }
         }
         list.save()?;
-        if engine.directories.offline().is_empty() {
+        if engine.directories.drives().offline().is_empty() {
             engine.checkpoints.accept_gaps();
         }
         engine.losses.count_change();
@@ -259,7 +263,7 @@ impl Removal<'_> {
 /// Returns true if a directory other than `id` has segments that are not known.
 fn has_unlisted_besides(engine: &Engine, id: Option<u64>) -> bool {
     let mut ids = engine.directories.registry().directories.into_iter().map(|other| other.id);
-    ids.any(|other| Some(other) != id && engine.directories.is_unlisted(other))
+    ids.any(|other| Some(other) != id && engine.directories.drives().is_unlisted(other))
 }
 
 /// Returns what is lost without `directory`, and what is in doubt.
@@ -276,7 +280,7 @@ fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> R
     }
     let unknown = snapshot.gaps_in(engine.log.start()..Position::MAX_STORED);
     let lost = without(&missing, &unknown);
-    if directory.is_none_or(|id| engine.directories.is_unlisted(id)) {
+    if directory.is_none_or(|id| engine.directories.drives().is_unlisted(id)) {
         let open = without(&missing, &engine.directories.registry().lost_positions());
         doubtful.extend(numbers(&without(&open, &lost)));
     }

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::ChangeGuard;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::losses::LossList;
@@ -79,7 +80,7 @@ impl Restored {
             && keys.all(|&(position, hash)| engine.keys.contains(hash, position).unwrap_or(false));
         let last = self.draft.last;
         let segment = self.draft.finish()?;
-        engine.directories.exclusively(|| {
+        engine.directories.exclusively(|guard| {
             let registry = engine.directories.registry();
             if !registry.find(segment.directory()).is_some_and(|target| target.is_online()) {
                 let text = "the directory of the restored segment was removed or is offline";
@@ -91,7 +92,7 @@ impl Restored {
                 Checkpointer::new(engine).rebuild_keys()?;
             }
             let _list = LossList::lock(engine);
-            let outcome = switch_to_restored(engine, &segment, old.as_ref(), &changes, last);
+            let outcome = switch_to_restored(engine, guard, &segment, old.as_ref(), &changes, last);
             engine.losses.count_change();
             outcome
         })
@@ -125,7 +126,7 @@ impl Restored {
 /// Fails if a directory has a file of the segment at `base`, other than `old`. It may have more
 /// messages than the backup, and the next opening could not choose between the two.
 fn check_no_other_file(engine: &Engine, base: Position, old: Option<&Segment>) -> Result<()> {
-    let mut files = engine.directories.files_of(base)?;
+    let mut files = engine.directories.drives().files_of(base)?;
     if let Some(old) = old {
         files.retain(|found| found.path != old.path());
     }
@@ -138,6 +139,7 @@ fn check_no_other_file(engine: &Engine, base: Position, old: Option<&Segment>) -
 /// Replaces `old` by `segment`, whose `last` record has this position and store time.
 fn switch_to_restored(
     engine: &Engine,
+    guard: &ChangeGuard<'_>,
     segment: &Arc<Segment>,
     old: Option<&Arc<Segment>>,
     changes: &[Change<'_>],
@@ -148,7 +150,7 @@ fn switch_to_restored(
         // It is lost again for a moment. The backup has all of its messages.
         let lost = positions.start.get()..positions.end.get();
         let lost = std::slice::from_ref(&lost);
-        engine.directories.change_lost(|registry| registry.add_lost(lost))?;
+        guard.save_registry(|registry| registry.add_lost(lost))?;
         let Some(old) = engine.log.snapshot().find(old.base()).cloned() else { return Ok(false) };
         old.remove_durably()?;
         engine.log.remove_lost(|other| other.base() == old.base());
@@ -171,7 +173,7 @@ fn switch_to_restored(
     if starts_earlier || has_other_last {
         Checkpointer::new(engine).write(false)?;
     }
-    engine.directories.link_durably(segment)?;
+    engine.directories.drives().link_durably(segment)?;
     let is_inserted = engine.log.install(segment, None);
     if !is_inserted {
         // Retention has passed it.

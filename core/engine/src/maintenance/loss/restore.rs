@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::ChangeGuard;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::losses::{LossList, OffsetSet, describe, lost_gaps, without};
@@ -47,12 +48,12 @@ pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
     if restore.slots.is_empty() {
         return Ok(Restoration { missing: before, ..Restoration::default() });
     }
-    engine.directories.exclusively(|| {
+    engine.directories.exclusively(|_| {
         fill_lost_offsets(engine);
         Checkpointer::new(engine).write(false)
     })?;
     let outcome = restore.run(&backup, &before);
-    let finished = engine.directories.exclusively(|| restore.finish());
+    let finished = engine.directories.exclusively(|guard| restore.finish(guard));
     outcome.and(finished)?;
     let missing = report_losses(engine)?;
     Ok(Restoration { missing, ..restore.result })
@@ -169,7 +170,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Saves what is still lost.
-    fn finish(&self) -> Result<()> {
+    fn finish(&self, guard: &ChangeGuard<'_>) -> Result<()> {
         let engine = self.engine;
         if self.lacks_keys {
             Checkpointer::new(engine).rebuild_keys()?;
@@ -181,7 +182,7 @@ impl<'a> Restore<'a> {
         let snapshot = engine.log.snapshot();
         let segments = snapshot.segments().iter();
         let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
-        engine.directories.change_lost(|registry| {
+        guard.save_registry(|registry| {
             let lost = without(&registry.lost_positions(), &present).into_iter();
             registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
         })?;

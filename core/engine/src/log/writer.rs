@@ -1,0 +1,35 @@
+//! Chooses how the bytes of appends reach a segment.
+
+use std::sync::Arc;
+
+use crate::error::Result;
+use crate::files::segment::Segment;
+use crate::log::Log;
+use crate::log::tail::{WritePath, Writer};
+
+/// Prepares appending to `segment`.
+pub(super) fn writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
+    let file = segment.file()?;
+    if log.write_path() == WritePath::Staged || !file.is_reserved() {
+        // Checked now, so that nothing is accepted that cannot be written.
+        file.check_size_limit()?;
+    }
+    // Without reserved blocks, each append writes to the file, so that a full disk is an error of
+    // that append.
+    if file.is_reserved() { reserved_writer(log, segment) } else { Ok(Writer::File(file)) }
+}
+
+/// Prepares appending to reserved blocks of `segment`.
+pub(super) fn reserved_writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
+    if log.write_path() == WritePath::Staged {
+        // Once its disk has died, the file can neither be read nor mapped for a failover.
+        if log.directories.drives().can_work_without(segment.directory())
+            && let Err(error) = segment.map_for_writing()
+        {
+            log::debug!("cannot map the active segment: {error}");
+        }
+        return Ok(Writer::Stage);
+    }
+    let map = segment.map_for_writing()?;
+    Ok(Writer::Map(map.writer().expect("a segment has only one writer")))
+}

@@ -286,8 +286,10 @@ fn path_or_none(text: &str) -> Option<Option<PathBuf>> {
 /// Parses `HOST:PORT`, or a port on 127.0.0.1. Names are resolved for each connection.
 fn host_and_port(text: &str) -> Option<String> {
     let (host, port) = text.trim().rsplit_once(':').unwrap_or(("127.0.0.1", text.trim()));
-    let port =
-        parsed::<u16>(port).filter(|_| !host.is_empty() && host.bytes().all(is_name_byte))?;
+    if host.is_empty() || !host.bytes().all(is_name_byte) {
+        return None;
+    }
+    let port = parsed::<u16>(port)?;
     Some(format!("{host}:{port}"))
 }
 

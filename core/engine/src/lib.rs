@@ -90,9 +90,10 @@
 //!
 //! - **Files.** [`recovery::open()`] calls `load` once the log is recovered, and
 //!   [`Engine::shut_down`] calls `save` once it is durable. They read and write the caller's files.
-//! - **Holds.** A [`Hold`](maintenance::cleaner::Hold) keeps the segments of needed records from being deleted.
-//! - **The fence.** A [fenced](crate::log::RawLog::set_fenced) log refuses messages, and only accepts
-//!   the bytes of another log. The error is `NotLeader`.
+//! - **Holds.** A [`Hold`](maintenance::cleaner::Hold) keeps the segments of needed records from
+//!   being deleted.
+//! - **The fence.** A [fenced](crate::log::RawLog::set_fenced) log refuses messages, and only
+//!   accepts the bytes of another log. The error is `NotLeader`.
 //! - **Acknowledgements.** After [`require_acks`](maintenance::replica::require_acks), readers and
 //!   appends wait until the caller says that other nodes have the records.
 //! - **Steps.** The caller decides where the [steps](engine::background::Step) run: on

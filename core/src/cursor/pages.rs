@@ -107,7 +107,8 @@ fn encode_page(progress: &Progress, page: u64, out: &mut Vec<u8>) {
     let has_reasons = progress.saves_reasons() && !is_terse;
     let saved = |(&offset, pending)| {
         let pending = if is_terse { as_terse(pending) } else { as_saved(pending) };
-        (offset, (pending, progress.reason(offset).filter(|_| has_reasons)))
+        let reason = if has_reasons { progress.reason(offset) } else { None };
+        (offset, (pending, reason))
     };
     let mut end = offsets(page).start;
     let mut messages = progress.pending().range(offsets(page)).map(saved).peekable();

@@ -156,7 +156,10 @@ pub(super) fn frames(half: &[u8]) -> impl Iterator<Item = Option<Frame<'_>>> {
         let checksum = array(rest, 4).map(u32::from_be_bytes)?;
         let (payload, after) = rest.get(PREFIX_BYTES..)?.split_at_checked(len)?;
         rest = after;
-        Some(decode_frame(payload).filter(|_| extend_checksum(before, payload) == checksum))
+        if extend_checksum(before, payload) != checksum {
+            return Some(None);
+        }
+        Some(decode_frame(payload))
     })
 }
 

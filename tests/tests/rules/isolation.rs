@@ -130,7 +130,7 @@ fn restricted_features_are_detected() {
         ("core/engine/src/engine/background/flush.rs", "use std::thread::{self, Builder};", 1),
         ("core/engine/src/engine/background/threads.rs", "fn f() { std::thread::spawn(g); }", 0),
         ("core/engine/src/record/scan.rs", "use crate::base::sync::Mutex;", 1),
-        ("core/engine/src/log/append.rs", "use crate::base::sync::Mutex;", 0),
+        ("core/engine/src/log/appender.rs", "use crate::base::sync::Mutex;", 0),
         ("core/src/store/open.rs", "fn f() { std::env::var(\"A\"); }", 1),
         ("core/src/store/open.rs", "fn f() { std::process::exit(std::process::id()) }", 1),
         ("core/src/store/open.rs", "use std::os::unix::{ffi::OsStrExt, fs::FileExt};", 1),

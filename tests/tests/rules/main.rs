@@ -1,6 +1,7 @@
 //! Checks the rules of CONTRIBUTING.md, and that documents match the code.
 
 mod dependencies;
+mod figures;
 mod format;
 mod guarantees;
 mod imports;

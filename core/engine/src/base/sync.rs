@@ -5,7 +5,7 @@
 //! before, keeps all parked threads of a process in one table. A forked child inherits the parent's
 //! entries, and a store that the child opens then waits for them forever.
 //!
-//! A panic does not poison these locks. `log::Poison` and the owner of the data decide whether the
+//! A panic does not poison these locks. `log::Status` and the owner of the data decide whether the
 //! data can still be used.
 
 use std::sync::{PoisonError, TryLockError};

@@ -265,8 +265,8 @@ pub fn log_changes(engine: &Engine) -> Result<()> {
     engine.unlogged.log(Purpose::Changes)
 }
 
-/// Writes a record of the caller's [`Changes`](crate::engine::changes::Changes), ahead of a write for
-/// `purpose` that the log has admitted.
+/// Writes a record of the caller's [`Changes`](crate::engine::changes::Changes), ahead of a write
+/// for `purpose` that the log has admitted.
 pub fn write_changes(engine: &Engine, body: &[u8], purpose: Purpose) -> Result<Receipt> {
     let messages = [Message::new(JOURNAL_TOPIC, 0, body)];
     let receipt = engine.write_records(&messages, u32::MAX, purpose, false)?;

@@ -21,8 +21,8 @@ pub enum Purpose {
     FreesSpace,
     /// The same, if the earlier record is in the oldest segment.
     FreesOldest,
-    /// The caller's [`Changes`](crate::engine::changes::Changes), which no append follows. They may be
-    /// acknowledgements, which free space.
+    /// The caller's [`Changes`](crate::engine::changes::Changes), which no append follows. They may
+    /// be acknowledgements, which free space.
     Changes,
     /// A padding that ends a segment early.
     Padding,

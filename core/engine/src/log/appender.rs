@@ -90,7 +90,8 @@ impl<'a> Appender<'a> {
         Ok(appender)
     }
 
-    /// Writes records for which there is room. `will_flush` is true if the caller flushes them next.
+    /// Writes records for which there is room. `will_flush` is true if the caller flushes them
+    /// next.
     #[inline]
     pub(crate) fn write(&mut self, records: &[u8], will_flush: bool) -> Result<()> {
         let size = records.len() as u64;
@@ -300,8 +301,8 @@ impl Log {
     /// Ends the current segment and returns the position at which the next one begins.
     ///
     /// # Errors
-    /// Those of a [`LogState`](crate::log::LogState) that refuses `purpose`, and `Full` or `Io` if no
-    /// directory can take the next segment.
+    /// Those of a [`LogState`](crate::log::LogState) that refuses `purpose`, and `Full` or `Io` if
+    /// no directory can take the next segment.
     pub fn end_segment(&self, purpose: Purpose) -> Result<Position> {
         Appender::new(self, purpose)?.end_segment()
     }

@@ -191,11 +191,6 @@ impl Queues {
         self.table.insert(queue)
     }
 
-    fn unopened(&self, topic: &str, id: u32, bounds: Bounds) -> ConsumeQueue {
-        let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
-        ConsumeQueue::new(topic, id, files, bounds, false)
-    }
-
     /// Returns the queues of a topic, ordered by number.
     #[must_use]
     pub fn of_topic(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
@@ -285,27 +280,16 @@ impl Queues {
     #[must_use]
     pub fn bounds(&self) -> BTreeMap<(String, u32), Bounds> {
         // A queue whose first append failed never had a message.
-        self.each_bounds(ConsumeQueue::entry_bounds)
+        each_bounds(self, ConsumeQueue::entry_bounds)
     }
 
     /// Like [`Queues::bounds`], but as if all messages so far were deleted.
     #[must_use]
     pub(crate) fn ends(&self) -> BTreeMap<(String, u32), Bounds> {
-        self.each_bounds(|queue| {
+        each_bounds(self, |queue| {
             let next = QueueOffset::new(queue.next());
             Bounds { min: next, max: next }
         })
-    }
-
-    fn each_bounds(&self, of: impl Fn(&ConsumeQueue) -> Bounds) -> BTreeMap<(String, u32), Bounds> {
-        let mut rows = Vec::new();
-        for queue in self.all() {
-            let bounds = of(&queue);
-            if bounds.max > QueueOffset::ZERO {
-                rows.push(((queue.topic().to_owned(), queue.id()), bounds));
-            }
-        }
-        BTreeMap::from_iter(rows)
     }
 
     /// Opens the queues with these offsets. Requires: their entries were durable. Cleaning may
@@ -327,14 +311,14 @@ impl Queues {
         let mut opened = Vec::new();
         for ((topic, id), bounds) in known.iter().step_by(stride) {
             self.claim(topic)?;
-            let queue = self.unopened(topic, *id, *bounds);
+            let queue = unopened(self, topic, *id, *bounds);
             queue.open_files(start)?;
             opened.push(queue);
         }
         let mut opened = opened.into_iter();
         for (at, ((topic, id), bounds)) in known.iter().enumerate() {
             let queue = if at % stride == 0 { opened.next() } else { None };
-            let mut queue = queue.unwrap_or_else(|| self.unopened(topic, *id, *bounds));
+            let mut queue = queue.unwrap_or_else(|| unopened(self, topic, *id, *bounds));
             queue.min_until = AtomicU64::new(if defers { start.get() + 1 } else { 0 });
             self.table.insert(queue);
         }
@@ -355,38 +339,14 @@ impl Queues {
     /// Opens the queues on disk that are not open yet, with their entries that point below `start`.
     /// The log is replayed from there. A queue with corrupt files is rebuilt.
     pub(crate) fn resume_below(&self, start: Position) -> Result<()> {
-        self.open_found(&|topic, id, files| expired_part(topic, id, files, start))
+        open_found(self, &|topic, id, files| expired_part(topic, id, files, start))
     }
 
     /// Opens the queues on disk that are not in the offset table. They were created after it, so
     /// all their messages are replayed, and none of their entries are known to be durable.
     pub(crate) fn resume_unlisted(&self) -> Result<()> {
         let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::ZERO };
-        self.open_found(&|topic, id, files| Ok(ConsumeQueue::new(topic, id, files, bounds, true)))
-    }
-
-    fn open_found(
-        &self,
-        make: &dyn Fn(&str, u32, EntryFiles) -> Result<ConsumeQueue>,
-    ) -> Result<()> {
-        for (topic, id) in self.on_disk()? {
-            if self.find(&topic, id).is_some() {
-                continue;
-            }
-            match self.open_files(&topic, id) {
-                Ok(files) => drop(self.table.insert(make(&topic, id, files)?)),
-                Err(error) if needs_rebuild(&error) => {
-                    log::warn!("rebuilding the queue: {error}");
-                    match self.discard(&topic, id) {
-                        // Its entries stay in memory, as after any failed write.
-                        Err(error) if is_inaccessible(&error) => log::debug!("{error}"),
-                        outcome => outcome?,
-                    }
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+        open_found(self, &|topic, id, files| Ok(ConsumeQueue::new(topic, id, files, bounds, true)))
     }
 
     /// Returns the end of the last record that any queue on disk points to.
@@ -526,14 +486,6 @@ impl Queues {
         Ok(directories.map(|entry| entry.name).collect())
     }
 
-    /// Deletes the files of a queue that cannot be used.
-    fn discard(&self, topic: &str, id: u32) -> Result<()> {
-        if self.storage.access == Access::Read {
-            return Ok(());
-        }
-        EntryFiles::empty(&self.storage, self.queue_dir(topic, id)).discard()
-    }
-
     /// Returns the directory that contains the one of `topic`.
     pub(super) fn topics_dir(&self, topic: &str) -> &Path {
         if self.is_batch_topic(topic) { &self.batch_dir } else { &self.dir }
@@ -592,4 +544,55 @@ fn last_end(files: &EntryFiles) -> Result<Position> {
         }
     })?;
     Ok(last)
+}
+
+fn each_bounds(
+    queues: &Queues,
+    of: impl Fn(&ConsumeQueue) -> Bounds,
+) -> BTreeMap<(String, u32), Bounds> {
+    let mut rows = Vec::new();
+    for queue in queues.all() {
+        let bounds = of(&queue);
+        if bounds.max > QueueOffset::ZERO {
+            rows.push(((queue.topic().to_owned(), queue.id()), bounds));
+        }
+    }
+    BTreeMap::from_iter(rows)
+}
+
+/// Deletes the files of a queue that cannot be used.
+fn discard(queues: &Queues, topic: &str, id: u32) -> Result<()> {
+    if queues.storage.access == Access::Read {
+        return Ok(());
+    }
+    EntryFiles::empty(&queues.storage, queues.queue_dir(topic, id)).discard()
+}
+
+fn open_found(
+    queues: &Queues,
+    make: &dyn Fn(&str, u32, EntryFiles) -> Result<ConsumeQueue>,
+) -> Result<()> {
+    for (topic, id) in queues.on_disk()? {
+        if queues.find(&topic, id).is_some() {
+            continue;
+        }
+        match queues.open_files(&topic, id) {
+            Ok(files) => drop(queues.table.insert(make(&topic, id, files)?)),
+            Err(error) if needs_rebuild(&error) => {
+                log::warn!("rebuilding the queue: {error}");
+                match discard(queues, &topic, id) {
+                    // Its entries stay in memory, as after any failed write.
+                    Err(error) if is_inaccessible(&error) => log::debug!("{error}"),
+                    outcome => outcome?,
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn unopened(queues: &Queues, topic: &str, id: u32, bounds: Bounds) -> ConsumeQueue {
+    let files = EntryFiles::empty(&queues.storage, queues.queue_dir(topic, id));
+    ConsumeQueue::new(topic, id, files, bounds, false)
 }

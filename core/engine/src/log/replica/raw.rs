@@ -25,8 +25,8 @@ impl Log {
 }
 
 impl<'a> RawLog<'a> {
-    /// Begins or ends [`LogState::Following`]. Appends that were admitted before the call have ended
-    /// when it returns.
+    /// Begins or ends [`LogState::Following`]. Appends that were admitted before the call have
+    /// ended when it returns.
     pub fn set_fenced(&self, is_fenced: bool) {
         let _tail = self.log.tail.lock();
         if is_fenced {
@@ -63,7 +63,8 @@ impl<'a> RawLog<'a> {
         self.read_file(&self.log.reader(), range)
     }
 
-    /// Like [`RawLog::read`], but up to [`Acks::copyable`](super::Acks::copyable). The result may end earlier than that.
+    /// Like [`RawLog::read`], but up to [`Acks::copyable`](super::Acks::copyable). The result may
+    /// end earlier than that.
     pub fn read_copyable(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
         // Readers use the file, so a check of their records must not get a copy in memory.
         if position >= self.log.visible().end()

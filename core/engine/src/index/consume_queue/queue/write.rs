@@ -93,7 +93,7 @@ impl ConsumeQueue {
             return Ok(());
         }
         let mut changed = Vec::new();
-        if let Some(filler) = self.first_filler(state)? {
+        if let Some(filler) = first_filler(self, state)? {
             // A rebuild may have left stale entries, and RocketMQ reads a file from its start.
             let (first, end) = self.files.covered();
             if first < state.first && state.first <= end {
@@ -109,17 +109,6 @@ impl ConsumeQueue {
         state.first_filler = None;
         self.forget_first(state, count);
         Ok(())
-    }
-
-    /// Returns the filler for the offsets before the entries in memory, if the files may lack it.
-    fn first_filler(&self, state: &Unwritten) -> Result<Option<IndexEntry>> {
-        let is_first = state.first > 0 && state.first == self.min.load(Ordering::Acquire);
-        if state.first_filler.is_some() || !is_first || self.files.get(state.first - 1)?.is_some() {
-            return Ok(state.first_filler);
-        }
-        // A power failure has kept the file of a queue that began here, but not its content.
-        let first = IndexEntry::decode(&state.entries).unwrap_or(IndexEntry::FILLER);
-        Ok(Some(IndexEntry::filler_before(first, self.files.segment_len())))
     }
 
     /// Removes `count` entries from memory, which the files contain.
@@ -386,4 +375,15 @@ fn unnamed_files(queues: &[Arc<ConsumeQueue>]) -> Vec<Arc<Segment>> {
 
 fn parent(path: &Path) -> &Path {
     path.parent().expect("a queue file is below the store's root")
+}
+
+/// Returns the filler for the offsets before the entries in memory, if the files may lack it.
+fn first_filler(queue: &ConsumeQueue, state: &Unwritten) -> Result<Option<IndexEntry>> {
+    let is_first = state.first > 0 && state.first == queue.min.load(Ordering::Acquire);
+    if state.first_filler.is_some() || !is_first || queue.files.get(state.first - 1)?.is_some() {
+        return Ok(state.first_filler);
+    }
+    // A power failure has kept the file of a queue that began here, but not its content.
+    let first = IndexEntry::decode(&state.entries).unwrap_or(IndexEntry::FILLER);
+    Ok(Some(IndexEntry::filler_before(first, queue.files.segment_len())))
 }

@@ -42,12 +42,13 @@ use crate::record::{Encoding, UniqueIds};
 /// Locks are taken in this order, outermost first. `Watermark::wait_or_run` lets one thread at a
 /// time do the work, so its *turn* counts as a lock. A test checks that the list is complete.
 ///
-/// 1. Whole operations: `Losses::restoring`, `Mover::work` or `Engine::configuring`; then
-///    `Drives::locks`, which a `ChangeGuard` holds while it waits for appends and flushes; then
-///    `Cleaner::deleting`. In a read-only store, `ReadOnlyView::worker` and `ReadOnlyView::seen`.
+/// 1. Whole operations: `Worker::state`, which is held during a step; `Losses::restoring`,
+///    `Mover::work` or `Engine::configuring`; `Drives::locks`, which a `ChangeGuard` holds while it
+///    waits for appends and flushes; `Cleaner::deleting` or `Losses::known`. In a read-only store,
+///    `ReadOnlyView::worker` comes first of all, and `ReadOnlyView::seen` before `Losses::known`.
 /// 2. The caller's locks that a `Hold` takes, or that are held during an append or a read. The last
 ///    of them is the one that `Changes` takes.
-/// 3. `Engine::unreadable`, `Losses::known`, then the `Checkpointer`'s `Checkpoints::floors`.
+/// 3. `Engine::unreadable`, or the `Checkpointer`'s `Checkpoints::floors`.
 /// 4. Indexing: the turn of `indexed`, `Indexer::state`, `KeyIndex::active`, then `KeyIndex::files`
 ///    or `IndexFile::storing`.
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
@@ -57,13 +58,15 @@ use crate::record::{Encoding, UniqueIds};
 ///    `Drives::state`, `Drive::state`. They come after 5 because appends create segments and
 ///    flushes move them.
 /// 8. Bookkeeping, one at a time: `Mover::schedule`, `Progress::state`, `Grants::exchange`,
-///    `SpaceSignal::state`, `Throttle::state`, `Shared::state` of the workers, `TopicQueues::list`.
-/// 9. Consume queues: `Queues::opening` or `Queues::syncing`; `Queues::worklists`;
-///    `ConsumeQueue::state` of one queue; `EntryFiles::state` or `TopicTotals::grown`.
+///    `SpaceSignal::state`, `Throttle::state`; then `Waiters::list`, `Waiter::changes` and
+///    `TopicQueues::list`.
+/// 9. Consume queues: `Queues::opening`, or `Queues::watching` and `Queues::syncing`;
+///    `Queues::worklists`; `ConsumeQueue::state` of one queue; `EntryFiles::state` or
+///    `TopicTotals::grown`.
 /// 10. Segments: `Budget::mapped`, `Segment::map`, `Segment::file`, `Segment::has_sync_failed`.
 /// 11. Leaves, under which none of the above is taken: `Log::segments`, `Status::leader`,
 ///     `Suspects::reported`, `SavedOptions::in_force`, `Indexer::last`, `Pending`, `Queues::times`,
-///     `QueueTable::lists`, and the locks in `base` and `disk`.
+///     `QueueTable::lists`, and the other locks in `base` and `disk`.
 #[derive(Debug)]
 pub struct Engine {
     /// The root directory of the store.

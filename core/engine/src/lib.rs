@@ -25,7 +25,7 @@
 //!
 //! let durable = true;
 //! let receipt = engine.append(&[Message::new("orders", 0, b"tea")], durable)?;
-//! assert_eq!(engine.log.flushed(), receipt.end);
+//! assert_eq!(engine.log().flushed(), receipt.end);
 //!
 //! let batch = read_queue(&engine, ("orders", 0), receipt.queue_offset, ReadLimits::default())?;
 //! let message = batch.get(0).unwrap().decode()?;

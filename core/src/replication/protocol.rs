@@ -15,7 +15,7 @@ use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
-pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x02";
+pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x03";
 
 /// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;

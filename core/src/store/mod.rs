@@ -10,7 +10,8 @@
 //! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Drives::locks`. `close`
 //!    joins the background threads while it holds the first two, so no step may take them. A change
 //!    of the directories holds the last one while it waits for appends and flushes.
-//! 2. In a read-only store, `ReadOnlyView::seen`. In others, `Cleaner::deleting`.
+//! 2. In a read-only store, `ReadOnlyView::seen`. In others, `Cleaner::deleting`. Or
+//!    `Losses::known`, while a removed directory lets the cursors continue.
 //! 3. The lock of `Ids`, then that of `DeletedIds` or of `Parking`.
 //! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.

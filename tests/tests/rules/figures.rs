@@ -17,7 +17,7 @@ const BASELINE: &str = "when the figure was first recorded";
 
 const LOCKS_OF_THE_ENGINE: Record = &[(62, BASELINE)];
 const KINDS_OF_FILES: Record = &[(24, BASELINE)];
-const OPTIONS: Record = &[(0, BASELINE)];
+const OPTIONS: Record = &[(74, BASELINE)];
 const C_FUNCTIONS: Record = &[(129, BASELINE)];
 
 /// A type with more methods does several jobs.

@@ -135,22 +135,25 @@ impl Cleaner {
         let mut state = self.progress.state.lock();
         let (now_ms, boot_ms) = engine.clock.now_and_boot_ms();
         let size_ms = boot_ms.abs_diff(state.boot_ms);
+        let is_ahead = boot_ms > state.boot_ms;
         if size_ms >= MIN_STEP_MS {
-            if boot_ms < state.boot_ms {
-                engine.queues.times().clock_steps.undo(size_ms);
-            } else {
-                if size_ms >= LOGGED_STEP_MS {
-                    let seconds = size_ms / 1000;
-                    log::warn!("the clock was set ahead by {seconds} s, which retention ignores");
-                }
+            if is_ahead {
                 let position = engine.log.appended();
                 let before_ms = now_ms.saturating_sub_unsigned(size_ms);
                 let step = ClockStep { position, before_ms, time_ms: now_ms, size_ms };
                 engine.queues.times().clock_steps.add(step);
+            } else {
+                engine.queues.times().clock_steps.undo(size_ms);
             }
             state.boot_ms = boot_ms;
         }
         engine.queues.times().clock_steps.limit_to(now_ms);
+        // A logger may block, and writers wait for this lock.
+        drop(state);
+        if is_ahead && size_ms >= LOGGED_STEP_MS {
+            let seconds = size_ms / 1000;
+            log::warn!("the clock was set ahead by {seconds} s, which retention ignores");
+        }
         now_ms
     }
 

@@ -44,7 +44,7 @@ pub struct EntryFiles {
 #[derive(Debug, Default)]
 struct FileState {
     segments: SegmentList,
-    /// The first offset and the bytes of the last short read. Cleared after each change of a file.
+    /// The first offset and the bytes of the last short read. Cleared by each change of a file.
     cached: Option<(u64, Arc<[u8]>)>,
     /// How often `cached` was cleared. A read during which this changes may be stale.
     changes: u64,

@@ -1,7 +1,7 @@
 //! Figures that must not grow unnoticed. Each of these things is a state, a format or a promise
 //! that every later change has to consider.
 //!
-//! Whoever raises a figure adds a row with the reason. Whoever lowers one lowers its first row.
+//! To raise a figure, add a row with the reason. To lower one, lower its first row.
 
 use std::collections::BTreeMap;
 

@@ -229,7 +229,7 @@ impl Log {
     }
 
     /// Removes the segments that end at or before `start` from the log and returns them; the last
-    /// segment always stays. Their files wait for [`Log::remove_expired_files`].
+    /// segment always stays. Their files wait for `Log::remove_expired_files`.
     pub fn remove_before(&self, start: Position) -> Vec<Arc<Segment>> {
         let start = match self.snapshot().last() {
             Some(last) => start.min(last.base()),

@@ -51,6 +51,12 @@ pub struct Fault {
 }
 
 impl Inventory {
+    /// Returns the bases for which two directories have different segments.
+    pub(crate) fn duplicates(&self) -> Vec<Position> {
+        let duplicates = self.faults.iter().filter(|fault| fault.is_duplicate);
+        duplicates.map(|fault| fault.found.base).collect()
+    }
+
     /// Lists the segments in the online ones of `directories`. Invalid files are in
     /// [`Inventory::faults`].
     pub(crate) fn collect(

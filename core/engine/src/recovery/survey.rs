@@ -188,6 +188,7 @@ impl Survey {
         if !options.read_only {
             return Self::once(disk, clock, root, options);
         }
+        let mut earlier_duplicates = Vec::new();
         loop {
             let before = directory_ids(disk.as_ref(), root);
             let survey = Self::once(disk, clock, root, options)?;
@@ -196,6 +197,13 @@ impl Survey {
                 && let Some(after) = directory_ids(disk.as_ref(), root)
                 && after != before
             {
+                continue;
+            }
+            // After a failover, only watermarks that are newer than those of the survey tell the
+            // two files of the segment apart.
+            let duplicates = survey.inventory.duplicates();
+            if !duplicates.is_empty() && duplicates != earlier_duplicates {
+                earlier_duplicates = duplicates;
                 continue;
             }
             return Ok(survey);

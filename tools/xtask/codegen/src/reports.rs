@@ -18,27 +18,39 @@ const WRITTEN: [(&str, &[&str]); 3] = [
     ("markdown", &[]),
 ];
 
-/// Public structures that implement `Serialize` only for other processes or nodes.
+/// Public structures that implement `Serialize` only for files, other processes or other nodes.
 const NOT_REPORTS: &[&str] = &[
     "Assignment",
     "Call",
+    "Catalogue",
+    "ClockJump",
+    "ClockStep",
     "CursorOffsets",
+    "CursorState",
     "Delivery",
     "Description",
     "DirectoryOptions",
     "Given",
     "Grant",
+    "History",
     "Joined",
     "KeyQuery",
     "Lease",
+    "OffsetTable",
     "Page",
     "QueueRecord",
     "ReadLimits",
+    "SavedWatermarks",
     "SentMessage",
+    "Settings",
+    "Shape",
     "Span",
     "StateEntry",
     "StateUpdate",
+    "Summary",
     "TagFilter",
+    "TimeRun",
+    "Times",
     "Usage",
 ];
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from stores import SPANLOG, get, wait_until
 
-PACKAGING = Path(__file__).parents[2] / "packaging"
+PACKAGING = Path(__file__).parents[2] / "tools/packaging"
 
 
 def run(*command, **options):

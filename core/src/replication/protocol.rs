@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::Grant;
+use spanlog_engine::maintenance::replica::Grant;
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::replication::membership::{Epoch, are_valid};

@@ -47,7 +47,7 @@ pub use commit_log::Log;
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
-pub use replica::{Acks, Grant, Grants, RawLog, Suspect, Suspects, Term};
+pub use replica::{Acks, RawLog, Suspect, Suspects, Term};
 pub use replica::{not_the_end, read_acknowledged};
 pub use salvage::{as_precaution, rewrite, written_after};
 pub use state::{LogState, Status};

@@ -8,7 +8,6 @@
 //! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
 //! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
 
-mod group;
 mod room;
 mod rounds;
 mod state;
@@ -19,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::clock_steps::ClockStep;
-use crate::base::offsets::{NextOffsets, Position};
+use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::directory::retention::{
     CleanPlan, ClockJump, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo, dates,
@@ -30,8 +29,9 @@ use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, last_store_ms};
-use crate::log::{Grants, Purpose};
+use crate::log::Purpose;
 use crate::maintenance::cleaner::state::{Progress, Schedule};
+use crate::maintenance::replica::grants::Grants;
 use crate::options::{Options, millis};
 
 pub use rounds::clean_step;
@@ -94,13 +94,13 @@ pub struct VacateRequest {
 /// Selects and deletes the segments that retention no longer keeps.
 #[derive(Debug)]
 pub struct Cleaner {
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
     holds: Vec<Arc<dyn Hold>>,
     /// Held while a segment is deleted: callers that trim the log do so in their own threads.
-    deleting: Mutex<Schedule>,
+    pub(super) deleting: Mutex<Schedule>,
     /// What other threads see of cleaning. Writers that need space wait for it.
     progress: Progress,
-    grants: Grants,
+    pub(super) grants: Grants,
 }
 
 impl Cleaner {
@@ -268,34 +268,6 @@ impl Cleaner {
         Ok(())
     }
 
-    /// Deletes the whole log, which continues at `base`, and each queue at its offset in `offsets`.
-    /// For a follower that lacks records which its leader has deleted. Requires: the log is fenced
-    /// and acknowledged, and no other thread copies records.
-    pub fn restart_at(&self, base: Position, offsets: &NextOffsets) -> Result<()> {
-        let _schedule = self.deleting.lock();
-        let engine = &self.engine;
-        engine.check_writable()?;
-        engine.index_to(base)?;
-        // First, because no record shows the offsets of queues whose messages have all expired.
-        Checkpointer::new(engine).reserve_offsets(offsets)?;
-        let indexing = engine.indexer.lock();
-        engine.log.raw().restart_at(base)?;
-        drop(indexing);
-        self.engine.log.remove_expired_files()?;
-        engine.index_to(base)?;
-        // A queue with entries in memory would need fillers up to its new offset.
-        engine.write_entries(true);
-        trim_derived(engine)?;
-        for ((topic, id), &offset) in offsets {
-            let queue = engine.queues.find_or_create(topic, *id);
-            queue.trim(offset, base)?;
-            queue.expect_gap(offset);
-            queue.reserve_below(offset);
-        }
-        engine.probe();
-        Checkpointer::new(engine).write(false)
-    }
-
     /// Blocks until a deletion that began before the call has ended.
     pub fn wait_for_deletion(&self) {
         drop(self.deleting.lock());
@@ -311,12 +283,12 @@ impl Cleaner {
     }
 
     /// See [`Hold::before_deletion`].
-    fn before_deletion(&self, end: Position) -> Result<()> {
+    pub(super) fn before_deletion(&self, end: Position) -> Result<()> {
         self.holds.iter().try_for_each(|hold| hold.before_deletion(end))
     }
 
     /// Returns true if a hold has moved records.
-    fn vacate(&self, request: VacateRequest) -> bool {
+    pub(super) fn vacate(&self, request: VacateRequest) -> bool {
         self.holds.iter().any(|hold| hold.vacate(request))
     }
 
@@ -351,7 +323,7 @@ impl Cleaner {
     }
 
     /// Returns a plan, and the holders if they were needed for it.
-    fn plan_with_holds(
+    pub(super) fn plan_with_holds(
         &self,
         options: &Options,
         now_ms: i64,
@@ -377,7 +349,7 @@ impl Cleaner {
 
     /// Returns a plan. Calls `holders` only if there is something to delete, because cursors flush
     /// their progress for it.
-    fn plan_for(
+    pub(super) fn plan_for(
         &self,
         options: &Options,
         now_ms: i64,
@@ -617,7 +589,7 @@ fn remove_files(engine: &Engine, deleted: &[Arc<Segment>]) {
 }
 
 /// Returns the holders whose records cannot be moved.
-fn fixed(holders: &[Holder]) -> Vec<Holder> {
+pub(super) fn fixed(holders: &[Holder]) -> Vec<Holder> {
     holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
 }
 
@@ -635,7 +607,7 @@ fn end_of(decision: &SegmentDecision) -> Position {
 }
 
 /// Removes queue entries and index files below the start of the log.
-fn trim_derived(engine: &Engine) -> Result<()> {
+pub(super) fn trim_derived(engine: &Engine) -> Result<()> {
     let start = engine.log.start();
     engine.queues.remove_before(start)?;
     engine.keys.remove_before(start).map(drop)

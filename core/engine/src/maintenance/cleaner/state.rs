@@ -34,7 +34,7 @@ pub struct DeletedSegment {
 
 /// What the clean step does next.
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(crate) struct Schedule {
     /// Segments to delete in the current round, in reverse order.
     pub(super) remaining: Vec<SegmentDecision>,
     /// When the next regular round is due, in milliseconds since 1970. `None` before the first one.

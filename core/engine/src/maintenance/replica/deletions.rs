@@ -1,5 +1,5 @@
 //! The part of a round of cleaning that concerns other nodes: it answers or makes the requests of
-//! [`Grants`](crate::log::Grants).
+//! [`Grants`](crate::maintenance::replica::Grants).
 
 use crate::base::offsets::Position;
 use crate::directory::retention::Reason;
@@ -9,7 +9,7 @@ use crate::options::Options;
 impl Cleaner {
     /// Returns true if a full leader should hand over instead of deleting unexpired segments. A
     /// capacity is no fault of one node, and applies as on a single store.
-    pub(super) fn can_hand_over(&self, options: &Options) -> bool {
+    pub(crate) fn can_hand_over(&self, options: &Options) -> bool {
         options.capacity == 0 && self.grants.has_spare_followers(1)
     }
 
@@ -21,7 +21,7 @@ impl Cleaner {
     }
 
     /// Answers the requests of followers, or makes one.
-    pub(super) fn negotiate(&self, now_ms: i64) {
+    pub(crate) fn negotiate(&self, now_ms: i64) {
         let asked = self.grants.take_asked();
         let mut wanted = None;
         if self.check_leading().is_ok() {

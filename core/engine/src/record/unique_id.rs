@@ -50,8 +50,8 @@ pub struct UniqueIds {
     /// more than 2^16 ids are generated in a millisecond, or if the clock stops or steps back, it
     /// runs ahead of the clock.
     next: AtomicU64,
-    /// Cached month. The upper half is the day on which it started, counted from 1970, the lower
-    /// half its number.
+    /// The cached month. From the top: the day on which it began, counted from 1970 (24 bits), the
+    /// days that it is known to have (8 bits), and its number (32 bits).
     month: AtomicU64,
 }
 
@@ -59,7 +59,6 @@ const COUNTER_BITS: u32 = 16;
 /// About 4,400 years. Later times are treated as this one.
 const MAX_MS: i64 = 1 << 47;
 const DAY_MS: u64 = 86_400_000;
-const SHORTEST_MONTH_MS: u64 = 28 * DAY_MS;
 
 impl UniqueIds {
     /// Creates a generator. `seed` distinguishes processes with the same address and process id and
@@ -98,17 +97,18 @@ impl UniqueIds {
         UniqueId(digits)
     }
 
-    /// Like the function [`month_of`], but cached for the first 28 days of a month.
+    /// Like the function [`month_of`], which it calls about once a day.
     #[inline]
     fn month_of(&self, ms: u64) -> (u32, u32) {
         let known = self.month.load(Ordering::Relaxed);
-        let since = ms.wrapping_sub((known >> 32) * DAY_MS);
-        if known > 0 && since < SHORTEST_MONTH_MS {
+        let since = ms.wrapping_sub((known >> 40) * DAY_MS);
+        if since < (known >> 32 & 0xFF) * DAY_MS {
             return (known as u32, since as u32);
         }
         let (month, month_ms) = month_of(ms);
         let began = ms.saturating_sub(u64::from(month_ms)) / DAY_MS;
-        self.month.store(began << 32 | u64::from(month), Ordering::Relaxed);
+        let days = u64::from(month_ms) / DAY_MS + 1;
+        self.month.store(began << 40 | days << 32 | u64::from(month), Ordering::Relaxed);
         (month, month_ms)
     }
 }
@@ -201,6 +201,16 @@ mod tests {
             let ms = [ms, MAX_MS as u64 - ms, 31 * DAY_MS + ms];
             assert_eq!(ms.map(|ms| ids.month_of(ms)), ms.map(month_of), "{ms:?}");
         }
+    }
+
+    /// The last days of a month once cost each append a conversion of the date.
+    #[test]
+    fn the_cache_covers_the_last_day_of_a_month() {
+        let ids = ids(7, 0);
+        ids.month_of(30 * DAY_MS);
+        // Another number shows that the answer comes from the cache.
+        ids.month.fetch_add(1, Ordering::Relaxed);
+        assert_eq!(ids.month_of(31 * DAY_MS - 1).0, month_of(0).0 + 1);
     }
 
     #[test]

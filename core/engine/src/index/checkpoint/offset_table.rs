@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::clock_steps::MAX_STEPS;
 use crate::base::offsets::{NextOffsets, Position};
 use crate::files::envelope::{self, Kind};
 use crate::index::consume_queue::{Bounds, Times, is_valid_queue};
@@ -73,7 +72,7 @@ impl OffsetTable {
     #[must_use]
     pub fn decode(from: &[u8]) -> Option<Self> {
         let mut table: Self = envelope::decode(Kind::OffsetTable, from).ok()?;
-        if table.position > Position::MAX_STORED || table.times.clock_steps.0.len() > MAX_STEPS {
+        if table.position > Position::MAX_STORED || !table.times.is_within_limits() {
             return None;
         }
         if let Some((last, _)) = table.last
@@ -94,7 +93,7 @@ impl OffsetTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::clock_steps::ClockStep;
+    use crate::base::clock_steps::{ClockStep, MAX_STEPS};
     use crate::base::offsets::{ClockJump, QueueOffset};
     use crate::index::consume_queue::TimeRun;
 
@@ -152,13 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn decode_rejects_impossible_positions_and_too_many_steps() {
+    fn decode_rejects_impossible_positions_and_long_lists() {
         let position = Position::MAX_STORED + 1;
         let step = ClockStep { position: Position::ZERO, before_ms: 1, time_ms: 4, size_ms: 3 };
-        let mut tables = [offset_table(), offset_table(), offset_table()];
+        let mut tables = [offset_table(), offset_table(), offset_table(), offset_table()];
         tables[0].position = position;
         tables[1].last = Some((position, 0));
         tables[2].times.clock_steps.0 = vec![step; MAX_STEPS + 1];
+        tables[3].times.runs = vec![tables[3].times.runs[0]; 1000];
         for table in tables {
             assert_eq!(OffsetTable::decode(&table.encode()), None);
         }

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::clock_steps::ClockSteps;
+use crate::base::clock_steps::{self, ClockSteps};
 use crate::base::offsets::{ClockJump, Position};
 
 /// Maximum number of runs. Beyond it, the two closest ones are merged.
@@ -69,6 +69,12 @@ impl Times {
     pub(crate) fn new(end: Position, high_ms: i64, runs: Vec<TimeRun>) -> Self {
         let clock_steps = ClockSteps::default();
         Self { end, high_ms, runs, jump: None, clock_steps, steps: Vec::new(), min_distance: 0 }
+    }
+
+    /// Returns true if the lists are no longer than this code lets them grow.
+    #[must_use]
+    pub(crate) fn is_within_limits(&self) -> bool {
+        self.runs.len() <= MAX_RUNS && self.clock_steps.0.len() <= clock_steps::MAX_STEPS
     }
 
     /// Returns a copy of the part that is saved.

@@ -10,7 +10,7 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
 use spanlog::repair::StoreCopy;
-use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{
@@ -65,6 +65,27 @@ fn a_complete_restore_misses_nothing() {
     let restored = store.restore("/backup").unwrap();
     assert_eq!(survivors(&store).numbers, before);
     known_fault("restore-misses-unused-offsets", restored.missing.is_empty());
+}
+
+#[test]
+fn a_store_without_messages_accepts_its_backup() {
+    let first_disk = Arc::new(MemDisk::new());
+    let first = open(&first_disk, options()).unwrap();
+    append(&first, 0..6);
+    let directory = active_directory(&first);
+    first.close().unwrap();
+    let first = abandon(&first_disk, &directory);
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    copy(&first, &store).unwrap();
+    let backup = open_backup(&disk, "/backup");
+    copy(&store, &backup).unwrap();
+    backup.close().unwrap();
+    let directory = active_directory(&store);
+    store.close().unwrap();
+    let restored = abandon(&disk, &directory).restore("/backup");
+    let is_foreign = restored.is_err_and(|error| error.kind() == ErrorKind::Foreign);
+    known_fault("restore-misses-unused-offsets", !is_foreign);
 }
 
 #[test]
@@ -249,8 +270,8 @@ fn an_append_with_an_id_succeeds_beside_a_bad_sector() {
     known_fault("bad-sector-stops-appends", store.append(&with_id("second")).is_ok());
 }
 
-#[test]
-fn an_interrupted_backup_of_a_restored_store_continues() {
+/// Returns true if an interrupted backup continues after `delete` has removed what it has copied.
+fn interrupted_backup_continues(delete: fn(&Store)) -> bool {
     let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
     let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
     copy(&first, &store).unwrap();
@@ -261,7 +282,14 @@ fn an_interrupted_backup_of_a_restored_store_continues() {
     assert!(interrupted.step().unwrap().is_some_and(|progress| progress.done < progress.total));
     backup.close().unwrap();
     append(&store, 60..120);
-    trim_all(&store);
+    delete(&store);
     let backup = open_backup(&disk, "/backup");
-    known_fault("interrupted-backup-seems-foreign", copy(&store, &backup).is_ok());
+    copy(&store, &backup).is_ok()
+}
+
+#[test]
+fn an_interrupted_backup_of_a_restored_store_continues() {
+    known_fault("interrupted-backup-seems-foreign", interrupted_backup_continues(trim_all));
+    let continues = interrupted_backup_continues(|store| store.delete_topic(TOPIC, true).unwrap());
+    known_fault("interrupted-backup-seems-foreign", continues);
 }

@@ -213,9 +213,12 @@ impl Batch {
     /// Removes the messages whose time to live has ended, and returns their offsets.
     #[doc(hidden)]
     pub fn remove_expired(&mut self, clock: &Clock) -> Vec<QueueOffset> {
-        let Self { messages, reader, bytes, .. } = self;
+        let Self { messages, reader, bytes, queue, .. } = self;
+        let topic = queue.as_ref().map(|queue| queue.topic());
         let is_expired = |(_, span): &mut (QueueOffset, Span)| {
-            let Ok(view) = MessageView::parse(reader.bytes(*span)) else { return false };
+            let Ok(view) = MessageView::parse_expecting(reader.bytes(*span), topic) else {
+                return false;
+            };
             // A corrupt time must not hide a message.
             view.expires_ms().is_some_and(|ms| ms <= clock.now_ms_rounded_up())
                 && view.verify().is_ok()

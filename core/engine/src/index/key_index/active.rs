@@ -156,13 +156,11 @@ impl Active {
             self.store_u64(BEGIN, position.get())?;
         }
         let seconds = (store_ms.saturating_sub(self.begin_ms) / 1000).clamp(0, i32::MAX.into());
-        let high = (position.get() >> 32) as u32;
-        let low = position.get() as u32;
         let is_first = number == 1;
         while let Some(&hash) = hashes.get(*next)
             && number < self.file.shape.entries
         {
-            self.insert_one(number, hash, [high, low, seconds as u32])?;
+            self.insert_one(number, hash, position, seconds as u32)?;
             self.unsaved_ms = Some(store_ms);
             number += 1;
             *next += 1;
@@ -185,7 +183,13 @@ impl Active {
 
     /// Adds an entry. The entry is written first, then the count, then the slot that points to it.
     #[inline]
-    fn insert_one(&mut self, number: u32, hash: u32, rest: [u32; 3]) -> Result<()> {
+    fn insert_one(
+        &mut self,
+        number: u32,
+        hash: u32,
+        position: Position,
+        seconds: u32,
+    ) -> Result<()> {
         let shape = self.file.shape;
         debug_assert!(number < shape.entries, "the file has room for the entry");
         let slot_at = shape.slot_at(shape.slot_of(hash));
@@ -194,9 +198,10 @@ impl Active {
             self.prepare(slot_at, entry_at)?;
         }
         let previous = self.map.load_word(slot_at);
-        let [high, low, seconds] = rest;
+        let high = (position.get() >> 32) as u32;
+        let low = position.get() as u32;
         self.store(entry_at, [hash, high, low, seconds, previous])?;
-        self.file.end.store(u64::from(high) << 32 | u64::from(low), Ordering::Release);
+        self.file.end.store(position.get(), Ordering::Release);
         self.file.count.store(number + 1, Ordering::Release);
         // An entry counts only if its slot points to it.
         if let Err(error) = self.store(slot_at, [number]) {

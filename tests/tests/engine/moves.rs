@@ -412,3 +412,22 @@ fn a_segment_that_is_half_read_does_not_expire_early() {
     store.clean(None).unwrap();
     check(&store, 0..60);
 }
+
+/// Regression test: the copy of a segment took the age of the last record that was indexed,
+/// although newer ones followed it.
+#[test]
+fn a_moved_segment_that_is_half_indexed_does_not_expire_early() {
+    let disk = Arc::new(MemDisk::new());
+    let options = options().retention(Duration::from_secs(3600)).move_rate(0);
+    let clock = fixed_clock();
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options).unwrap();
+    append(&store, 0..5);
+    store.wait_indexed().unwrap();
+    clock.advance(7_200_000);
+    append(&store, 5..6);
+    let path = store.segments().unwrap()[0].path.clone();
+    store.drain(path.parent().unwrap()).unwrap();
+    assert_ne!(store.segments().unwrap()[0].path, path);
+    store.clean(None).unwrap();
+    check(&store, 0..6);
+}

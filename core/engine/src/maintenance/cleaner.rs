@@ -28,7 +28,7 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below};
 use crate::error::{ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList, last_store_ms};
+use crate::files::segment::{Segment, SegmentList, is_dated_by_index, last_store_ms};
 use crate::log::Purpose;
 use crate::maintenance::cleaner::state::{Progress, Schedule};
 use crate::maintenance::replica::grants::Grants;
@@ -431,6 +431,7 @@ impl Cleaner {
             if time_ms.is_none()
                 && let Some((position, store_ms)) = last_record
                 && segment.covers(position)
+                && is_dated_by_index(snapshot, at, indexed)
             {
                 time_ms = Some(store_ms);
             }

@@ -18,4 +18,4 @@ pub use segment::{Budget, Segment, SegmentLocation};
 pub(crate) use growth::increment_end;
 pub(crate) use resident::resident_from;
 pub(crate) use segment::FindMoved;
-pub(crate) use store_time::last_store_ms;
+pub(crate) use store_time::{is_dated_by_index, last_store_ms};

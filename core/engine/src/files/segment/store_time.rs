@@ -11,15 +11,22 @@ use crate::record::MessageView;
 /// first record of the next segment instead, which costs only one page.
 pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
     let segments = snapshot.segments();
-    // Until a segment is indexed to its end, it has the time of an earlier record.
-    let is_current = segments[at].end() <= indexed || at + 1 == segments.len();
-    if is_current && let Some(time) = segments[at].last_store_ms() {
+    if is_dated_by_index(snapshot, at, indexed)
+        && let Some(time) = segments[at].last_store_ms()
+    {
         return Some(time);
     }
     let next = segments.get(at + 1)?;
     let time = first_store_ms(next).unwrap_or_default()?;
     segments[at].set_last_store_ms(time);
     Some(time)
+}
+
+/// Returns true if the last indexed record of a segment shows its age. Until a segment is indexed
+/// to its end, newer records may follow. That does no harm in the last one, which is never deleted.
+pub(crate) fn is_dated_by_index(snapshot: &SegmentList, at: usize, indexed: Position) -> bool {
+    let segments = snapshot.segments();
+    segments[at].end() <= indexed || at + 1 == segments.len()
 }
 
 fn first_store_ms(segment: &Arc<Segment>) -> Result<Option<i64>> {

@@ -132,7 +132,17 @@ impl Journal {
         }
         self.hide_deleted()?;
         // Before appends make the frames look valid that were ignored.
-        if is_ahead || self.with(|state| Ok(state.needs_flush))? { self.flush() } else { Ok(()) }
+        if is_ahead || self.with(|state| Ok(state.needs_flush))? {
+            return self.flush();
+        }
+        // Changes that only the log has would be lost with its disk. After a failure, the step
+        // tries again.
+        if self.with(|state| Ok(state.file().is_stale()))?
+            && let Err(error) = self.flush()
+        {
+            log::warn!("cannot save the recovered changes of cursors and state yet: {error}");
+        }
+        Ok(())
     }
 
     /// Calls `change` with the state, and tells the engine whether the log lacks changes then.

@@ -803,3 +803,27 @@ fn a_checkpoint_before_the_first_record_shortens_the_next_opening() {
     assert_eq!(store.recovery().records, 4);
     assert!(!store.recovery().rebuilt_queues);
 }
+
+/// Regression test: after a power failure, changes that recovery found in the log were only applied
+/// in memory, so a kill and the loss of their segment undid them.
+#[test]
+fn changes_that_were_recovered_from_the_log_outlive_its_disk() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.flush().unwrap();
+    append(&store, 0..40);
+    store.set_state("vote", Some(b"2")).unwrap();
+    let receipt = store.append_durable(&Message::new(TOPIC, 0, b"later")).unwrap();
+    let disk = Arc::new(disk.crash(&mut || false));
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
+    let segments = store.segments().unwrap();
+    let segment = segments.iter().rfind(|segment| segment.base <= receipt.position).unwrap();
+    let directory = segment.path.parent().unwrap();
+    let disk = Arc::new(disk.crash(&mut || true));
+    disk.lose(directory);
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(directory).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
+}

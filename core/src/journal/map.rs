@@ -439,7 +439,10 @@ impl Journal {
         let needs_flush = self.with(|state| {
             state.file().gauge.tick(now_ms);
             let bytes = state.content.bytes();
-            Ok(state.needs_flush || state.file().wants_successor(bytes))
+            // While records are offline, saving the map would pass over their changes for good.
+            let is_end_missing = self.engine.log().status().is(LogState::EndMissing);
+            let lacks_changes = state.file().is_stale() && !is_end_missing;
+            Ok(state.needs_flush || lacks_changes || state.file().wants_successor(bytes))
         });
         let Ok(needs_flush) = needs_flush else { return };
         let mut outcome = Ok(());

@@ -167,6 +167,7 @@ impl State {
                 && !file.append(moment, &changes, changes.len()).unwrap_or(false)
             {
                 file.set_stale();
+                engine.notifiers().flush.keep_active();
             }
             changes.iter_mut().for_each(|change| content.apply(change));
             content.moment.position = position;

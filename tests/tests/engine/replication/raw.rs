@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
 use spanlog::{CursorOptions, ErrorKind, Message, Position, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, check, files, open, survivors, try_append,
+    ROOT, TOPIC, append, bare_options, check, files, open, options, survivors, try_append,
 };
 
 use super::{Machine, log_from};
@@ -208,4 +209,24 @@ fn truncation_keeps_the_offsets_of_expired_queues() {
     Store::truncate_on(machine.disk.clone(), ROOT, &bare_options(), start).unwrap();
     let receipt = machine.open().append(&Message::new("old", 0, b"next")).unwrap();
     assert_eq!((receipt.position, receipt.queue_offset.get()), (start, 1));
+}
+
+/// Regression test: after an opening, copied changes stayed in memory and in the log, so a kill and
+/// the loss of their segment undid them.
+#[test]
+fn copied_changes_outlive_the_disk_of_their_segment() {
+    let (_, original) = filled(60);
+    original.set_state("vote", Some(b"1")).unwrap();
+    append(&original, 60..61);
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    copy(&original, &store, Position::ZERO, 4096).unwrap();
+    store.run(Task::Flush).unwrap();
+    let segments = store.segments().unwrap();
+    let directory = segments.last().unwrap().path.parent().unwrap();
+    let disk = Arc::new(disk.crash(&mut || true));
+    disk.lose(directory);
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(directory).unwrap();
+    assert_eq!(store.state("vote").unwrap().as_deref(), Some(b"1".as_slice()));
 }

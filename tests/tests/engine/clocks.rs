@@ -272,3 +272,20 @@ fn a_failed_delivery_is_repeated_at_once_after_the_clock_was_set_back() {
     store.run(Task::Deliver).unwrap();
     assert_eq!(store.bounds("later", 0).unwrap().unwrap().max.get(), 1);
 }
+
+/// Regression test: a segment whose own date is unknown took that of the next record unchecked.
+#[test]
+fn a_clock_that_is_set_back_between_two_segments_does_not_age_the_first() {
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let options = options().move_rate(0);
+    let store =
+        Store::open_on(Arc::new(MemDisk::new()), Arc::clone(&clock), ROOT, options).unwrap();
+    append(&store, 0..5);
+    store.wait_indexed().unwrap();
+    store.drain(store.segments().unwrap()[0].path.parent().unwrap()).unwrap();
+    clock.set(NOW_MS - 10 * DAY_MS);
+    append(&store, 5..6);
+    clock.set(NOW_MS);
+    store.wait_indexed().unwrap();
+    assert!(!deletes(&store));
+}

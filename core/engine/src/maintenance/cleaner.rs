@@ -28,7 +28,7 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below};
 use crate::error::{ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList, is_dated_by_index, last_store_ms};
+use crate::files::segment::{Segment, is_dated_by_index, last_store_ms};
 use crate::log::Purpose;
 use crate::maintenance::cleaner::state::{Progress, Schedule};
 use crate::maintenance::replica::grants::Grants;
@@ -362,9 +362,8 @@ impl Cleaner {
         let now_ms = now_ms - engine.clock.skipped_ms();
         // The clock may have been set back since the caller has read it.
         let now_ms = now_ms.min(self.note_clock_step());
-        let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
-        let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
+        let infos = self.segment_infos(options, &directories, now_ms);
         // The space of deleted segments becomes free once readers release them, so no further
         // segments have to be deleted for it, unless a writer needs the space now.
         if !engine.directories.is_full() {
@@ -410,15 +409,16 @@ impl Cleaner {
     fn segment_infos(
         &self,
         options: &Options,
-        snapshot: &SegmentList,
         directories: &[Directory],
         now_ms: i64,
     ) -> Vec<SegmentInfo> {
-        let Engine { queues, indexer, .. } = &*self.engine;
+        let Engine { queues, indexer, log, .. } = &*self.engine;
+        // First: a segment that is replaced by its copy keeps the time that it had then.
+        let (indexed, last_record) = indexer.progress();
+        let snapshot = &log.snapshot();
         let segments = snapshot.segments();
         let retention_ms = millis(options.retention);
         let times = queues.times().saved();
-        let (indexed, last_record) = indexer.progress();
         // One round may delete a limited number of young segments. The store times of later
         // segments do not matter then, and reading each one costs a mapping.
         let mut young = 0;
@@ -438,7 +438,9 @@ impl Cleaner {
             if let Some(mut last_ms) = time_ms {
                 // Even if the clock was set back, no segment is older than the records before it.
                 // After a jump back, it may be much younger than they are. Later segments date it.
-                if let Some(high_ms) = times.high_before(segment.base()..segment.end(), now_ms)
+                // The time may be that of the first record of the next segment.
+                let next = segments.get(at + 1).map_or(segment.end(), |next| next.base());
+                if let Some(high_ms) = times.high_before(segment.base()..next + 1, now_ms)
                     && !is_jump(last_ms, high_ms, options)
                 {
                     last_ms = last_ms.max(high_ms);

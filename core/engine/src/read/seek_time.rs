@@ -54,6 +54,7 @@ pub fn offset_at(
 
 /// Returns the start of a segment before which all records were stored before `time_ms`.
 pub fn position_before(engine: &Engine, time_ms: i64) -> Position {
+    let indexed = engine.indexed();
     let snapshot = engine.log.snapshot();
     let times = engine.queues.times().saved();
     for (at, segment) in snapshot.segments().iter().enumerate().rev().skip(1) {
@@ -61,7 +62,7 @@ pub fn position_before(engine: &Engine, time_ms: i64) -> Position {
         // first record of the next segment, which may follow a gap.
         let next = snapshot.segments()[at + 1].base();
         let high_ms = times.high_before(segment.base()..next + 1, i64::MAX);
-        let Some(last_ms) = last_store_ms(&snapshot, at, engine.indexed()) else { continue };
+        let Some(last_ms) = last_store_ms(&snapshot, at, indexed) else { continue };
         if last_ms.max(high_ms.unwrap_or(i64::MIN)) < time_ms {
             return segment.end();
         }

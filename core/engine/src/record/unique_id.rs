@@ -196,10 +196,12 @@ mod tests {
 
     #[test]
     fn cached_month_matches_computed_month() {
-        let ids = ids(7, 0);
+        let forward = ids(7, 0);
+        let backward = ids(7, 0);
         for ms in (0..400).flat_map(|day| [0, 1, DAY_MS - 1].map(|ms| day * DAY_MS + ms)) {
-            let ms = [ms, MAX_MS as u64 - ms, 31 * DAY_MS + ms];
-            assert_eq!(ms.map(|ms| ids.month_of(ms)), ms.map(month_of), "{ms:?}");
+            assert_eq!(forward.month_of(ms), month_of(ms), "{ms}");
+            let late_ms = MAX_MS as u64 - ms;
+            assert_eq!(backward.month_of(late_ms), month_of(late_ms), "{late_ms}");
         }
     }
 

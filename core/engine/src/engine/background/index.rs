@@ -206,7 +206,7 @@ fn index_batch(engine: &Engine) -> Result<()> {
         }
         let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
             Some(chunk) => chunk,
-            None => match indexing.index_from_log(&engine.log, queues, keys, position) {
+            None => match indexing.index_from_log(&engine.log, queues, keys, &reader, position) {
                 Ok(chunk) => chunk,
                 Err(error) => {
                     // The records before it still become readable.

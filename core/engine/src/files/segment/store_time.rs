@@ -8,7 +8,8 @@ use crate::files::segment::{Segment, SegmentList, resident_from};
 use crate::record::MessageView;
 
 /// Returns the store time of a segment's last record. If that record was not read yet, uses the
-/// first record of the next segment instead, which costs only one page.
+/// first record of the next segment instead, which costs only one page. Requires: `indexed` is
+/// not newer than `snapshot`, whose segments get no later times once they are replaced.
 pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
     let segments = snapshot.segments();
     if is_dated_by_index(snapshot, at, indexed)

@@ -161,6 +161,7 @@ impl Indexing {
         log: &Log,
         queues: &Queues,
         keys: &KeyIndex,
+        reader: &LogReader,
         position: Position,
     ) -> Result<Chunk> {
         let is_writable = keys.is_writable();
@@ -178,8 +179,9 @@ impl Indexing {
             backlog.push_padding(end, chunk.end);
         }
         // Only this walk sets the time: any other one may end in the middle of a full segment.
+        // A newer snapshot might have a copy, which the rest of this batch would not date again.
         if let Some((position, store_ms)) = chunk.last
-            && let Some(segment) = log.snapshot().find(position)
+            && let Some(segment) = reader.snapshot().find(position)
         {
             segment.set_last_store_ms(store_ms);
         }

@@ -1,4 +1,4 @@
-//! What an engine does as a node of a group. A store on its own runs none of it.
+//! What an engine does as a node of a group. For a store on its own, none of it has an effect.
 //!
 //! It rests on two hooks of the log, which appends and readers have to see, and which are therefore
 //! in `log/replica/`: the watermark `acknowledged`, and the access to raw bytes.

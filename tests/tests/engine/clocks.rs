@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Clock, MemDisk};
+use spanlog::repair::StoreCopy;
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, Message, Position, Store};
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, open_at, options};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, open_at, options};
 
 const DAY_MS: i64 = 86_400_000;
 const LATER_MS: i64 = NOW_MS + 3000 * DAY_MS;
@@ -276,6 +277,19 @@ fn a_failed_delivery_is_repeated_at_once_after_the_clock_was_set_back() {
 /// Regression test: a segment whose own date is unknown took that of the next record unchecked.
 #[test]
 fn a_clock_that_is_set_back_between_two_segments_does_not_age_the_first() {
+    let store = store_with_a_step_between_segments();
+    store.wait_indexed().unwrap();
+    assert!(!deletes(&store));
+}
+
+/// Regression test: only indexing notices the step, and cleaning did not wait for it.
+#[test]
+fn a_step_back_does_not_age_a_segment_before_it_is_indexed() {
+    assert!(!deletes(&store_with_a_step_between_segments()));
+}
+
+/// Returns a store whose last record is not indexed, begins a segment, and seems ten days old.
+fn store_with_a_step_between_segments() -> Store {
     let clock = Arc::new(Clock::manual(NOW_MS));
     let options = options().move_rate(0);
     let store =
@@ -286,6 +300,36 @@ fn a_clock_that_is_set_back_between_two_segments_does_not_age_the_first() {
     clock.set(NOW_MS - 10 * DAY_MS);
     append(&store, 5..6);
     clock.set(NOW_MS);
-    store.wait_indexed().unwrap();
+    store
+}
+
+/// Regression test: a segment kept the date of the record after a gap, and the restore that closed
+/// the gap hid that the clock was set back in it.
+#[test]
+fn a_restore_does_not_age_the_segment_before_its_gap() {
+    let disk = Arc::new(MemDisk::new());
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options()).unwrap();
+    append(&store, 0..22);
+    assert_eq!(store.segments().unwrap().len(), 2);
+    clock.set(NOW_MS - 10 * DAY_MS);
+    append(&store, 22..40);
+    clock.set(NOW_MS);
+    append(&store, 40..41);
+    let segments = store.segments().unwrap();
+    assert_eq!(segments.len(), 3);
+    let options = bare_options().deliver(false);
+    let backup = Store::open_on(disk.clone(), clock, "/backup", options).unwrap();
+    let mut copy = StoreCopy::new(&store, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    drop(copy);
+    backup.close().unwrap();
+    store.close().unwrap();
+    let directory = segments[1].path.parent().unwrap();
+    disk.lose(directory);
+    let store = open_at(&disk, bare_options().allow_offline(true), NOW_MS).unwrap();
+    store.remove_directory(directory).unwrap();
+    assert!(!deletes(&store));
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
     assert!(!deletes(&store));
 }

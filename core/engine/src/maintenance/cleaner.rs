@@ -363,7 +363,8 @@ impl Cleaner {
         // The clock may have been set back since the caller has read it.
         let now_ms = now_ms.min(self.note_clock_step());
         let mut directories = engine.directories.all();
-        let infos = self.segment_infos(options, &directories, now_ms);
+        let indexed = engine.indexed();
+        let mut infos = self.segment_infos(options, &directories, now_ms);
         // The space of deleted segments becomes free once readers release them, so no further
         // segments have to be deleted for it, unless a writer needs the space now.
         if !engine.directories.is_full() {
@@ -388,7 +389,7 @@ impl Cleaner {
         } else {
             options
         };
-        let round = Round {
+        let mut round = Round {
             now_ms,
             jump,
             local_hour,
@@ -402,6 +403,13 @@ impl Cleaner {
         let plan = round.clone().decide(&infos);
         if plan.delete_count == 0 {
             return plan;
+        }
+        // A segment may be dated by the first record of a later one. Only indexing shows whether
+        // the clock was set back before that record.
+        if infos.last().is_some_and(|last| indexed <= last.base) {
+            engine.index_if_possible();
+            infos = self.segment_infos(options, &round.directories, now_ms);
+            round.jump = self.clock_jump(options, &infos, now_ms);
         }
         Round { holders: &holders(), ..round }.decide(&infos)
     }

@@ -346,7 +346,7 @@ impl Mover {
         let snapshot = engine.log.snapshot();
         let mut segments = self.finished(&snapshot).to_vec();
         segments.retain(|segment| !work.failed_segments.contains(&segment.base()));
-        let cold_end = if has_cold { self.cold_end(&snapshot, now_ms) } else { Position::ZERO };
+        let cold_end = if has_cold { self.cold_end(now_ms) } else { Position::ZERO };
         self.planner(directories, &segments).by_roles(cold_end)
     }
 
@@ -385,9 +385,10 @@ impl Mover {
     }
 
     /// Returns the end of the segments that are older than `cold_after`.
-    fn cold_end(&self, snapshot: &SegmentList, now_ms: i64) -> Position {
+    fn cold_end(&self, now_ms: i64) -> Position {
         let cold_ms = now_ms.saturating_sub_unsigned(millis(self.engine.policy().cold_after));
         let indexed = self.engine.indexed();
+        let snapshot = &self.engine.log.snapshot();
         let segments = snapshot.segments();
         // A binary search, because each time that is not known yet costs a read.
         let count = segments.partition_point(|segment| {

@@ -19,7 +19,10 @@ pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position
     }
     let next = segments.get(at + 1)?;
     let time = first_store_ms(next).unwrap_or_default()?;
-    segments[at].set_last_store_ms(time);
+    // After a gap, a restore may insert another successor.
+    if next.base() == segments[at].end() {
+        segments[at].set_last_store_ms(time);
+    }
     Some(time)
 }
 

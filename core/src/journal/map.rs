@@ -127,10 +127,9 @@ impl Journal {
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
         self.with(|state| state.catch_up(&self.engine))?;
-        if self.engine.log().status().is(LogState::EndMissing) {
-            return Ok(());
+        if !self.engine.log().status().is(LogState::EndMissing) {
+            self.hide_deleted()?;
         }
-        self.hide_deleted()?;
         // Before appends make the frames look valid that were ignored.
         if is_ahead || self.with(|state| Ok(state.needs_flush))? {
             return self.flush();
@@ -436,22 +435,22 @@ impl Journal {
 
     /// The journal's part of the step that flushes. After a failure, the next step tries again.
     pub fn step(&self, now_ms: i64) {
-        let needs_flush = self.with(|state| {
-            state.file().gauge.tick(now_ms);
-            let bytes = state.content.bytes();
-            // While records are offline, saving the map would pass over their changes for good.
-            let is_end_missing = self.engine.log().status().is(LogState::EndMissing);
-            let lacks_changes = state.file().is_stale() && !is_end_missing;
-            Ok(state.needs_flush || lacks_changes || state.file().wants_successor(bytes))
-        });
-        let Ok(needs_flush) = needs_flush else { return };
+        if !self.is_usable() {
+            return;
+        }
         let mut outcome = Ok(());
         if self.engine.log().status().is(LogState::Following) {
             outcome = self.follow().map(drop);
         } else if self.term() != 0 && self.engine.unlogged().is_set() {
             outcome = self.publish().map(drop);
         }
-        if needs_flush {
+        // Only now, because following may have brought changes that the file lacks.
+        let needs_flush = self.with(|state| {
+            state.file().gauge.tick(now_ms);
+            let bytes = state.content.bytes();
+            Ok(state.needs_flush || state.file().is_stale() || state.file().wants_successor(bytes))
+        });
+        if needs_flush.unwrap_or(false) {
             outcome = outcome.and(self.resize()).and(self.flush_in_background());
         }
         if let Err(error) = outcome {

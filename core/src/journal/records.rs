@@ -92,10 +92,14 @@ impl Incoming {
         Self { next, parts: None }
     }
 
-    /// Calls `apply` with each group that can be read now, and the offset after it. Groups that
-    /// were deleted or lost are skipped: the file has them, unless the power failed as well. In a
-    /// node that can get them from another one, [`INCOMPLETE`] takes their place.
-    pub fn read(&mut self, engine: &Engine, mut apply: impl FnMut(Vec<Change>, u64)) -> Result<()> {
+    /// Calls `apply` with each group that can be read now, and the offset after it. `None` stands
+    /// for groups that are deleted, lost or offline: the file has them, unless the power failed as
+    /// well.
+    pub fn read(
+        &mut self,
+        engine: &Engine,
+        mut apply: impl FnMut(Option<Vec<Change>>, u64),
+    ) -> Result<()> {
         let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(()) };
         if let Err(error) = engine.index_queue(queue, u64::MAX) {
             log::debug!("the latest changes of cursors and state are not readable yet: {error}");
@@ -109,7 +113,7 @@ impl Incoming {
                     if limits.max_messages == 1 {
                         log::warn!("skipping changes of cursors and state: {error}");
                         *self = Self::at(self.next + 1);
-                        apply(gap(engine), self.next);
+                        apply(None, self.next);
                     }
                     limits.max_messages = 1;
                     continue;
@@ -119,20 +123,20 @@ impl Incoming {
             for stored in &batch {
                 let offset = stored.queue_offset().get();
                 if offset > self.next {
-                    apply(gap(engine), offset);
+                    apply(None, offset);
                 }
                 match self.add(&stored) {
                     Ok(None) => {}
-                    Ok(Some(changes)) => apply(changes, self.next),
+                    Ok(Some(changes)) => apply(Some(changes), self.next),
                     Err(error) => {
                         log::warn!("skipping changes of cursors and state: {error}");
-                        apply(gap(engine), self.next);
+                        apply(None, self.next);
                     }
                 }
             }
             if self.next < batch.next().get() {
                 *self = Self::at(batch.next().get());
-                apply(gap(engine), self.next);
+                apply(None, self.next);
             }
             if self.next == from.get() {
                 // The rest is not visible yet.
@@ -166,8 +170,9 @@ impl Incoming {
     }
 }
 
-/// Returns the changes that take the place of missing ones. Only a node records the gap.
-fn gap(engine: &Engine) -> Vec<Change> {
+/// Returns the changes that take the place of missing ones. Only a node records the gap, because
+/// it can get them from another one.
+pub(super) fn gap(engine: &Engine) -> Vec<Change> {
     if !engine.log().acks().are_required() {
         return Vec::new();
     }

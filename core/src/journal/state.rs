@@ -16,7 +16,7 @@ use crate::journal::deletions::{
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
-use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, next_offset};
+use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, gap, next_offset};
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -154,10 +154,16 @@ impl State {
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, file, incoming, has_new_deletions, .. } = self;
-        incoming.read(engine, |mut changes, next| {
+        let is_end_missing = engine.log().status().is(LogState::EndMissing);
+        let mut has_gap = false;
+        incoming.read(engine, |group, next| {
+            has_gap |= group.is_none();
+            let mut changes = group.unwrap_or_else(|| gap(engine));
             if changes.is_empty() {
                 return;
             }
+            // Offline groups may return. They are applied then, and the later ones once more.
+            let next = if has_gap && is_end_missing { content.moment.next } else { next };
             let position = content.moment.position.max(engine.log().visible().end());
             let moment = Moment { position, next };
             *has_new_deletions |=

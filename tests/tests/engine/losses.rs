@@ -827,3 +827,51 @@ fn changes_that_were_recovered_from_the_log_outlive_its_disk() {
     store.remove_directory(directory).unwrap();
     assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
 }
+
+/// Returns a disk after a power failure. Only the log has the changes of the keys `first`, `second`
+/// and `third`, in `/d0`, `/d1` and `/d2`.
+fn changes_on_each_disk() -> Arc<MemDisk> {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.flush().unwrap();
+    for (key, directory) in ["first", "second", "third"].into_iter().zip(DIRS) {
+        while !store.segments().unwrap().last().is_some_and(|last| last.path.starts_with(directory))
+        {
+            append(&store, 0..1);
+        }
+        store.set_state(key, Some(b"1")).unwrap();
+        store.append_durable(&Message::new(TOPIC, 0, b"later")).unwrap();
+    }
+    Arc::new(disk.crash(&mut || false))
+}
+
+fn state_keys(store: &Store) -> Vec<String> {
+    store.scan_state("", None, 10).unwrap().into_iter().map(|entry| entry.key).collect()
+}
+
+/// Regression test: recovered changes were not saved while the end of the log might be offline.
+#[test]
+fn changes_that_were_recovered_beside_an_offline_disk_outlive_their_own() {
+    let disk = changes_on_each_disk();
+    disk.lose(Path::new("/d2"));
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    assert_eq!(state_keys(&store), ["first", "second", "vote"]);
+    let disk = Arc::new(disk.kill());
+    disk.lose(Path::new("/d1"));
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    assert_eq!(state_keys(&store), ["first", "second", "vote"]);
+}
+
+/// Regression test: closing saved the later changes, and so passed over the offline ones for good.
+#[test]
+fn changes_on_an_offline_disk_return_with_it() {
+    let mem = changes_on_each_disk();
+    let disk = Arc::new(FaultDisk::new(Arc::<MemDisk>::clone(&mem)));
+    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    assert_eq!(state_keys(&store), ["first", "third", "vote"]);
+    store.close().unwrap();
+    let store = open(&mem, bare_options()).unwrap();
+    assert_eq!(state_keys(&store), ["first", "second", "third", "vote"]);
+}

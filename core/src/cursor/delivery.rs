@@ -212,7 +212,12 @@ impl Delivery {
         if !batch.is_empty() {
             self.len += batch.len();
             self.len_bytes += batch.len_bytes();
-            self.batches.push(batch);
+            if self.batches.is_empty() {
+                // Most deliveries have one batch. A push would allocate room for four.
+                self.batches = vec![batch];
+            } else {
+                self.batches.push(batch);
+            }
             debug_assert!(self.len <= self.limits.max_messages, "a poll respects its limit");
         }
     }

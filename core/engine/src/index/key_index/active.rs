@@ -157,11 +157,11 @@ impl Active {
         }
         let seconds = (store_ms.saturating_sub(self.begin_ms) / 1000).clamp(0, i32::MAX.into());
         let is_first = number == 1;
+        self.unsaved_ms = Some(store_ms);
         while let Some(&hash) = hashes.get(*next)
             && number < self.file.shape.entries
         {
             self.insert_one(number, hash, position, seconds as u32)?;
-            self.unsaved_ms = Some(store_ms);
             number += 1;
             *next += 1;
         }

@@ -18,7 +18,7 @@ use super::maintenance::{repair, verify};
 use super::model::{JOBS, Kind, State};
 use super::moves::duplicate_names;
 use super::policy::giving;
-use super::view::read_state;
+use super::view::{View, read_state};
 use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{health, liveness};
 use crate::fault_disk::Conditions;
@@ -278,11 +278,32 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
             world.excuse("corrupt-index-hides-messages");
         }
         Err(Stop::Violated(Survival | Parked, _)) if is_queue && has_gaps => {
+            Answers.require("read the other queues", check_other_queues(world, path))?;
             return Err(Stop::KnownFault("corrupt-index-hides-messages"));
         }
         outcome => Answers.require(&format!("read after {path:?} has changed"), outcome)?,
     }
     world.close().map(drop)
+}
+
+/// Checks the answers of the store, except that the queue with the file `path` may lack messages.
+fn check_other_queues(world: &World, path: &Path) -> Checked {
+    let model = &world.model;
+    let dir = path.parent().expect("a file is in a directory");
+    let has_file = |&(topic, id): &(&str, u32)| dir.ends_with(format!("{topic}/{id}"));
+    let damaged = model.queues.iter().position(has_file);
+    let mut view = View::of(world.owner(), model)?;
+    for (sent, seen) in model.messages.iter().zip(&mut view.messages) {
+        // Parked messages are in queues of the store's own.
+        let may_be_hidden = match damaged {
+            Some(queue) => sent.queue == queue,
+            None => sent.state() == State::Parked,
+        };
+        if may_be_hidden && *seen == State::Absent {
+            *seen = sent.state();
+        }
+    }
+    model.check(&view)
 }
 
 fn corrupt_record(world: &mut World) -> Checked {

@@ -92,6 +92,16 @@ impl Fault {
             world.faults.insert(self);
             world.past_faults.insert(self);
         }
+        match self {
+            Self::FailingCall => world.victims.push((self, PathBuf::from("/"))),
+            Self::FullDisk
+            | Self::FailingDisk
+            | Self::DeadDisk
+            | Self::FrozenDisk
+            | Self::UnmountedDisk
+            | Self::ReadOnlyDisk => world.victims.push((self, mount.clone())),
+            _ => {}
+        }
         if self.lasts() && self.fails_calls() {
             // Index entries that cannot be written have to be rebuilt from the log.
             world.checkpoint = None;
@@ -172,7 +182,7 @@ fn spoil_sector(world: &mut World, mount: &Path) {
     if path.ends_with("floors") {
         world.model.lose_floors();
     }
-    world.has_bad_queue |= path.starts_with(world.root.join("consumequeue"));
+    world.victims.push((Fault::BadSector, path.clone()));
     world.conditions.bad_sector = Some((path, at));
 }
 
@@ -232,6 +242,13 @@ fn step_clock(world: &mut World, fault: Fault) {
 }
 
 impl World {
+    /// Returns true if a file below `path` has had a bad sector since the store was opened.
+    #[must_use]
+    pub fn had_bad_sector(&self, path: &Path) -> bool {
+        let mut victims = self.victims.iter();
+        victims.any(|(fault, victim)| *fault == Fault::BadSector && victim.starts_with(path))
+    }
+
     /// Returns a random mount point that the store uses.
     fn any_mount(&mut self) -> PathBuf {
         let mut mounts = self.mounts();

@@ -225,7 +225,13 @@ impl World {
         if lag < all_open && least <= lag {
             self.excuse("full-store-drops-dead-letters");
         }
-        if lag > most && self.model.has_unused_offsets() {
+        let mut unused = 0;
+        if self.model.has_unused_offsets() {
+            for (queue, count) in self.model.queues.iter().zip(&view.unused) {
+                unused += if queue.0 == JOBS { *count } else { 0 };
+            }
+        }
+        if lag > most && lag <= most + unused {
             self.excuse("counts-include-unused-offsets");
         } else {
             let is_right = (least..=most).contains(&lag);
@@ -251,7 +257,7 @@ impl World {
         let Some(checkpoint) = self.checkpoint else { return Ok(()) };
         let recovery = store.recovery();
         let is_short = recovery.records == 0 || recovery.scanned_from.get() >= checkpoint;
-        if !is_short && self.has_bad_queue {
+        if !is_short && self.had_bad_sector(&self.root.join("consumequeue")) {
             self.excuse("isolated-queue-slows-each-opening");
             self.checkpoint = None;
             return Ok(());

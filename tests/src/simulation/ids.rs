@@ -102,10 +102,27 @@ fn why_unknown(world: &World, sent: &Sent) -> Checked<Option<&'static str>> {
     if !world.may_fail() && !world.past_faults.contains(&Fault::FrozenDisk) {
         return Ok(None);
     }
+    if is_on_sound_disk(world, sent)? {
+        return Ok(None);
+    }
     let is_offline = world.owner().disks()?.iter().any(|disk| disk.offline.is_some());
     // The call itself may take a directory offline.
     let may_go_offline = world.faults.iter().any(|fault| fault.fails_calls());
     Ok((is_offline || may_go_offline).then_some("offline-disk-hides-ids"))
+}
+
+/// Returns true if the record with the id of a message is in a file that has met no fault. The
+/// model does not know where that of a parked message is.
+fn is_on_sound_disk(world: &World, sent: &Sent) -> Checked<bool> {
+    let Some(place) = sent.place(world.model.start) else { return Ok(false) };
+    if sent.kind != Kind::Plain {
+        return Ok(false);
+    }
+    let segments = world.owner().segments()?;
+    let found = segments.iter().rfind(|segment| segment.base.get() <= place.position);
+    let Some(segment) = found else { return Ok(false) };
+    let is_listed = place.position < segment.base.get() + world.options.segment_size;
+    Ok(is_listed && !world.victims.iter().any(|(_, victim)| segment.path.starts_with(victim)))
 }
 
 /// Returns true if the store must know the id of a message, or has never stored it.

@@ -14,7 +14,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, Kind, Sent, State};
 use super::view::read_state;
 use super::world::{HOUR_MS, World};
-use super::{Fault, health, jobs, maintenance, operations, space};
+use super::{health, jobs, maintenance, operations, space};
 
 /// Ends the faults, and checks that a durable append succeeds.
 pub fn check_appends_resume(world: &mut World) -> Checked {
@@ -86,7 +86,8 @@ pub fn check_recovery(world: &mut World) -> Checked {
         world.open()?;
     }
     if let Err(error) = read_state(world.owner()) {
-        ensure!(Liveness, world.past_faults.contains(&Fault::BadSector), "no state: {error:?}");
+        let journal = world.root.join(".spanlog/journal");
+        ensure!(Liveness, world.had_bad_sector(&journal), "no state: {error:?}");
         world.excuse("unreadable-journal-needs-reopening");
         world.close()?;
         world.open()?;

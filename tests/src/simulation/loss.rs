@@ -8,13 +8,13 @@ use std::time::Duration;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
-use spanlog::report::{Loss, LostMessages};
+use spanlog::report::{Loss, LostMessages, QueueReport};
 use spanlog::{CursorOptions, ErrorKind, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, Stop, ensure};
 use super::maintenance::{BACKUP_ROOT, back_up, check_sound, verify};
-use super::model::{JOBS, Sent, State};
+use super::model::{JOBS, State};
 use super::overlap::Other;
 use super::view::{LIMITS, View};
 use super::world::{World, describe};
@@ -47,6 +47,7 @@ pub fn lose_and_restore(world: &mut World) -> Checked {
 
 fn run(world: &mut World) -> Checked {
     let before = readable(world, world.owner())?;
+    let queues = world.owner().inspect()?.queues;
     world.held.clear();
     world.snapshot = None;
     world.checkpoint = None;
@@ -59,7 +60,7 @@ fn run(world: &mut World) -> Checked {
     let lost: Messages = lost.into_iter().filter(is_job).collect();
     let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
     ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
-    match restore(world) {
+    match restore(world, &queues) {
         // Nothing can show that the backup belongs to a store without any message.
         Err(Stop::Failed(error))
             if error.kind() == ErrorKind::Foreign
@@ -111,8 +112,8 @@ fn abandon(world: &mut World) -> Checked {
     Ok(())
 }
 
-/// Restores the store. The first attempts may end in a crash.
-fn restore(world: &mut World) -> Checked {
+/// Restores the store. The first attempts may end in a crash. `queues` are those before the loss.
+fn restore(world: &mut World, queues: &[QueueReport]) -> Checked {
     while world.rng.bool() {
         let nth = world.rng.u64(1..150);
         world.processes[0].disk.fail_from(nth);
@@ -128,7 +129,7 @@ fn restore(world: &mut World) -> Checked {
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
     // The caller checks that every message is back.
     let is_deleted =
-        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(world, row));
+        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(queues, row));
     let is_unused = world.model.has_unused_offsets() || restored.missing.iter().all(is_deleted);
     if !restored.missing.is_empty() && is_unused {
         world.excuse("restore-misses-unused-offsets");
@@ -140,18 +141,9 @@ fn restore(world: &mut World) -> Checked {
 }
 
 /// Returns true if retention has deleted the messages at all offsets of `row`.
-fn were_deleted(world: &World, row: &LostMessages) -> bool {
-    let model = &world.model;
-    let name = (row.topic.as_str(), row.queue);
-    if !model.queues.contains(&name) {
-        // The model does not follow the store's own records. This says that a deletion met a fault.
-        return world.may_lack_ids;
-    }
-    let is_in_queue = |sent: &&Sent| model.queues[sent.queue] == name;
-    let places = model.messages.iter().filter(is_in_queue).filter_map(|sent| sent.place(0));
-    let deleted = places.filter(|place| place.position < model.start);
-    let offsets: BTreeSet<_> = deleted.map(|place| place.offset).collect();
-    (row.offsets.start.get()..row.offsets.end.get()).all(|offset| offsets.contains(&offset))
+fn were_deleted(queues: &[QueueReport], row: &LostMessages) -> bool {
+    let found = queues.iter().find(|queue| queue.topic == row.topic && queue.queue == row.queue);
+    found.is_some_and(|queue| row.offsets.end <= queue.bounds.min)
 }
 
 fn append_and_run(world: &mut World) -> Checked {

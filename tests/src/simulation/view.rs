@@ -24,6 +24,8 @@ pub struct View {
     pub messages: Vec<State>,
     /// The bounds of each queue of the model.
     pub bounds: Vec<Bounds>,
+    /// For each of them, the number of offsets between its bounds that have no message.
+    pub unused: Vec<u64>,
     /// The messages that have a copy among the dead letters.
     pub dead_letters: BTreeSet<usize>,
     /// The numbers and positions of the copies that sent dead letters back.
@@ -46,7 +48,12 @@ impl View {
             ..Self::default()
         };
         for (index, &(topic, queue)) in model.queues.iter().enumerate() {
-            let bounds = visit(store, topic, queue, |stored| view.add(model, index, &stored))?;
+            let mut count = 0;
+            let bounds = visit(store, topic, queue, |stored| {
+                count += 1;
+                view.add(model, index, &stored)
+            })?;
+            view.unused.push((bounds.max - bounds.min).saturating_sub(count));
             view.bounds.push(bounds);
         }
         visit(store, DEAD_LETTERS, 0, |stored| {

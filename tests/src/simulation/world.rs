@@ -65,8 +65,8 @@ pub struct World {
     pub ahead_ms: Option<i64>,
     /// True once a segment was deleted while its ids could not be read or saved.
     pub may_lack_ids: bool,
-    /// True if a consume queue has had a bad sector since the store was opened.
-    pub has_bad_queue: bool,
+    /// The disks and files that have had a fault since the store was opened.
+    pub victims: Vec<(Fault, PathBuf)>,
     pub root: PathBuf,
     /// The segment directories when the store was last asked.
     pub dirs: Vec<PathBuf>,
@@ -140,7 +140,7 @@ impl World {
             drift_ms: 0,
             ahead_ms: None,
             may_lack_ids: false,
-            has_bad_queue: false,
+            victims: Vec::new(),
             root,
             dirs: (0..rng.usize(1..=4)).map(dir_path).collect(),
             has_many_disks: rng.u32(..5) > 0,
@@ -406,7 +406,7 @@ impl World {
         self.other_options.clear();
         self.update_dirs()?;
         self.check_guarantees()?;
-        self.has_bad_queue &= self.has(Fault::BadSector);
+        self.victims.retain(|(fault, _)| self.faults.contains(fault));
         self.model.resolve(self.may_fail() || self.has(Fault::FilledByOthers));
         match self.check_handle(0) {
             Err(Stop::Failed(error)) => self.check_error_has_cause(&error),

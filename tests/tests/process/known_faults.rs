@@ -2,6 +2,7 @@
 //! and moves to the tests of its subject when its fault is fixed.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::hint::black_box;
 use std::os::fd::AsRawFd;
@@ -12,10 +13,12 @@ use std::time::Duration;
 use rusty_fork::{fork, rusty_fork_id, rusty_fork_test, rusty_fork_test_name};
 use spanlog::config::Role;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::read::Bounds;
 use spanlog::repair::StoreCopy;
 use spanlog::{
     CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store,
 };
+use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::shortage::limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
@@ -185,5 +188,20 @@ rusty_fork_test! {
         assert_eq!(store.read(TOPIC, 1, QueueOffset::ZERO, one).unwrap().len(), 1);
         let growth = heap_bytes().saturating_sub(before);
         known_fault("rebuild-keeps-entries-in-memory", growth < 10 * MESSAGES);
+    }
+
+    #[test]
+    fn a_decoded_offset_table_is_about_as_long_as_its_file() {
+        let mut queues = BTreeMap::new();
+        for queue in 0..10_000 {
+            queues.insert(("t".to_owned(), queue), Bounds::default());
+        }
+        let table = OffsetTable::of_bounds(Position::ZERO, queues);
+        let bytes = table.encode();
+        let before = heap_bytes();
+        let decoded = OffsetTable::decode(&bytes).unwrap();
+        let growth = heap_bytes().saturating_sub(before);
+        assert_eq!(decoded, table);
+        known_fault("decoded-tables-outgrow-their-files", growth < 8 * bytes.len());
     }
 }

@@ -18,8 +18,8 @@ use spanlog::{
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, open, open_at,
-    options, survivors,
+    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, numbers, open,
+    open_at, options, survivors,
 };
 
 /// They fill six segments: the first one is in `/d0`, and the last one in `/d2`.
@@ -830,7 +830,7 @@ fn changes_that_were_recovered_from_the_log_outlive_its_disk() {
 
 /// Returns a disk after a power failure. Only the log has the changes of the keys `first`, `second`
 /// and `third`, in `/d0`, `/d1` and `/d2`.
-fn changes_on_each_disk() -> Arc<MemDisk> {
+pub fn changes_on_each_disk() -> Arc<MemDisk> {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     store.set_state("vote", Some(b"1")).unwrap();
@@ -874,4 +874,38 @@ fn changes_on_an_offline_disk_return_with_it() {
     store.close().unwrap();
     let store = open(&mem, bare_options()).unwrap();
     assert_eq!(state_keys(&store), ["first", "second", "third", "vote"]);
+}
+
+/// Returns a closed store that has abandoned `/d1`. Before that, a repair has removed the last
+/// message of its first segment, which the backup has. Also returns the messages left then.
+pub fn lost_disk_after_a_repair() -> (Arc<MemDisk>, Vec<u32>) {
+    let (disk, positions) = create();
+    let last = positions.iter().rfind(|position| position.get() < 4096).unwrap();
+    disk.flip(Path::new("/d0/00000000000000000000"), last.get() + 100, 0x10).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    let left = all_numbers(&store);
+    assert_eq!(left.len(), MESSAGES as usize - 1);
+    store.close().unwrap();
+    disk.lose(Path::new("/d1"));
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory("/d1").unwrap();
+    store.close().unwrap();
+    (disk, left)
+}
+
+pub fn all_numbers(store: &Store) -> Vec<u32> {
+    (0..QUEUES).flat_map(|queue| numbers(store, queue).unwrap()).collect()
+}
+
+/// Regression test: the message counted for the lost range, and took the place of the first ones.
+#[test]
+fn a_message_that_was_lost_earlier_displaces_none_in_a_restore() {
+    let (disk, left) = lost_disk_after_a_repair();
+    let store = open(&disk, bare_options()).unwrap();
+    store.restore("/backup").unwrap();
+    assert_eq!(all_numbers(&store), left);
 }

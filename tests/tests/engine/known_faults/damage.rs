@@ -18,6 +18,7 @@ use spanlog_tests::small_store::{
 };
 
 use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
+use crate::losses::{all_numbers, lost_disk_after_a_repair};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -292,4 +293,15 @@ fn an_interrupted_backup_of_a_restored_store_continues() {
     known_fault("interrupted-backup-seems-foreign", interrupted_backup_continues(trim_all));
     let continues = interrupted_backup_continues(|store| store.delete_topic(TOPIC, true).unwrap());
     known_fault("interrupted-backup-seems-foreign", continues);
+}
+
+#[test]
+fn a_message_that_was_lost_earlier_displaces_none_after_a_rebuild() {
+    let (disk, left) = lost_disk_after_a_repair();
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    let store = open(&disk, bare_options()).unwrap();
+    store.restore("/backup").unwrap();
+    let restored = all_numbers(&store);
+    let is_complete = left.iter().all(|number| restored.contains(number));
+    known_fault("restore-displaces-messages", is_complete);
 }

@@ -16,6 +16,7 @@ use spanlog_tests::small_store::{
 };
 
 use super::{abandon, active_directory, copy, has_alarm, trim_all, with_id};
+use crate::losses::changes_on_each_disk;
 
 /// The longest time for which a frozen disk may hold up a caller.
 const PATIENCE_MS: i64 = 5000;
@@ -211,4 +212,17 @@ fn a_store_opens_without_the_copy_of_a_failed_segment() {
     mem.lose(&lost);
     let opened = open(&mem, bare_options().allow_offline(true));
     known_fault("stale-segment-stops-an-opening", opened.is_ok());
+}
+
+#[test]
+fn changes_on_an_offline_disk_outlive_a_later_change() {
+    let mem = changes_on_each_disk();
+    let disk = Arc::new(FaultDisk::new(Arc::<MemDisk>::clone(&mem)));
+    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.set_state("vote", Some(b"2")).unwrap();
+    store.close().unwrap();
+    let store = open(&mem, bare_options()).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
+    known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
 }

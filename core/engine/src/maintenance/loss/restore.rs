@@ -2,7 +2,9 @@
 //!
 //! Every backup has the records in the order of the log. Each one returns to the position in its
 //! index entry. If a rebuild of the queues has forgotten that, it directly follows the record
-//! before it. It then is never later than it was, so that all of them fit.
+//! before it. It then is never later than it was, so that all of them fit. The queues may also
+//! count messages for a lost range that were before it, so such a record never takes the place of
+//! one whose position is known.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -71,8 +73,8 @@ struct Restore<'a> {
     wanted: OffsetSet,
     /// No record is put before this position.
     end: Position,
-    /// Where the backup has the records without an index entry that follow the last one written.
-    /// Only the next message shows how much room they have.
+    /// Where the backup has the records without a known position that follow the last one
+    /// written. Only the next record with one shows how much room they have.
     waiting: Vec<Range<Position>>,
     current: Option<Restored>,
     hashes: Vec<u32>,
@@ -216,38 +218,42 @@ impl<'a> Restore<'a> {
         if entry.is_none() && !is_wanted {
             return Ok(());
         }
-        if !view.has_index_entry() && !stays {
-            self.waiting.push(view.position()..view.position() + u64::from(view.size()));
-            return Ok(());
-        }
-        let known = match entry {
-            Some(entry) => Some(entry.position),
-            None if stays => Some(view.position()),
-            None => None,
+        let position = match entry {
+            Some(entry) => entry.position,
+            None if stays => view.position(),
+            None => {
+                self.add_waiting(view);
+                return Ok(());
+            }
         };
-        self.put_waiting(known, backup)?;
+        self.put_waiting(Some(position), backup)?;
         if let Some(entry) = entry
-            && !self.is_in_slot(entry.position)
+            && !self.is_in_slot(position)
         {
             self.end = self.end.max(entry.end());
             return Ok(());
         }
-        let position = if known.is_some() { known } else { self.next_position(view.size()) };
-        match position {
-            Some(position) if position >= self.end => self.put(view, position, entry),
-            _ => Ok(()),
+        if position >= self.end { self.put(view, position, entry) } else { Ok(()) }
+    }
+
+    fn add_waiting(&mut self, view: &MessageView<'_>) {
+        let end = view.position() + u64::from(view.size());
+        match self.waiting.last_mut() {
+            Some(last) if last.end == view.position() => last.end = end,
+            _ => self.waiting.push(view.position()..end),
         }
     }
 
-    /// Writes those of the waiting records that leave room for a record at `next`. The others are
-    /// repetitions: a backup may have such a record again, far from where the log had it.
+    /// Writes those of the waiting records that leave room for a record at `next`. The others
+    /// were elsewhere in the log, or are repetitions: a backup may have a record without an index
+    /// entry again, far from where the log had it.
     fn put_waiting(&mut self, next: Option<Position>, backup: &Backup) -> Result<()> {
         let engine = self.engine;
         let len = engine.options.segment_size;
         let mut later_bytes: u64 = self.waiting.iter().map(|bytes| bytes.end - bytes.start).sum();
-        for record in std::mem::take(&mut self.waiting) {
-            later_bytes -= record.end - record.start;
-            scan(engine, &backup.segments, record, &mut |view| {
+        for records in std::mem::take(&mut self.waiting) {
+            scan(engine, &backup.segments, records, &mut |view| {
+                later_bytes = later_bytes.saturating_sub(view.size().into());
                 let Some(position) = self.next_position(view.size()) else { return Ok(()) };
                 let end = position + u64::from(view.size());
                 let segment_end = position + (len - position.get() % len);

@@ -413,10 +413,9 @@ impl Journal {
         let mut was_incomplete = false;
         let (position, unflushed) = self.with(|state| {
             was_incomplete = state.is_incomplete();
-            let State { content, file, needs_flush, .. } = state;
-            *needs_flush = false;
-            let position = content.moment.position;
-            let Some(file) = file else { return Ok((position, None)) };
+            state.needs_flush = false;
+            let position = state.content.moment.position;
+            let Some((file, content)) = state.file_and_map() else { return Ok((position, None)) };
             let unflushed = file.begin_flush(content, &|end| try_flush_log(engine, end))?;
             Ok((position, unflushed))
         })?;
@@ -462,16 +461,16 @@ impl Journal {
     fn resize(&self) -> Result<()> {
         let engine = &self.engine;
         let _one_at_a_time = self.flushing.lock();
-        let planned = self.with(|State { content, file, .. }| {
-            let Some(file) = file else { return Ok(None) };
+        let planned = self.with(|state| {
+            let Some((file, content)) = state.file_and_map() else { return Ok(None) };
             Ok(file.plan_successor(content))
         })?;
         let Some(successor) = planned else { return Ok(()) };
         let created = successor.create(engine.disk().as_ref(), engine.root())?;
         // There will be no older half to which recovery could return.
         flush_log(engine, successor.position)?;
-        let has_switched = self.with(|State { content, file, .. }| {
-            let Some(file) = file else { return Ok(false) };
+        let has_switched = self.with(|state| {
+            let Some((file, content)) = state.file_and_map() else { return Ok(false) };
             file.switch_to(&successor, created, content)
         })?;
         if has_switched && let Err(error) = engine.disk().sync_dir(&private_dir(engine.root())) {
@@ -659,10 +658,11 @@ impl Journal {
         let closed = Error::new(ErrorKind::Closed, "the store was closed");
         let state = std::mem::replace(&mut *guard, Err(closed));
         self.engine.unlogged().set(false);
-        let Ok(State { content, file: Some(mut file), .. }) = state else { return Ok(()) };
+        let Ok(mut state) = state else { return Ok(()) };
+        let Some((file, content)) = state.file_and_map() else { return Ok(()) };
         let flush_log = |position| try_flush_log(&self.engine, position);
-        let compacted = file.compact(&content, &flush_log);
-        let synced = match file.begin_flush(&content, &flush_log)? {
+        let compacted = file.compact(content, &flush_log);
+        let synced = match file.begin_flush(content, &flush_log)? {
             Some((unflushed, _)) => unflushed.sync(),
             None => Ok(()),
         };

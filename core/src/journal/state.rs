@@ -27,6 +27,9 @@ pub fn journal_path(root: &Path) -> PathBuf {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub content: Content,
+    /// The map before the first changes that are offline, if `content` has later ones. The file
+    /// gets this one, so that the offline changes are applied in their order when they return.
+    before_gap: Option<Content>,
     /// `None` in a store opened read-only.
     pub file: Option<JournalFile>,
     pub outgoing: Outgoing,
@@ -54,6 +57,11 @@ impl State {
         self.file.as_mut().expect("a store opened read-only changes nothing")
     }
 
+    /// Returns the file, and the map that belongs into it. `None` in a store opened read-only.
+    pub fn file_and_map(&mut self) -> Option<(&mut JournalFile, &Content)> {
+        Some((self.file.as_mut()?, self.before_gap.as_ref().unwrap_or(&self.content)))
+    }
+
     /// Returns true if the map in memory lacks changes.
     pub fn is_incomplete(&self) -> bool {
         self.content.values().contains_key(INCOMPLETE)
@@ -61,6 +69,7 @@ impl State {
 
     /// Continues at `moment` with a map that neither the file nor the log has.
     pub fn restart(&mut self, moment: Moment) {
+        self.before_gap = None;
         self.content.moment = moment;
         self.content.set_all_unlogged();
         self.incoming = Incoming::at(moment.next);
@@ -114,7 +123,7 @@ impl State {
     /// Writes to the file which records of changes the map reflects. Otherwise a node would find
     /// that it lacks those that are deleted.
     pub fn save_next(&mut self) {
-        let moment = self.content.moment;
+        let moment = self.before_gap.as_ref().unwrap_or(&self.content).moment;
         let file = self.file();
         // The next flush writes the whole map, and reports what is wrong with the disk.
         if file.next < moment.next && !file.append(moment, &[], 0).unwrap_or(false) {
@@ -153,7 +162,7 @@ impl State {
 
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
-        let Self { content, file, incoming, has_new_deletions, .. } = self;
+        let Self { content, before_gap, file, incoming, has_new_deletions, .. } = self;
         let is_end_missing = engine.log().status().is(LogState::EndMissing);
         let mut has_gap = false;
         incoming.read(engine, |group, next| {
@@ -162,14 +171,16 @@ impl State {
             if changes.is_empty() {
                 return;
             }
-            // Offline groups may return. They are applied then, and the later ones once more.
-            let next = if has_gap && is_end_missing { content.moment.next } else { next };
+            if has_gap && is_end_missing && file.is_some() && before_gap.is_none() {
+                *before_gap = Some(content.clone());
+            }
             let position = content.moment.position.max(engine.log().visible().end());
             let moment = Moment { position, next };
             *has_new_deletions |=
                 changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
+                && before_gap.is_none()
                 && !file.append(moment, &changes, changes.len()).unwrap_or(false)
             {
                 file.set_stale();

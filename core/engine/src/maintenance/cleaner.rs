@@ -406,9 +406,13 @@ impl Cleaner {
         }
         // A segment may be dated by the first record of a later one. Only indexing shows whether
         // the clock was set back before that record.
-        if infos.last().is_some_and(|last| indexed <= last.base) {
+        if let Some(last) = infos.last().map(|last| last.base)
+            && indexed <= last
+        {
             engine.index_if_possible();
             infos = self.segment_infos(options, &round.directories, now_ms);
+            // One that has begun meanwhile may not be indexed either.
+            infos.retain(|info| info.base <= last);
             round.jump = self.clock_jump(options, &infos, now_ms);
         }
         Round { holders: &holders(), ..round }.decide(&infos)

@@ -155,18 +155,26 @@ impl Active {
             self.store_u64(BEGIN_MS, store_ms as u64)?;
             self.store_u64(BEGIN, position.get())?;
         }
-        let seconds = (store_ms.saturating_sub(self.begin_ms) / 1000).clamp(0, i32::MAX.into());
-        let is_first = number == 1;
-        self.unsaved_ms = Some(store_ms);
+        let age_ms = u64::try_from(store_ms.saturating_sub(self.begin_ms)).unwrap_or(0);
+        let seconds = (age_ms / 1000).min(i32::MAX as u64) as u32;
+        let first = number;
+        let mut outcome = Ok(());
         while let Some(&hash) = hashes.get(*next)
             && number < self.file.shape.entries
         {
-            self.insert_one(number, hash, position, seconds as u32)?;
+            outcome = self.insert_one(number, hash, position, seconds);
+            if outcome.is_err() {
+                break;
+            }
             number += 1;
             *next += 1;
         }
+        if number > first {
+            self.unsaved_ms = Some(store_ms);
+        }
+        outcome?;
         // After a crash, RocketMQ discards a file by the time in its header.
-        if is_first { self.save_header() } else { Ok(()) }
+        if first == 1 { self.save_header() } else { Ok(()) }
     }
 
     /// Writes the header if entries were added. It only has to be current in a closed store:

@@ -7,6 +7,7 @@ use super::Guarantee::Jobs;
 use super::guarantees::{Checked, Stop, ensure};
 use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
+use super::view::View;
 use super::world::World;
 
 /// The jobs in each state.
@@ -28,7 +29,10 @@ impl Listing {
             let jobs = store.jobs(JOBS, CURSOR, state, usize::MAX)?;
             let agrees = counts.of(state) == jobs.len() as u64;
             if is_exact && counts.of(state) > jobs.len() as u64 && world.model.is_copy {
-                return Err(Stop::KnownFault("counts-include-unused-offsets"));
+                let excess = counts.of(state) - jobs.len() as u64;
+                if excess <= View::of(&store, &world.model)?.unused_jobs {
+                    return Err(Stop::KnownFault("counts-include-unused-offsets"));
+                }
             }
             ensure!(Jobs, agrees || !is_exact, "{counts:?}, but {} are {state}", jobs.len());
             listing.jobs[state as usize] = jobs;

@@ -225,13 +225,7 @@ impl World {
         if lag < all_open && least <= lag {
             self.excuse("full-store-drops-dead-letters");
         }
-        let mut unused = 0;
-        if self.model.has_unused_offsets() {
-            for (queue, count) in self.model.queues.iter().zip(&view.unused) {
-                unused += if queue.0 == JOBS { *count } else { 0 };
-            }
-        }
-        if lag > most && lag <= most + unused {
+        if lag > most && lag <= most + view.unused_jobs && self.model.has_unused_offsets() {
             self.excuse("counts-include-unused-offsets");
         } else {
             let is_right = (least..=most).contains(&lag);

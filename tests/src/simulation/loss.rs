@@ -1,15 +1,15 @@
 //! The life cycle of a lost disk: it is abandoned while the store runs, consumers learn what they
 //! miss, and the backup restores it, despite crashes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
-use spanlog::report::{Loss, LostMessages, QueueReport};
-use spanlog::{CursorOptions, ErrorKind, Store};
+use spanlog::report::{Loss, LostMessages};
+use spanlog::{CursorOptions, ErrorKind, QueueOffset, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, Stop, ensure};
@@ -24,8 +24,14 @@ use crate::small_store::files;
 /// A cursor that exists only during the operation.
 pub const AUDITOR: &str = "auditor";
 
+/// The topic of the changes of cursors and state.
+const JOURNAL_TOPIC: &str = "rmq_sys_journal";
+
 /// Messages by the number of their queue in the model, and by offset.
 type Messages = BTreeSet<(usize, u64)>;
+
+/// The first offset of each queue, by topic and number.
+type Starts = BTreeMap<(String, u32), QueueOffset>;
 
 /// Destroys the disk of a directory, abandons it, replaces it, and restores its messages.
 pub fn lose_and_restore(world: &mut World) -> Checked {
@@ -47,7 +53,7 @@ pub fn lose_and_restore(world: &mut World) -> Checked {
 
 fn run(world: &mut World) -> Checked {
     let before = readable(world, world.owner())?;
-    let queues = world.owner().inspect()?.queues;
+    let starts = queue_starts(world.owner())?;
     world.held.clear();
     world.snapshot = None;
     world.checkpoint = None;
@@ -60,7 +66,7 @@ fn run(world: &mut World) -> Checked {
     let lost: Messages = lost.into_iter().filter(is_job).collect();
     let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
     ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
-    match restore(world, &queues) {
+    match restore(world, &starts) {
         // Nothing can show that the backup belongs to a store without any message.
         Err(Stop::Failed(error))
             if error.kind() == ErrorKind::Foreign
@@ -112,8 +118,8 @@ fn abandon(world: &mut World) -> Checked {
     Ok(())
 }
 
-/// Restores the store. The first attempts may end in a crash. `queues` are those before the loss.
-fn restore(world: &mut World, queues: &[QueueReport]) -> Checked {
+/// Restores the store. The first attempts may end in a crash. `starts` are those before the loss.
+fn restore(world: &mut World, starts: &Starts) -> Checked {
     while world.rng.bool() {
         let nth = world.rng.u64(1..150);
         world.processes[0].disk.fail_from(nth);
@@ -129,7 +135,7 @@ fn restore(world: &mut World, queues: &[QueueReport]) -> Checked {
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
     // The caller checks that every message is back.
     let is_deleted =
-        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(queues, row));
+        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(starts, row));
     let is_unused = world.model.has_unused_offsets() || restored.missing.iter().all(is_deleted);
     if !restored.missing.is_empty() && is_unused {
         world.excuse("restore-misses-unused-offsets");
@@ -141,9 +147,19 @@ fn restore(world: &mut World, queues: &[QueueReport]) -> Checked {
 }
 
 /// Returns true if retention has deleted the messages at all offsets of `row`.
-fn were_deleted(queues: &[QueueReport], row: &LostMessages) -> bool {
-    let found = queues.iter().find(|queue| queue.topic == row.topic && queue.queue == row.queue);
-    found.is_some_and(|queue| row.offsets.end <= queue.bounds.min)
+fn were_deleted(starts: &Starts, row: &LostMessages) -> bool {
+    starts.get(&(row.topic.clone(), row.queue)).is_some_and(|start| row.offsets.end <= *start)
+}
+
+fn queue_starts(store: &Store) -> Checked<Starts> {
+    let mut starts = Starts::new();
+    for queue in store.inspect()?.queues {
+        starts.insert((queue.topic, queue.queue), queue.bounds.min);
+    }
+    // The report omits this queue.
+    let journal = store.bounds(JOURNAL_TOPIC, 0)?.unwrap_or_default();
+    starts.insert((JOURNAL_TOPIC.to_owned(), 0), journal.min);
+    Ok(starts)
 }
 
 fn append_and_run(world: &mut World) -> Checked {

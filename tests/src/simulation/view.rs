@@ -8,7 +8,7 @@ use spanlog::{ReadLimits, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{DEAD_LETTERS, HostState, Model, Place, REDRIVEN, STATE_KEYS, State};
+use super::model::{DEAD_LETTERS, HostState, JOBS, Model, Place, REDRIVEN, STATE_KEYS, State};
 
 /// Small, because some seeds allow only a few mappings.
 pub const LIMITS: ReadLimits = ReadLimits::new().max_messages(7);
@@ -24,8 +24,8 @@ pub struct View {
     pub messages: Vec<State>,
     /// The bounds of each queue of the model.
     pub bounds: Vec<Bounds>,
-    /// For each of them, the number of offsets between its bounds that have no message.
-    pub unused: Vec<u64>,
+    /// The number of offsets without a message between the bounds of the queues of jobs.
+    pub unused_jobs: u64,
     /// The messages that have a copy among the dead letters.
     pub dead_letters: BTreeSet<usize>,
     /// The numbers and positions of the copies that sent dead letters back.
@@ -53,7 +53,9 @@ impl View {
                 count += 1;
                 view.add(model, index, &stored)
             })?;
-            view.unused.push((bounds.max - bounds.min).saturating_sub(count));
+            if topic == JOBS {
+                view.unused_jobs += (bounds.max - bounds.min).saturating_sub(count);
+            }
             view.bounds.push(bounds);
         }
         visit(store, DEAD_LETTERS, 0, |stored| {

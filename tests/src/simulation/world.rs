@@ -234,7 +234,17 @@ impl World {
     pub fn may_be_full(&self) -> bool {
         let lacks_space =
             [Fault::FullDisk, Fault::FilledByOthers].iter().any(|fault| self.has(*fault));
-        lacks_space || self.may_fail() || self.has_few_maps() || !self.has_writable_role()
+        lacks_space || self.may_fail() || self.has_few_maps() || !self.has_writable_disk()
+    }
+
+    /// Like [`World::has_writable_role`], but a frozen directory that is offline does not count.
+    fn has_writable_disk(&self) -> bool {
+        let disks = self.processes.first().and_then(|owner| owner.store.disks().ok());
+        let Some(mut disks) = disks else { return true };
+        if self.has(Fault::FrozenDisk) {
+            disks.retain(|disk| disk.offline.is_none());
+        }
+        disks.iter().any(|disk| disk.role == Role::ReadWrite)
     }
 
     pub fn has_few_maps(&self) -> bool {

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use rusty_fork::{fork, rusty_fork_id, rusty_fork_test, rusty_fork_test_name};
 use spanlog::config::Role;
+use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::Bounds;
 use spanlog::repair::StoreCopy;
 use spanlog::{
     CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store,
 };
-use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::shortage::limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};

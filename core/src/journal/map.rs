@@ -713,14 +713,14 @@ impl Hold for Journal {
         if engine.options().read_only {
             return Vec::new();
         }
-        let refreshed = self.with(|state| {
+        let saves_all = self.with(|state| {
             self.refresh(state)?;
             if engine.log().acks().are_required() {
                 state.save_next();
             }
-            Ok(())
+            Ok(state.before_gap.is_none())
         });
-        if refreshed.is_ok() && self.flush().is_ok() {
+        if saves_all.unwrap_or(false) && self.flush().is_ok() {
             return Vec::new();
         }
         let first = queue.position_from(QueueOffset::ZERO).unwrap_or(Some(Position::ZERO));

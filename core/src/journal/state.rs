@@ -29,7 +29,7 @@ pub(super) struct State {
     pub content: Content,
     /// The map before the first changes that are offline, if `content` has later ones. The file
     /// gets this one, so that the offline changes are applied in their order when they return.
-    before_gap: Option<Content>,
+    pub before_gap: Option<Content>,
     /// `None` in a store opened read-only.
     pub file: Option<JournalFile>,
     pub outgoing: Outgoing,

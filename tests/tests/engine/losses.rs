@@ -843,6 +843,8 @@ pub fn changes_on_each_disk() -> Arc<MemDisk> {
         store.set_state(key, Some(b"1")).unwrap();
         store.append_durable(&Message::new(TOPIC, 0, b"later")).unwrap();
     }
+    append(&store, 0..20);
+    store.append_durable(&Message::new(TOPIC, 0, b"last")).unwrap();
     Arc::new(disk.crash(&mut || false))
 }
 
@@ -864,6 +866,7 @@ fn changes_that_were_recovered_beside_an_offline_disk_outlive_their_own() {
 }
 
 /// Regression test: closing saved the later changes, and so passed over the offline ones for good.
+/// Since the file must not get the later ones, retention has to keep their records.
 #[test]
 fn changes_on_an_offline_disk_return_with_it() {
     let mem = changes_on_each_disk();
@@ -871,6 +874,7 @@ fn changes_on_an_offline_disk_return_with_it() {
     disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();
     assert_eq!(state_keys(&store), ["first", "third", "vote"]);
+    store.trim(store.watermarks().unwrap().appended).unwrap();
     store.close().unwrap();
     let store = open(&mem, bare_options()).unwrap();
     assert_eq!(state_keys(&store), ["first", "second", "third", "vote"]);

@@ -3,8 +3,8 @@
 //! Every backup has the records in the order of the log. Each one returns to the position in its
 //! index entry. If a rebuild of the queues has forgotten that, it directly follows the record
 //! before it. It then is never later than it was, so that all of them fit. The queues may also
-//! count messages for a lost range that were before it, so such a record never takes the place of
-//! one whose position is known.
+//! count messages for a lost range that were before it, so such a record waits until the next
+//! known position shows whether there is room for it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -76,6 +76,8 @@ struct Restore<'a> {
     /// Where the backup has the records without a known position that follow the last one
     /// written. Only the next record with one shows how much room they have.
     waiting: Vec<Range<Position>>,
+    /// The length of those of them that belong to a queue.
+    waiting_bytes: u64,
     current: Option<Restored>,
     hashes: Vec<u32>,
     lacks_keys: bool,
@@ -122,6 +124,7 @@ impl<'a> Restore<'a> {
             wanted,
             end: Position::ZERO,
             waiting: Vec::new(),
+            waiting_bytes: 0,
             current: None,
             hashes: Vec::new(),
             lacks_keys: false,
@@ -208,12 +211,16 @@ impl<'a> Restore<'a> {
             }
             entry = Some(found);
         }
-        let stays =
-            keeps_position && view.position() >= self.end && self.is_in_slot(view.position());
+        // Messages that wait will move `self.end`, probably into a slot.
+        let follows_guess = self.waiting_bytes > 0;
+        let is_free = !follows_guess && view.position() >= self.end;
+        let stays = keeps_position && is_free && self.is_in_slot(view.position());
         let is_wanted = match queue {
             Some(queue) if stays => offset < queue.bounds().max.get(),
             Some(queue) => self.wanted.contains(queue.topic(), queue.id(), offset),
-            None => !view.has_index_entry() && (stays || self.is_in_slot(self.end)),
+            None => {
+                !view.has_index_entry() && (stays || follows_guess || self.is_in_slot(self.end))
+            }
         };
         if entry.is_none() && !is_wanted {
             return Ok(());
@@ -221,10 +228,7 @@ impl<'a> Restore<'a> {
         let position = match entry {
             Some(entry) => entry.position,
             None if stays => view.position(),
-            None => {
-                self.add_waiting(view);
-                return Ok(());
-            }
+            None => return self.add_waiting(view, backup),
         };
         self.put_waiting(Some(position), backup)?;
         if let Some(entry) = entry
@@ -236,12 +240,21 @@ impl<'a> Restore<'a> {
         if position >= self.end { self.put(view, position, entry) } else { Ok(()) }
     }
 
-    fn add_waiting(&mut self, view: &MessageView<'_>) {
+    /// Lets a record wait. At most a segment of messages does, so that a restore which is
+    /// interrupted keeps its progress.
+    fn add_waiting(&mut self, view: &MessageView<'_>, backup: &Backup) -> Result<()> {
         let end = view.position() + u64::from(view.size());
         match self.waiting.last_mut() {
             Some(last) if last.end == view.position() => last.end = end,
             _ => self.waiting.push(view.position()..end),
         }
+        if view.has_index_entry() {
+            self.waiting_bytes += u64::from(view.size());
+        }
+        if self.waiting_bytes > self.engine.options.segment_size {
+            self.put_waiting(None, backup)?;
+        }
+        Ok(())
     }
 
     /// Writes those of the waiting records that leave room for a record at `next`. The others
@@ -251,6 +264,7 @@ impl<'a> Restore<'a> {
         let engine = self.engine;
         let len = engine.options.segment_size;
         let mut later_bytes: u64 = self.waiting.iter().map(|bytes| bytes.end - bytes.start).sum();
+        self.waiting_bytes = 0;
         for records in std::mem::take(&mut self.waiting) {
             scan(engine, &backup.segments, records, &mut |view| {
                 later_bytes = later_bytes.saturating_sub(view.size().into());

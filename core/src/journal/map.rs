@@ -706,7 +706,7 @@ impl Hold for Journal {
         Self::check_leading(self)
     }
 
-    /// Keeps the records of changes unless the file has them durably.
+    /// Keeps the records of changes that the map reflects, unless the file has them durably.
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
         let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Vec::new() };

@@ -157,7 +157,9 @@ impl Reason {
             Self::KeptForCursor { .. } => {
                 "acknowledge its messages, delete the cursor, or open it with hold_bytes=0"
             }
-            Self::KeptForUnreadableCursors => "repair the store",
+            Self::KeptForUnreadableCursors => {
+                "bring back or remove any offline directory, or repair the store"
+            }
             Self::KeptForParked => {
                 "cancel or decide them; they are only moved with the option deliver, and if that \
                  frees space"

@@ -213,10 +213,11 @@ impl<'a> Restore<'a> {
         }
         // Messages that wait will move `self.end`, probably into a slot.
         let follows_guess = self.waiting_bytes > 0;
-        let is_free = !follows_guess && view.position() >= self.end;
-        let stays = keeps_position && is_free && self.is_in_slot(view.position());
+        let was_here =
+            keeps_position && view.position() >= self.end && self.is_in_slot(view.position());
+        let stays = was_here && !follows_guess;
         let is_wanted = match queue {
-            Some(queue) if stays => offset < queue.bounds().max.get(),
+            Some(queue) if was_here => offset < queue.bounds().max.get(),
             Some(queue) => self.wanted.contains(queue.topic(), queue.id(), offset),
             None => {
                 !view.has_index_entry() && (stays || follows_guess || self.is_in_slot(self.end))

@@ -913,3 +913,22 @@ fn a_message_that_was_lost_earlier_displaces_none_in_a_restore() {
     store.restore("/backup").unwrap();
     assert_eq!(all_numbers(&store), left);
 }
+
+/// Regression test: without a message in common, a backup whose records were later than the one
+/// after the lost range counted as foreign.
+#[test]
+fn a_clock_that_was_set_back_after_a_lost_range_does_not_disown_the_backup() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open_at(&disk, options(), NOW_MS + 3_600_000).unwrap();
+    append(&store, 0..5);
+    back_up(&disk, &store, "/backup");
+    store.close().unwrap();
+    let store = open(&disk, options()).unwrap();
+    store.append(&Message::new("other", 0, &[0; 3500])).unwrap();
+    assert_eq!(store.segments().unwrap().len(), 2);
+    store.close().unwrap();
+    disk.lose(Path::new("/d0"));
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory("/d0").unwrap();
+    assert_eq!(store.restore("/backup").unwrap().messages, 5);
+}

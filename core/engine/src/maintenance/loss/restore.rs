@@ -419,12 +419,20 @@ fn is_timely(
     losses: &[Loss],
 ) -> bool {
     // If the clock was set back, the times around the range are no limits.
-    if engine.queues.times().saved().high_before(range.positions.clone(), i64::MAX).is_some() {
+    let times = engine.queues.times().saved();
+    if times.high_before(range.positions.clone(), i64::MAX).is_some() {
         return true;
     }
     let loss = losses.iter().find(|loss| range.positions.start < loss.positions.end);
     let Some(loss) = loss else { return true };
-    (loss.from_ms.unwrap_or(i64::MIN)..=loss.to_ms.unwrap_or(i64::MAX)).contains(&view.store_ms())
+    let mut to_ms = loss.to_ms.unwrap_or(i64::MAX);
+    // It may also have been set back between the range and the record that has this time.
+    for run in &times.runs {
+        if run.start >= range.positions.end && (run.low_ms..run.high_ms).contains(&to_ms) {
+            to_ms = run.high_ms;
+        }
+    }
+    (loss.from_ms.unwrap_or(i64::MIN)..=to_ms).contains(&view.store_ms())
 }
 
 /// Visits the valid records that begin in `range`, and skips everything else.

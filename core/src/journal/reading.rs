@@ -122,11 +122,11 @@ pub fn is_intact(bytes: &[u8], limits: Limits) -> bool {
         && frames(current.bytes).map_while(|frame| frame).count() == 1
 }
 
-/// Returns false if the older half has other values than the current one: a process was killed
-/// after a change that started a half.
+/// Returns false if the older half is missing, or has other values than the current one: a process
+/// was killed after a change that started a file or a half.
 pub(super) fn halves_agree(bytes: &[u8], current: &Values) -> bool {
     let halves = halves(bytes).unwrap_or_default();
-    let [older, _] = halves.as_slice() else { return true };
+    let [older, _] = halves.as_slice() else { return false };
     let Some(older) = Loaded::of(older, ENDLESS.position, ENDLESS.next) else { return false };
     older.content.values() == current
 }

@@ -236,3 +236,16 @@ fn callers_cannot_append_changes() {
     assert_eq!(store.append(&forged).unwrap_err().kind(), ErrorKind::Invalid);
     assert_eq!(store.prepare(&forged).unwrap_err().kind(), ErrorKind::Invalid);
 }
+
+/// Regression test: the file had only one half, and closing the store did not write the other.
+#[test]
+fn a_journal_from_before_a_kill_gets_its_second_half() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options()).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    let disk = Arc::new(disk.kill());
+    open(&disk, bare_options()).unwrap().close().unwrap();
+    disk.flip(Path::new(JOURNAL), 32, 0x10).unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"1");
+}

@@ -553,3 +553,21 @@ fn a_drain_waits_for_a_target_that_is_only_slow() {
     scheduler.set_delay(None);
     check(&store, 0..count + 1);
 }
+
+/// Regression test: the call that clears the label of the removed directory ran after the thaw, and
+/// cleared that of the new one.
+#[test]
+fn a_removed_directory_returns_only_after_its_last_call() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(two_directories());
+    scheduler.set_delay(Some(Delay::Frozen(DIRS[1].into())));
+    store.remove_directory(DIRS[1]).unwrap();
+    let directory = DirectoryOptions::new(DIRS[1]);
+    assert_eq!(store.add_directory(&directory).unwrap_err().kind(), ErrorKind::Offline);
+    scheduler.set_delay(None);
+    scheduler.run_ready();
+    store.add_directory(&directory).unwrap();
+    store.close().unwrap();
+    assert_eq!(machine.open(small_store::bare_options()).disks().unwrap().len(), 2);
+}

@@ -37,8 +37,8 @@ impl Directories {
     /// Adds a directory or a list of them, and creates each if necessary.
     ///
     /// # Errors
-    /// `Invalid` if the store already has the directory or if it contains segments, or an error of
-    /// [`resolve`].
+    /// `Invalid` if the store already has the directory or if it contains segments, `Offline` if it
+    /// was removed and its disk still hangs, or an error of [`resolve`].
     pub fn add(&self, options: &DirectoryOptions) -> Result<()> {
         options.validate()?;
         let list = std::slice::from_ref(options);
@@ -197,6 +197,7 @@ impl ChangeGuard<'_> {
             let text = "the store already has this directory";
             return Err(Error::new(ErrorKind::Invalid, text).at(&options.path));
         };
+        self.check_no_earlier_call(&new.path)?;
         refuse_removed(disk, &registry, &new.path)?;
         if holds_segments(disk, &new.path)? {
             let text = "the directory contains segments: open the store with it to add them";
@@ -217,6 +218,17 @@ impl ChangeGuard<'_> {
         debug_assert!(replaced.is_none(), "a new directory has an unused id");
         directories.probe();
         Ok(())
+    }
+
+    /// Fails with `Offline` while a call for a removed directory at `path` hangs. It could change
+    /// the new one at any time, for example by clearing its label.
+    fn check_no_earlier_call(&self, path: &Path) -> Result<()> {
+        let mut state = self.directories.drives.state.lock();
+        state.removed.retain(|drive| drive.is_busy());
+        match state.removed.iter().find(|drive| drive.path == path) {
+            Some(drive) => Err(drive.offline_error()),
+            None => Ok(()),
+        }
     }
 
     /// Removes a directory.
@@ -267,7 +279,9 @@ impl ChangeGuard<'_> {
         {
             log::warn!("the removed directory keeps its label: {error}");
         }
-        directories.drives.state.lock().drives.remove(&directory.id);
+        let mut state = directories.drives.state.lock();
+        let drive = state.drives.remove(&directory.id);
+        state.removed.extend(drive.filter(|drive| drive.is_busy()));
         finished
     }
 

@@ -160,8 +160,15 @@ impl Directories {
         });
         let drives = found.iter().map(|row| (row.id, Drive::new(&machine, row))).collect();
         let registry = Registry { directories: found, ..registry };
-        let state =
-            State { is_registered, registry, drives, root, early_force: None, is_closed: false };
+        let state = State {
+            is_registered,
+            registry,
+            drives,
+            root,
+            early_force: None,
+            removed: Vec::new(),
+            is_closed: false,
+        };
         let drives = Arc::new(Drives::new(Arc::clone(&machine), locks, state));
         let reserve = Arc::new(Reserve::new(Arc::clone(&machine)));
         let saved = Arc::new(SavedOptions::new(&drives, &reserve, options, requested, new_ids));

@@ -35,6 +35,8 @@ pub(super) struct State {
     pub(super) registry: Registry,
     /// The drive of each directory of the registry, by id.
     pub(super) drives: BTreeMap<u64, Arc<Drive>>,
+    /// The drives of removed directories whose calls may still be running.
+    pub(super) removed: Vec<Arc<Drive>>,
     /// The root directory, which takes no segments, but its disk usage counts.
     pub(super) root: Directory,
     /// The result of `describe_early_force` at the last probe.

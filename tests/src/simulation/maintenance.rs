@@ -32,27 +32,10 @@ pub struct Backup {
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
-    /// What the store had deleted before the last update, if that stopped early.
-    interrupted: Option<Deleted>,
+    /// True if the last update has stopped early.
+    was_interrupted: bool,
     /// The end of the log of the store when the last update ended.
     pub source_end: u64,
-}
-
-/// How much a store has deleted: the start of its log, and the number of deleted topics.
-#[derive(Clone, Copy, Debug)]
-struct Deleted {
-    start: u64,
-    topics: u64,
-}
-
-impl Deleted {
-    fn of(world: &World) -> Self {
-        Self { start: world.model.start, topics: world.model.deleted_topics }
-    }
-
-    fn has_grown(self, world: &World) -> bool {
-        self.start < world.model.start || self.topics < world.model.deleted_topics
-    }
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -201,7 +184,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false, interrupted: None, source_end: 0 }
+        Self { disk, next: Vec::new(), is_complete: false, was_interrupted: false, source_end: 0 }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
@@ -266,12 +249,9 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let source_disk = world.new_disk();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let start = world.model.start;
-    let deleted = Deleted::of(world);
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
-    let interrupted = backup.interrupted;
-    let has_succeeded = matches!(copied, Ok(Ok(())));
-    backup.interrupted = if has_succeeded { None } else { interrupted.or(Some(deleted)) };
-    let is_overtaken = interrupted.is_some_and(|earlier| earlier.has_grown(world));
+    let was_interrupted = backup.was_interrupted;
+    backup.was_interrupted = !matches!(copied, Ok(Ok(())));
     backup.is_complete = false;
     backup.source_end = world.model.end;
     world.backup = Some(backup);
@@ -283,7 +263,12 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("backup-fails-beside-retention"));
         }
-        Err(error) if error.kind() == ErrorKind::Invalid && is_overtaken && world.model.is_copy => {
+        Err(error)
+            if error.kind() == ErrorKind::Invalid
+                && was_interrupted
+                && world.model.is_copy
+                && !has_message_in_common(world, &target)? =>
+        {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("interrupted-backup-seems-foreign"));
         }
@@ -291,6 +276,13 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     }
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     Guarantee::Backup.require("close the backup", target.close())
+}
+
+fn has_message_in_common(world: &World, backup: &Store) -> Checked<bool> {
+    let original = read_files(world)?;
+    let copied = View::of(backup, &world.model)?;
+    let mut pairs = original.messages.iter().zip(&copied.messages);
+    Ok(pairs.any(|pair| matches!(pair, (State::Stored(_), State::Stored(_)))))
 }
 
 fn read_files(world: &World) -> Checked<View> {

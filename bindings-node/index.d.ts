@@ -713,6 +713,7 @@ export class Store {
    * contains segments.
    * @throws `SPANLOG_FOREIGN` if it belongs to another store.
    * @throws `SPANLOG_LOCKED` if another process uses it.
+   * @throws `SPANLOG_OFFLINE` if it was removed while its disk was frozen, and that has not ended.
    */
   addDirectory(directory: string | URL | Directory): Promise<void>;
   /**

@@ -2040,6 +2040,7 @@ SPANLOG_API void spanlog_report_free(spanlog_report *report);
  * - SPANLOG_STATUS_FOREIGN: it belongs to another store.
  * - SPANLOG_STATUS_LOCKED: another process uses it.
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: it cannot be written.
+ * - SPANLOG_STATUS_OFFLINE: it was removed while its disk was frozen, and that has not ended.
  */
 SPANLOG_API spanlog_status spanlog_store_add_directory(
     spanlog_store *store, const char *directory, spanlog_error **error);

@@ -26,6 +26,7 @@ impl Store {
     ///     ForeignError: It belongs to another store.
     ///     LockedError: Another process uses it.
     ///     StorageError, FullError: It cannot be written.
+    ///     OfflineError: It was removed while its disk was frozen, and that has not ended.
     ///     ClosedError: The store was closed.
     fn add_directory(&self, py: Python<'_>, path: &Bound<'_, PyAny>) -> PyResult<()> {
         let store = self.inner()?;

@@ -489,7 +489,8 @@ table::operations! {
     /// # Errors
     /// `Invalid` if it is one of the store's directories, is nested with one, or contains segments,
     /// or if the store was opened read-only; `Foreign` if it belongs to another store; `Locked` if
-    /// another process uses it; `Io` or `Full` if it cannot be written; `Closed` if the store is.
+    /// another process uses it; `Io` or `Full` if it cannot be written; `Offline` if it was removed
+    /// while its disk was frozen, and that has not ended; `Closed` if the store is.
     ///
     /// # Examples
     /// ```

@@ -21,6 +21,7 @@ use crate::store::{spanlog_store, store};
 /// - SPANLOG_STATUS_FOREIGN: it belongs to another store.
 /// - SPANLOG_STATUS_LOCKED: another process uses it.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: it cannot be written.
+/// - SPANLOG_STATUS_OFFLINE: it was removed while its disk was frozen, and that has not ended.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_add_directory(
     store: *mut spanlog_store,

@@ -38,7 +38,7 @@ impl Directories {
     ///
     /// # Errors
     /// `Invalid` if the store already has the directory or if it contains segments, `Offline` if it
-    /// was removed and its disk still hangs, or an error of [`resolve`].
+    /// was removed and its disk is still frozen, or an error of [`resolve`].
     pub fn add(&self, options: &DirectoryOptions) -> Result<()> {
         options.validate()?;
         let list = std::slice::from_ref(options);
@@ -197,7 +197,7 @@ impl ChangeGuard<'_> {
             let text = "the store already has this directory";
             return Err(Error::new(ErrorKind::Invalid, text).at(&options.path));
         };
-        self.check_no_earlier_call(&new.path)?;
+        self.check_no_earlier_call(&new)?;
         refuse_removed(disk, &registry, &new.path)?;
         if holds_segments(disk, &new.path)? {
             let text = "the directory contains segments: open the store with it to add them";
@@ -220,12 +220,14 @@ impl ChangeGuard<'_> {
         Ok(())
     }
 
-    /// Fails with `Offline` while a call for a removed directory at `path` hangs. It could change
-    /// the new one at any time, for example by clearing its label.
-    fn check_no_earlier_call(&self, path: &Path) -> Result<()> {
+    /// Fails with `Offline` while a call from before the removal of `new` hangs. It could change
+    /// the directory at any time, for example by clearing its label.
+    fn check_no_earlier_call(&self, new: &Directory) -> Result<()> {
         let mut state = self.directories.drives.state.lock();
         state.removed.retain(|drive| drive.is_busy());
-        match state.removed.iter().find(|drive| drive.path == path) {
+        // Another disk may be mounted at the same path.
+        let identity = Some((new.device, new.inode));
+        match state.removed.iter().find(|drive| drive.identity() == identity) {
             Some(drive) => Err(drive.offline_error()),
             None => Ok(()),
         }

@@ -427,10 +427,12 @@ fn is_timely(
     let Some(loss) = loss else { return true };
     let mut to_ms = loss.to_ms.unwrap_or(i64::MAX);
     // It may also have been set back between the range and the record that has this time.
-    for run in &times.runs {
-        if run.start >= range.positions.end && (run.low_ms..run.high_ms).contains(&to_ms) {
-            to_ms = run.high_ms;
-        }
+    let snapshot = engine.log.snapshot();
+    let later = snapshot.segments().iter().find(|segment| segment.base() >= loss.positions.end);
+    if let Some(later) = later
+        && let Some(run) = times.run_at(later.base())
+    {
+        to_ms = to_ms.max(run.high_ms);
     }
     (loss.from_ms.unwrap_or(i64::MIN)..=to_ms).contains(&view.store_ms())
 }

@@ -278,3 +278,20 @@ fn indexing_that_fails_again_and_again_reuses_no_offset() {
     store.wait_indexed().unwrap_err();
     assert_eq!(store.append(&quiet).unwrap().queue_offset.get(), 3);
 }
+
+/// Regression test: if the offset table was at the start of the log, a rebuild seemed to have used
+/// it, and the bounds of a queue without messages and files returned to 0.
+#[test]
+fn a_rebuild_from_the_position_of_the_table_keeps_the_bounds() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..2 * QUEUES);
+    store.drain(DIRS[0]).unwrap();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    let watermarks = store.watermarks().unwrap();
+    assert_eq!(watermarks.start, watermarks.appended);
+    let disk = Arc::new(disk.kill());
+    disk.lose(Path::new(QUEUE_FILES));
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.bounds(TOPIC, 0).unwrap().unwrap().max.get(), 2);
+}

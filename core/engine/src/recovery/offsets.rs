@@ -25,10 +25,12 @@ impl Survey {
 
     /// Reserves all offsets that were assigned, in a log that was read to its end. `floors` is
     /// `None` in a read-only store. `checks_files` is true if the files of a queue may have entries
-    /// after its last message, which are then removed.
+    /// after its last message, which are then removed. `is_restored` is true if the queues
+    /// continue from the offset table.
     pub(crate) fn reserve_offsets(
         &self,
         report: &Recovery,
+        is_restored: bool,
         checks_files: bool,
         floors: Option<&mut Floors>,
     ) -> Result<()> {
@@ -53,7 +55,7 @@ impl Survey {
             for queue in &checked {
                 let key = (queue.topic().to_owned(), queue.id());
                 let floor = match ends.get(&key) {
-                    Some(&floor) if !self.table_needs_files(&key, report) => floor,
+                    Some(&floor) if !(is_restored && self.table_needs_files(&key)) => floor,
                     _ => QueueOffset::ZERO,
                 };
                 queue.trim(floor, self.first_base())?;
@@ -61,7 +63,7 @@ impl Survey {
         }
         for (key, &end) in &ends {
             let queue = self.queues.find_or_create(&key.0, key.1);
-            if self.table_needs_files(key, report) {
+            if is_restored && self.table_needs_files(key) {
                 queue.reserve_in_place(end);
             } else {
                 queue.reserve_below(end);
@@ -72,11 +74,10 @@ impl Survey {
 
     /// Returns true if the offset table lists messages of a queue that retention may have deleted
     /// since. Without the files of that queue, the next open would read the whole log.
-    fn table_needs_files(&self, key: &(String, u32), report: &Recovery) -> bool {
+    fn table_needs_files(&self, key: &(String, u32)) -> bool {
         let Some(table) = &self.offset_table else { return false };
         let Some(bounds) = table.queues.get(key) else { return false };
-        let is_used = table.position == report.scanned_from;
-        is_used && bounds.min < bounds.max && table.start < self.first_base()
+        bounds.min < bounds.max && table.start < self.first_base()
     }
 
     /// Returns true if a rebuild from the log would continue the queue at `end` or later.

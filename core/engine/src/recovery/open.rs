@@ -235,7 +235,7 @@ impl Survey {
             saved,
         };
         let log = self.log(clock, recovered);
-        self.reserve_offsets(&report, checks_files, floors.as_mut())?;
+        self.reserve_offsets(&report, is_restored, checks_files, floors.as_mut())?;
         self.hide_unacknowledged(&log)?;
         let indexer = Indexer::new(log.acknowledged_end(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);

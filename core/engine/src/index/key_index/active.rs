@@ -158,21 +158,20 @@ impl Active {
         let age_ms = u64::try_from(store_ms.saturating_sub(self.begin_ms)).unwrap_or(0);
         let seconds = (age_ms / 1000).min(i32::MAX as u64) as u32;
         let first = number;
-        let mut outcome = Ok(());
         while let Some(&hash) = hashes.get(*next)
             && number < self.file.shape.entries
         {
-            outcome = self.insert_one(number, hash, position, seconds);
-            if outcome.is_err() {
-                break;
+            if let Err(error) = self.insert_one(number, hash, position, seconds) {
+                if number > first {
+                    self.unsaved_ms = Some(store_ms);
+                }
+                return Err(error);
             }
             number += 1;
             *next += 1;
         }
-        if number > first {
-            self.unsaved_ms = Some(store_ms);
-        }
-        outcome?;
+        debug_assert!(number > first, "the caller has a hash, and the file has room");
+        self.unsaved_ms = Some(store_ms);
         // After a crash, RocketMQ discards a file by the time in its header.
         if first == 1 { self.save_header() } else { Ok(()) }
     }

@@ -436,6 +436,10 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
     }
     let is_repaired = match repair(world, &options) {
         Err(Stop::Failed(error)) if error.path() == Some(path) => false,
+        // A new registry has other ids than those in the file `marks`.
+        Err(Stop::Failed(error)) if options.adopt && world.is_about_stale_segment(&error) => {
+            return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
+        }
         outcome => Liveness.require("repair", outcome)?.is_sound(),
     };
     if !is_repaired {

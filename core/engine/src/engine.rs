@@ -57,9 +57,8 @@ use crate::record::{Encoding, UniqueIds};
 /// 7. Directories: `SavedOptions::file`, `Directories::probing`, `Allocator::preallocated`,
 ///    `Drives::state`, `Drive::state`. They come after 5 because appends create segments and
 ///    flushes move them.
-/// 8. Bookkeeping, one at a time: `Mover::schedule`, `Progress::state`, `Grants::exchange`,
-///    `SpaceSignal::state`, `Throttle::state`; then `Waiters::list`, `Waiter::changes` and
-///    `TopicQueues::list`.
+/// 8. Bookkeeping, one at a time: `Mover::schedule`, `Progress::state`, `SpaceSignal::state`,
+///    `Throttle::state`; then `Waiters::list`, `Waiter::changes` and `TopicQueues::list`.
 /// 9. Consume queues: `Queues::opening`, or `Queues::watching` and `Queues::syncing`;
 ///    `Queues::worklists`; `ConsumeQueue::state` of one queue; `EntryFiles::state` or
 ///    `TopicTotals::grown`.

@@ -5,15 +5,31 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
-use spanlog_engine::maintenance::cleaner::Cleaner;
+use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::assignment::Assignment;
 use crate::replication::report::Replication;
+
+/// A store without a group agrees on no deletions.
+pub struct Grants;
+
+impl Grants {
+    pub fn new(_: &Arc<Engine>) -> Self {
+        Self
+    }
+}
+
+impl Hold for Grants {
+    fn holders(&self) -> Vec<Holder> {
+        Vec::new()
+    }
+}
 
 /// A store that cannot be a member of a group.
 pub struct Replica {
@@ -31,6 +47,7 @@ impl Replica {
 
     pub fn new(
         _: &Arc<Cleaner>,
+        _: Arc<Grants>,
         engine: &Arc<Engine>,
         _: &Arc<Journal>,
         _: &Options,

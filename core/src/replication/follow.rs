@@ -8,11 +8,12 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::log::Purpose;
-use spanlog_engine::maintenance::replica::{set_replicated, truncate};
+use spanlog_engine::maintenance::truncate::truncate;
 use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
 
 use crate::encoding::Bytes;
+use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::epochs::{common_end, epoch_at, last_number};
 use crate::replication::incoming::append_whole;
@@ -257,7 +258,7 @@ impl Upstream<'_> {
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
             let is_stopped = !store(engine, fetch.position, &records)?;
-            node.cleaner.grants().follow(records.grant);
+            node.grants.follow(records.grant);
             fetch.position = log.flushed();
             set_replicated(engine, records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
@@ -270,7 +271,7 @@ impl Upstream<'_> {
                 node.wait_while(FULL_PAUSE, |state| state.turn == self.turn);
             }
             fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
-            fetch.wanted = node.cleaner.grants().wanted();
+            fetch.wanted = node.grants.wanted();
             fetch.is_short = engine.directories().shortage().is_short();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));

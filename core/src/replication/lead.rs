@@ -113,7 +113,7 @@ impl<'a> Session<'a> {
         }
         self.sent_end = end_after(&node.engine, fetch.position, bytes);
         let records = Records {
-            grant: node.cleaner.grants().grant(log.start(), fetch.wanted),
+            grant: node.grants.grant(log.start(), fetch.wanted),
             is_draining,
             end: log.acks().copyable(),
             acknowledged: log.acks().acknowledged().unwrap_or(log.flushed()),

@@ -5,17 +5,19 @@
 //!
 //! `replica` gives a `node` its role, and `replicator` its threads. A follower fetches records
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
-//! tells the engine what its `followers` have: only that is visible to readers. `epochs` finds
-//! where two logs part, `scrub` finds corrupt records, `repair` replaces them, and `master` and
-//! `slave` speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only
-//! `assignment`, `membership` and `report` remain.
+//! tells the engine what its `followers` have (`acks`): only that is visible to readers. It also
+//! `grants` what they may delete. `epochs` finds where two logs part, `scrub` finds corrupt
+//! records, `repair` replaces them, and `master` and `slave` speak RocketMQ's HA protocol. Without
+//! the Cargo feature `replication`, only `assignment`, `membership` and `report` remain.
 //!
 //! # Lock order
 //!
 //! `Node::changing`, then all other locks of the store. `Node::state` is held only briefly, and
-//! only the engine's locks for acknowledgements and grants are taken after it. The thread that
-//! serves a follower must not wait for a lock whose holder waits for acknowledgements.
+//! only `Grants::exchange` and the engine's locks for acknowledgements are taken after it. The
+//! thread that serves a follower must not wait for a lock whose holder waits for acknowledgements.
 
+#[cfg(feature = "replication")]
+mod acks;
 mod assignment;
 #[cfg(feature = "replication")]
 mod compare;
@@ -25,6 +27,8 @@ mod epochs;
 mod follow;
 #[cfg(feature = "replication")]
 mod followers;
+#[cfg(feature = "replication")]
+mod grants;
 #[cfg(feature = "replication")]
 mod incoming;
 #[cfg(feature = "replication")]
@@ -51,6 +55,10 @@ mod scrub;
 mod slave;
 
 pub use assignment::{Assignment, NodeRole};
+#[cfg(feature = "replication")]
+pub use grants::Grants;
 pub use membership::{can_refetch, read_membership, saved_group};
+#[cfg(not(feature = "replication"))]
+pub use replica::Grants;
 pub use replica::Replica;
 pub use report::{FollowerReport, Promotion, Replication, ReplicationState};

@@ -12,13 +12,14 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::{Log, LogState};
 use spanlog_engine::maintenance::cleaner::Cleaner;
-use spanlog_engine::maintenance::replica::{set_full_followers, set_replicated};
 use spanlog_engine::options::millis;
 
 use crate::journal::Journal;
 use crate::options::Options;
+use crate::replication::acks::{set_full_followers, set_replicated};
 use crate::replication::epochs::{begin, epoch_at, last_number, random_id};
 use crate::replication::followers::Followers;
+use crate::replication::grants::Grants;
 use crate::replication::incoming::Incoming;
 use crate::replication::membership::Membership;
 use crate::replication::network::Stream;
@@ -42,6 +43,7 @@ pub struct Node {
     pub(super) engine: Arc<Engine>,
     pub(super) journal: Arc<Journal>,
     pub(super) cleaner: Arc<Cleaner>,
+    pub(super) grants: Arc<Grants>,
     pub(super) set_fenced: SetFenced,
     pub(super) incarnation: u64,
     /// See [`Changing`]. Never held during a call of another node.
@@ -140,6 +142,7 @@ impl Node {
     /// Creates the node of a store that is not replicated.
     pub fn new(
         cleaner: &Arc<Cleaner>,
+        grants: Arc<Grants>,
         engine: &Arc<Engine>,
         journal: &Arc<Journal>,
         options: &Options,
@@ -163,6 +166,7 @@ impl Node {
             engine: Arc::clone(engine),
             journal: Arc::clone(journal),
             cleaner: Arc::clone(cleaner),
+            grants,
             set_fenced,
             incarnation: random_id(),
             changing: Mutex::default(),
@@ -290,7 +294,7 @@ impl Node {
         set_full_followers(&self.engine, lacks_room && !is_short);
         let led_ms = self.engine.clock().steady_ms().abs_diff(followers.began_ms);
         let is_new_leader = led_ms < millis(state.options.peer_timeout);
-        self.cleaner.grants().set_spare_followers(followers.spare(is_new_leader));
+        self.grants.set_spare_followers(followers.spare(is_new_leader));
         self.engine.log().acks().set_lacks_followers(is_short || takeover.is_some());
         set_replicated(&self.engine, followers.replicated());
     }

@@ -7,9 +7,9 @@
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::maintenance::replica::Grant;
 
 use crate::encoding::{Bytes, decode, encode};
+use crate::replication::grants::Grant;
 use crate::replication::membership::{Epoch, are_valid};
 use crate::replication::network::{Network, Stream};
 
@@ -74,7 +74,7 @@ pub struct Fetch {
     pub acknowledged: Position,
     /// It needs a copy of the whole journal, although it has applied all that is acknowledged.
     pub lacks_journal: bool,
-    /// See [`Cleaner::wanted`](spanlog_engine::maintenance::cleaner::Cleaner::wanted).
+    /// See [`Grants::wanted`](crate::replication::Grants::wanted).
     pub wanted: Position,
     /// The sender's disks are above the threshold `clean`.
     pub is_short: bool,

@@ -10,13 +10,14 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Cleaner;
-use spanlog_engine::maintenance::replica::{require_acks, set_replicated};
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
 use crate::options::Options;
+use crate::replication::acks::{require_acks, set_replicated};
 use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
+use crate::replication::grants::Grants;
 use crate::replication::membership::{MAX_NUMBER, Membership, read_membership};
 use crate::replication::network::Network;
 use crate::replication::node::{ASSIGNMENT_TIME, Changing, CurrentRole, Node, waiting};
@@ -45,12 +46,13 @@ impl Replica {
     /// fence, and stops or starts whatever appends in the background.
     pub fn new(
         cleaner: &Arc<Cleaner>,
+        grants: Arc<Grants>,
         engine: &Arc<Engine>,
         journal: &Arc<Journal>,
         options: &Options,
         set_fenced: impl Fn(bool) + Send + Sync + 'static,
     ) -> Self {
-        let node = Node::new(cleaner, engine, journal, options, Box::new(set_fenced));
+        let node = Node::new(cleaner, grants, engine, journal, options, Box::new(set_fenced));
         Self { node: Arc::new(node), replicator: OnceLock::new() }
     }
 

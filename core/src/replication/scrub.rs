@@ -9,7 +9,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::{Suspect, Suspects};
-use spanlog_engine::maintenance::replica::repair_entries;
+use spanlog_engine::maintenance::repair::repair_entries;
 use spanlog_engine::read::{ReadLimits, read_queue};
 
 use crate::replication::incoming::{end_after, left_in_segment};

@@ -25,7 +25,7 @@ use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::{Replica, can_refetch, saved_group};
+use crate::replication::{Grants, Replica, can_refetch, saved_group};
 use crate::store::deleted_ids::DeletedIds;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
@@ -132,6 +132,7 @@ impl LocalStore {
         let Opened { engine, loaded: (journal, saved_cursors), recovery, lock } = opened;
         let parking = Arc::new(Parking::new(&engine, options.deliver));
         let deleted_ids = Arc::new(DeletedIds::new(&engine, &journal));
+        let grants = Arc::new(Grants::new(&engine));
         let mut cursors = None;
         // Dead letters need the cleaner, which needs the cursors.
         let cleaner = Arc::new_cyclic(|cleaner| {
@@ -141,15 +142,20 @@ impl LocalStore {
             let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
             let cursors = cursors.insert(Arc::new(new));
             // In this order, a message that is delivered in between is held by one of the two.
-            let holds: Vec<Arc<dyn Hold>> =
-                vec![parking.clone(), cursors.clone(), journal.clone(), deleted_ids.clone()];
+            let holds: Vec<Arc<dyn Hold>> = vec![
+                parking.clone(),
+                cursors.clone(),
+                journal.clone(),
+                deleted_ids.clone(),
+                grants.clone(),
+            ];
             Cleaner::new(&engine, holds)
         });
         let cursors = cursors.expect("created with the cleaner");
         let ids = Arc::new(Ids::new(&engine, deleted_ids));
         let set_fenced = set_fenced(&parking, &cursors, &ids);
         Self {
-            replica: Replica::new(&cleaner, &engine, &journal, options, set_fenced),
+            replica: Replica::new(&cleaner, grants, &engine, &journal, options, set_fenced),
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
             workers: Mutex::new(Workers::new(engine.root(), engine.clock(), engine.log().status())),

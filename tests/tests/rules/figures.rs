@@ -15,7 +15,7 @@ type Record = &'static [(usize, &'static str)];
 
 const BASELINE: &str = "when the figure was first recorded";
 
-const LOCKS_OF_THE_ENGINE: Record = &[(62, BASELINE)];
+const LOCKS_OF_THE_ENGINE: Record = &[(61, BASELINE)];
 const KINDS_OF_FILES: Record = &[(24, BASELINE)];
 const OPTIONS: Record = &[(74, BASELINE)];
 const C_FUNCTIONS: Record = &[(129, BASELINE)];

@@ -8,6 +8,7 @@
 //! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
 //! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
 
+mod forecast;
 mod room;
 mod rounds;
 mod state;
@@ -31,9 +32,9 @@ use crate::error::{ErrorKind, Result};
 use crate::files::segment::{Segment, is_dated_by_index, last_store_ms};
 use crate::log::Purpose;
 use crate::maintenance::cleaner::state::{Progress, Schedule};
-use crate::maintenance::replica::grants::Grants;
 use crate::options::{Options, millis};
 
+pub use forecast::Release;
 pub use rounds::clean_step;
 pub use state::DeletedSegment;
 
@@ -68,6 +69,29 @@ pub trait Hold: Send + Sync {
     fn vacate(&self, _request: VacateRequest) -> bool {
         false
     }
+
+    /// Returns what was agreed with other stores that have the same log, if this hold knows any.
+    fn agreement(&self) -> Option<Agreement> {
+        None
+    }
+
+    /// Called before each round of the background step selects its segments.
+    fn begin_round(&self, _cleaner: &Cleaner, _now_ms: i64) {}
+
+    /// Called when the policy or a hold has changed, so that earlier decisions may be wrong.
+    fn reconsider(&self) {}
+}
+
+/// What a store has agreed with other stores that have the same log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Agreement {
+    /// Unless this store leads: the start of the log that does.
+    pub start: Position,
+    /// Unless this store leads: above `force`, it may delete the segments before this position.
+    pub released: Position,
+    /// Whether another store with room can replace this one. It then deletes no unexpired segments
+    /// for a full disk.
+    pub has_successor: bool,
 }
 
 // Not a supertrait: the code that prints all implementations would be in every program.
@@ -100,7 +124,6 @@ pub struct Cleaner {
     pub(super) deleting: Mutex<Schedule>,
     /// What other threads see of cleaning. Writers that need space wait for it.
     progress: Progress,
-    pub(super) grants: Grants,
 }
 
 impl Cleaner {
@@ -113,14 +136,7 @@ impl Cleaner {
             holds,
             deleting: Mutex::default(),
             progress: Progress::new(engine.clock.now_and_boot_ms().1),
-            grants: Grants::new(&engine.directories),
         }
-    }
-
-    /// Returns what the nodes of a replication group have agreed to delete.
-    #[must_use]
-    pub fn grants(&self) -> &Grants {
-        &self.grants
     }
 
     /// See [`Hold::check_leading`].
@@ -283,12 +299,12 @@ impl Cleaner {
     }
 
     /// See [`Hold::before_deletion`].
-    pub(super) fn before_deletion(&self, end: Position) -> Result<()> {
+    fn before_deletion(&self, end: Position) -> Result<()> {
         self.holds.iter().try_for_each(|hold| hold.before_deletion(end))
     }
 
-    /// Returns true if a hold has moved records.
-    pub(super) fn vacate(&self, request: VacateRequest) -> bool {
+    /// Asks the holds to move records; see [`Hold::vacate`]. Returns true if one has moved any.
+    pub fn vacate(&self, request: VacateRequest) -> bool {
         self.holds.iter().any(|hold| hold.vacate(request))
     }
 
@@ -323,7 +339,7 @@ impl Cleaner {
     }
 
     /// Returns a plan, and the holders if they were needed for it.
-    pub(super) fn plan_with_holds(
+    fn plan_with_holds(
         &self,
         options: &Options,
         now_ms: i64,
@@ -349,7 +365,7 @@ impl Cleaner {
 
     /// Returns a plan. Calls `holders` only if there is something to delete, because cursors flush
     /// their progress for it.
-    pub(super) fn plan_for(
+    fn plan_for(
         &self,
         options: &Options,
         now_ms: i64,
@@ -377,14 +393,15 @@ impl Cleaner {
         }
         let local_hour = engine.clock.local_hour(now_ms);
         let jump = self.clock_jump(options, &infos, now_ms);
+        let agreement = self.holds.iter().find_map(|hold| hold.agreement()).unwrap_or_default();
         let mut trim = trim;
         let mut leader_start = None;
         if self.check_leading().is_err() {
-            let grant = self.grants.granted();
-            trim = trim.max(grant.released);
-            leader_start = Some(grant.start);
+            trim = trim.max(agreement.released);
+            leader_start = Some(agreement.start);
         }
-        let options = if self.can_hand_over(options) {
+        // A capacity is no fault of one store, and applies as if there were no others.
+        let options = if agreement.has_successor && options.capacity == 0 {
             &options.clone().forced_clean(false)
         } else {
             options
@@ -604,7 +621,7 @@ fn remove_files(engine: &Engine, deleted: &[Arc<Segment>]) {
 }
 
 /// Returns the holders whose records cannot be moved.
-pub(super) fn fixed(holders: &[Holder]) -> Vec<Holder> {
+fn fixed(holders: &[Holder]) -> Vec<Holder> {
     holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
 }
 

@@ -1,7 +1,8 @@
-//! Work on the segments of an open store: deleting them, moving them, giving up and restoring those
-//! of a lost disk, and keeping them equal to those of other nodes.
+//! Work on the files of an open store: deleting and moving segments, giving up and restoring those
+//! of a lost disk, truncating the log, and repairing index entries.
 
 pub mod cleaner;
 pub mod loss;
 pub mod mover;
-pub mod replica;
+pub mod repair;
+pub mod truncate;

@@ -117,7 +117,7 @@ impl Acks {
 
     /// Hides the records from `position` on until they are acknowledged, and saves that at `path`.
     /// Requires: no reader has seen them, the others are durable, and no thread appends.
-    pub(crate) fn limit_to(
+    pub fn limit_to(
         &self,
         disk: &dyn Disk,
         directories: &Directories,
@@ -136,7 +136,7 @@ impl Acks {
     }
 
     /// Undoes [`Acks::limit_to`].
-    pub(crate) fn remove_limit(&self, disk: &dyn Disk, path: &Path) -> Result<()> {
+    pub fn remove_limit(&self, disk: &dyn Disk, path: &Path) -> Result<()> {
         let state = &mut *self.state.lock();
         disk.remove(path)?;
         disk.sync_dir(path.parent().expect("the file is in a directory"))?;
@@ -220,13 +220,13 @@ impl Acks {
     }
 
     /// Sets [`Acks::has_full_followers`].
-    pub(crate) fn set_full_followers(&self, are_full: bool) {
+    pub fn set_full_followers(&self, are_full: bool) {
         self.has_full_followers.store(are_full, Ordering::Relaxed);
     }
 
     /// Sets the position up to which enough other nodes have the log. It may be lower than before.
     /// Requires: a record ends there, or it is past the end of the log.
-    pub(crate) fn set_replicated(&self, position: Position) {
+    pub fn set_replicated(&self, position: Position) {
         let mut state = self.state.lock();
         state.replicated = position;
         self.raise_acknowledged(state);

@@ -1,5 +1,4 @@
-//! The hooks of a log that is copied to or from other nodes. `maintenance/replica/` has what is
-//! done with them. A log on its own uses none of it.
+//! The hooks of a log that is copied to or from other nodes. A log on its own uses none of them.
 
 mod acknowledged_file;
 mod acks;

@@ -42,7 +42,7 @@ impl Cleaner {
         let shortage = self.engine.directories.shortage();
         if shortage.take_stale() {
             schedule.restart();
-            self.grants.release(Position::ZERO);
+            self.holds.iter().for_each(|hold| hold.reconsider());
         }
         if schedule.remaining.is_empty() && self.begin_round(schedule, now_ms) {
             self.progress.count_step();
@@ -108,7 +108,7 @@ impl Cleaner {
             schedule.awaited_room = None;
         }
         self.progress.begin_round();
-        self.negotiate(now_ms);
+        self.holds.iter().for_each(|hold| hold.begin_round(self, now_ms));
         self.select(schedule, now_ms)
     }
 

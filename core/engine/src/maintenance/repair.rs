@@ -1,4 +1,4 @@
-//! Repairs the index entries of a node while it runs.
+//! Repairs the index entries of a store while it runs.
 
 use crate::base::offsets::QueueOffset;
 use crate::engine::Engine;

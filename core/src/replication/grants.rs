@@ -3,19 +3,18 @@
 //! A follower deletes what its leader has deleted. If its disks are above `force`, it asks for
 //! more. The leader answers from its own options, holds and clock, and deletes nothing itself.
 //! No node deletes unexpired segments while the group can continue without it.
-//!
-//! This file only keeps requests and answers. Each round of cleaning reads and updates them.
 
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::base::offsets::Position;
-use crate::base::sync::Mutex;
-use crate::directory::Directories;
-use crate::disk::Deadline;
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::directory::retention::Holder;
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::maintenance::cleaner::{Agreement, Cleaner, Hold};
 
 /// Time before a leader considers the same request again. Each time flushes the cursors.
 const REPEAT: Duration = Duration::from_millis(100);
@@ -29,10 +28,11 @@ pub struct Grant {
     pub released: Position,
 }
 
-/// The requests and grants that leader and followers exchange. Thread-safe.
+/// The requests and grants that leader and followers exchange. Each round of cleaning reads and
+/// updates them. Thread-safe.
 #[derive(Debug)]
 pub struct Grants {
-    directories: Arc<Directories>,
+    engine: Arc<Engine>,
     exchange: Mutex<Exchange>,
 }
 
@@ -53,8 +53,8 @@ struct Exchange {
 }
 
 impl Grants {
-    pub(crate) fn new(directories: &Arc<Directories>) -> Self {
-        Self { directories: Arc::clone(directories), exchange: Mutex::default() }
+    pub fn new(engine: &Arc<Engine>) -> Self {
+        Self { engine: Arc::clone(engine), exchange: Mutex::default() }
     }
 
     /// At a follower: returns the position up to which it would delete segments to get below
@@ -64,21 +64,12 @@ impl Grants {
         self.exchange.lock().wanted
     }
 
-    pub(crate) fn set_wanted(&self, wanted: Position) {
-        self.exchange.lock().wanted = wanted;
-    }
-
     /// At a follower: has the background step delete what the leader allows.
     pub fn follow(&self, grant: Grant) {
         let before = mem::replace(&mut self.exchange.lock().grant, grant);
         if before != grant {
-            self.directories.shortage().request_round();
+            self.engine.directories().shortage().request_round();
         }
-    }
-
-    /// At a follower: returns the last grant.
-    pub(crate) fn granted(&self) -> Grant {
-        self.exchange.lock().grant
     }
 
     /// At a leader whose log begins at `start`: returns what followers may delete now. The
@@ -95,20 +86,10 @@ impl Grants {
             };
             if is_due {
                 exchange.repeated = Some((exchange.asked, Deadline::after(REPEAT)));
-                self.directories.shortage().request_round();
+                self.engine.directories().shortage().request_round();
             }
         }
         Grant { start, released }
-    }
-
-    /// At a leader: returns the highest request since the last call, or 0.
-    pub(crate) fn take_asked(&self) -> Position {
-        mem::take(&mut self.exchange.lock().asked)
-    }
-
-    /// At a leader: answers that request.
-    pub(crate) fn release(&self, released: Position) {
-        self.exchange.lock().released = released;
     }
 
     /// At a leader: sets how many more followers than it needs have room, or `None` if too few do.
@@ -120,13 +101,62 @@ impl Grants {
             (None, _) => false,
         };
         if are_fewer {
-            self.directories.shortage().request_round();
+            self.engine.directories().shortage().request_round();
         }
     }
 
     /// At a leader: returns true if enough followers have room, and `count` more.
-    pub(crate) fn has_spare_followers(&self, count: usize) -> bool {
+    fn has_spare_followers(&self, count: usize) -> bool {
         let Some(spare) = self.exchange.lock().spare_followers else { return false };
         spare >= count
+    }
+
+    /// At a leader: releases the segments before `asked` that it would delete if it were full, and
+    /// moves the parked messages that keep the others.
+    fn answer(&self, cleaner: &Cleaner, asked: Position, now_ms: i64) {
+        // A leader that is short of space needs a follower to replace it.
+        let needed = usize::from(self.engine.directories().shortage().is_short());
+        let may_force = self.engine.policy().may_force() && !self.has_spare_followers(needed);
+        let release = match cleaner.release(asked, may_force, now_ms) {
+            Ok(release) => release,
+            Err(error) => {
+                log::warn!("cannot release segments to a follower yet: {error}");
+                return;
+            }
+        };
+        // First, because the followers may need this room to acknowledge the moved messages.
+        self.exchange.lock().released = release.end;
+        if let Some(moves) = release.moves {
+            cleaner.vacate(moves);
+        }
+    }
+}
+
+impl Hold for Grants {
+    fn holders(&self) -> Vec<Holder> {
+        Vec::new()
+    }
+
+    fn agreement(&self) -> Option<Agreement> {
+        let Grant { start, released } = self.exchange.lock().grant;
+        Some(Agreement { start, released, has_successor: self.has_spare_followers(1) })
+    }
+
+    /// Answers the requests of followers, or makes one.
+    fn begin_round(&self, cleaner: &Cleaner, now_ms: i64) {
+        let asked = mem::take(&mut self.exchange.lock().asked);
+        let mut wanted = None;
+        if cleaner.check_leading().is_ok() {
+            if asked > Position::ZERO {
+                self.answer(cleaner, asked, now_ms);
+            }
+        } else if self.engine.directories().shortage().is_short() {
+            wanted = cleaner.wanted_start(now_ms);
+        }
+        self.exchange.lock().wanted = wanted.unwrap_or_default();
+    }
+
+    fn reconsider(&self) {
+        self.exchange.lock().released = Position::ZERO;
     }
 }

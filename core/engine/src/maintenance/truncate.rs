@@ -1,4 +1,4 @@
-//! Removes what keeps a follower from continuing with its leader's log: the end, or everything.
+//! Removes the end of a fenced log, or all of it, so that it can continue with other bytes.
 
 use crate::base::offsets::{NextOffsets, Position};
 use crate::engine::Engine;
@@ -34,7 +34,7 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
 
 impl Cleaner {
     /// Deletes the whole log, which continues at `base`, and each queue at its offset in `offsets`.
-    /// For a follower that lacks records which its leader has deleted. Requires: the log is fenced
+    /// For a copy that lacks records which its source has deleted. Requires: the log is fenced
     /// and acknowledged, and no other thread copies records.
     pub fn restart_at(&self, base: Position, offsets: &NextOffsets) -> Result<()> {
         let _schedule = self.deleting.lock();

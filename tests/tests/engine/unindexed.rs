@@ -119,11 +119,30 @@ fn a_cursor_reports_the_jobs_that_cannot_be_indexed() {
     assert_eq!(stuck.work().unwrap(), 2);
 }
 
-/// Unlike a dead disk, a bad sector does not keep its segment from being deleted.
+/// Regression test: the segment took the date of a record before which the clock was set back, and
+/// was deleted by that plan if its sector could be read again.
+#[test]
+fn a_segment_that_cannot_be_indexed_is_not_dated_by_a_later_record() {
+    let machine = Machine::default();
+    let store = machine.open(small_store::options());
+    append(&store, 0);
+    append(&store, 0);
+    let bad_sector = Some((last_segment(&store), 0));
+    let now_ms = machine.clock.now_ms();
+    machine.clock.set(now_ms - 10 * 86_400_000);
+    append(&store, 0);
+    machine.clock.set(now_ms);
+    store.flush().unwrap();
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    let plan = store.plan_clean(true).unwrap();
+    assert_eq!(plan.delete_count, 0, "{plan:?}");
+}
+
+/// The sector may be readable again when the plan is carried out.
 #[test]
 fn a_cursor_holds_the_jobs_that_cannot_be_indexed() {
     let machine = Machine::default();
-    let store = machine.open(small_store::options().retention(Duration::from_secs(1)));
+    let store = machine.open(small_store::options());
     let _cursor = store.cursor(TOPIC, "team", CursorOptions::new()).unwrap();
     append(&store, 0);
     let bad_sector = Some((last_segment(&store), 0));
@@ -131,8 +150,9 @@ fn a_cursor_holds_the_jobs_that_cannot_be_indexed() {
         append(&store, 0);
     }
     store.flush().unwrap();
-    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
-    machine.clock.advance(60_000);
+    let filled = Some((PathBuf::from("/"), 88));
+    machine.disk.set_conditions(Conditions { bad_sector, filled, ..Conditions::default() });
+    machine.probe_after(&store, 60_000);
     let plan = store.plan_clean(true).unwrap();
     assert!(plan.decisions[0].text.contains("cursor team"), "{plan:?}");
 }

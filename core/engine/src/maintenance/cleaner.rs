@@ -426,10 +426,19 @@ impl Cleaner {
         if let Some(last) = infos.last().map(|last| last.base)
             && indexed <= last
         {
-            engine.index_if_possible();
+            let mut dated_end = Position::MAX_STORED;
+            if let Err(error) = engine.index_appended() {
+                log::debug!("the latest segments cannot be dated yet: {error}");
+                dated_end = engine.indexed();
+            }
             infos = self.segment_infos(options, &round.directories, now_ms);
             // One that has begun meanwhile may not be indexed either.
             infos.retain(|info| info.base <= last);
+            for info in &mut infos {
+                if info.base + info.len >= dated_end {
+                    info.last_store_ms = None;
+                }
+            }
             round.jump = self.clock_jump(options, &infos, now_ms);
         }
         Round { holders: &holders(), ..round }.decide(&infos)

@@ -79,7 +79,7 @@
 //! | [`engine`] | [`Engine`], these parts of one open store: appending, and background steps |
 //! | [`read`] | reading queues, lookups, and the view of another process's store |
 //! | [`recovery`] | opening a store |
-//! | [`maintenance`] | deleting and moving segments; lost disks; the work of a replica |
+//! | [`maintenance`] | deleting and moving segments; lost disks; truncation; repair of entries |
 //!
 //! # Hooks
 //!
@@ -91,7 +91,7 @@
 //! - **Files.** [`recovery::open()`] calls `load` once the log is recovered, and
 //!   [`Engine::shut_down`] calls `save` once it is durable. They read and write the caller's files.
 //! - **Holds.** A [`Hold`](maintenance::cleaner::Hold) keeps the segments of needed records from
-//!   being deleted.
+//!   being deleted, or tells the cleaner what was agreed with other nodes.
 //! - **The fence.** A [fenced](crate::log::RawLog::set_fenced) log refuses messages, and only
 //!   accepts the bytes of another log. The error is `NotLeader`.
 //! - **Acknowledgements.** After [`Acks::limit_to`](crate::log::Acks::limit_to), readers and appends

@@ -17,6 +17,7 @@ use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, numbers, open,
     open_at, options, survivors,
@@ -930,5 +931,27 @@ fn a_clock_that_was_set_back_after_a_lost_range_does_not_disown_the_backup() {
     disk.lose(Path::new("/d0"));
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();
     store.remove_directory("/d0").unwrap();
+    assert_eq!(store.restore("/backup").unwrap().messages, 5);
+}
+
+/// Regression test: the time after the range came from one segment, and the clock's steps were
+/// looked up in another.
+#[test]
+fn a_missing_disk_hides_no_step_of_the_clock_from_a_restore() {
+    let machine = Machine::default();
+    machine.clock.set(NOW_MS + 3_600_000);
+    let store = machine.open(options());
+    append(&store, 0..5);
+    back_up(&machine.mem, &store, "/backup");
+    store.append(&Message::new("other", 0, &[0; 3500])).unwrap();
+    machine.clock.set(NOW_MS);
+    store.append(&Message::new("other", 0, &[0; 3500])).unwrap();
+    assert_eq!(store.segments().unwrap().len(), 3);
+    store.close().unwrap();
+    machine.mem.lose(Path::new("/d0"));
+    let store = machine.open(bare_options().allow_offline(true));
+    store.remove_directory("/d0").unwrap();
+    machine.set_unmounted(Some(Path::new("/d1")));
+    machine.probe_after(&store, 60_000);
     assert_eq!(store.restore("/backup").unwrap().messages, 5);
 }

@@ -44,7 +44,8 @@ const MIN_STEP_MS: u64 = 100;
 /// A smaller step is not logged, in milliseconds.
 const LOGGED_STEP_MS: u64 = 60_000;
 
-/// Something above the engine that needs records, and so keeps their segments from being deleted.
+/// Something above the engine that has a say in which segments are deleted: it needs their records,
+/// or it agrees on deletions with other stores. No method may clean or trim the log.
 pub trait Hold: Send + Sync {
     /// Returns the positions from which records are needed.
     fn holders(&self) -> Vec<Holder>;
@@ -304,6 +305,7 @@ impl Cleaner {
     }
 
     /// Asks the holds to move records; see [`Hold::vacate`]. Returns true if one has moved any.
+    /// Requires: the lock `deleting` is held, as in [`Hold::begin_round`].
     pub fn vacate(&self, request: VacateRequest) -> bool {
         self.holds.iter().any(|hold| hold.vacate(request))
     }
@@ -426,16 +428,15 @@ impl Cleaner {
         if let Some(last) = infos.last().map(|last| last.base)
             && indexed <= last
         {
-            let mut dated_end = Position::MAX_STORED;
-            if let Err(error) = engine.index_appended() {
-                log::debug!("the latest segments cannot be dated yet: {error}");
-                dated_end = engine.indexed();
-            }
+            let appended = engine.log.appended();
+            engine.index_if_possible();
+            let indexed = engine.indexed();
             infos = self.segment_infos(options, &round.directories, now_ms);
             // One that has begun meanwhile may not be indexed either.
             infos.retain(|info| info.base <= last);
             for info in &mut infos {
-                if info.base + info.len >= dated_end {
+                // The next record cannot be read, or is not acknowledged.
+                if indexed < appended && indexed <= info.base + info.len {
                     info.last_store_ms = None;
                 }
             }

@@ -166,7 +166,8 @@ impl Reason {
             }
             Self::KeptForLeader => "trim the leader's log, or finish the jobs that it holds",
             Self::KeptReadOnly => "give the directory another role",
-            Self::KeptYoung { .. } | Self::KeptUndated => "trim the log, or lower the retention",
+            Self::KeptYoung { .. } => "trim the log, or lower the retention",
+            Self::KeptUndated => "bring back or remove the directory that cannot be read",
             _ => return None,
         })
     }

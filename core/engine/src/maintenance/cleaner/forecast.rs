@@ -24,10 +24,14 @@ impl Cleaner {
     }
 
     /// Prepares the deletion of the segments before `limit` that this store would delete if it were
-    /// full. Those that have not expired are included if `may_force` is true.
+    /// full. Those that have not expired are included if `may_force` is true. Requires: the lock
+    /// `deleting` is held, as in [`Hold::begin_round`].
     ///
     /// # Errors
-    /// Those of [`Hold::before_deletion`](crate::maintenance::cleaner::Hold::before_deletion).
+    /// Those of [`Hold::before_deletion`].
+    ///
+    /// [`Hold::begin_round`]: crate::maintenance::cleaner::Hold::begin_round
+    /// [`Hold::before_deletion`]: crate::maintenance::cleaner::Hold::before_deletion
     pub fn release(&self, limit: Position, may_force: bool, now_ms: i64) -> Result<Release> {
         let policy = self.engine.policy();
         let start = self.engine.log.start();

@@ -152,9 +152,9 @@ fn times_around(
     offline: &[Range<Position>],
 ) -> (Option<i64>, Option<i64>) {
     let snapshot = engine.log.snapshot();
-    let bases = snapshot.segments().iter().map(|segment| segment.base());
-    let earlier = bases.clone().rfind(|base| *base < positions.start && is_online(*base, offline));
-    let later = bases.clone().find(|base| *base >= positions.end && is_online(*base, offline));
+    let mut bases = snapshot.segments().iter().map(|segment| segment.base());
+    let earlier = bases.rfind(|base| *base < positions.start && is_online(*base, offline));
+    let later = next_online_base(engine, positions.end, offline);
     // Finding the last record of a segment takes a scan, but the queues know one that is near.
     let previous = queues.iter().filter_map(|lost| position_before(engine, lost));
     let before = previous.filter(|at| *at < positions.start && is_online(*at, offline)).max();
@@ -170,6 +170,23 @@ fn times_around(
         Some((at, last_ms)) if positions.contains(&at) => (from_ms, Some(last_ms)),
         _ => (from_ms, None),
     }
+}
+
+/// Returns the position of the record whose store time is [`Loss::to_ms`].
+pub(super) fn position_after(engine: &Engine, loss: &Loss) -> Option<Position> {
+    let offline = offline_ranges(engine, &[]);
+    let offline: Vec<_> = offline.into_iter().map(|(_, range)| range).collect();
+    next_online_base(engine, loss.positions.end, &offline)
+}
+
+fn next_online_base(
+    engine: &Engine,
+    from: Position,
+    offline: &[Range<Position>],
+) -> Option<Position> {
+    let snapshot = engine.log.snapshot();
+    let mut bases = snapshot.segments().iter().map(|segment| segment.base());
+    bases.find(|base| *base >= from && is_online(*base, offline))
 }
 
 fn is_online(position: Position, offline: &[Range<Position>]) -> bool {

@@ -27,7 +27,7 @@ use crate::maintenance::loss::abandon::fill_lost_offsets;
 use crate::maintenance::loss::backup::{Backup, Unindexed};
 use crate::maintenance::loss::draft::Draft;
 use crate::maintenance::loss::install::Restored;
-use crate::maintenance::loss::report::report_losses;
+use crate::maintenance::loss::report::{position_after, report_losses};
 use crate::record::{MessageView, PADDING_BYTES};
 
 /// Restores the lost messages that the backup at `path` has.
@@ -427,10 +427,8 @@ fn is_timely(
     let Some(loss) = loss else { return true };
     let mut to_ms = loss.to_ms.unwrap_or(i64::MAX);
     // It may also have been set back between the range and the record that has this time.
-    let snapshot = engine.log.snapshot();
-    let later = snapshot.segments().iter().find(|segment| segment.base() >= loss.positions.end);
-    if let Some(later) = later
-        && let Some(run) = times.run_at(later.base())
+    if let Some(later) = position_after(engine, loss)
+        && let Some(run) = times.run_at(later)
     {
         to_ms = to_ms.max(run.high_ms);
     }

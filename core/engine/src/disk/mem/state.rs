@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use super::inode::Inode;
 use super::names::{Change, Tree, below, canonical, reachable};
@@ -30,7 +30,7 @@ pub struct DiskState {
     unsynced: Vec<Change>,
     mounts: BTreeMap<PathBuf, Mount>,
     /// All files that still exist or are in use, to compute the used space.
-    inodes: Vec<Weak<Inode>>,
+    inodes: Vec<Arc<Inode>>,
     next_number: u64,
 }
 
@@ -77,7 +77,7 @@ impl DiskState {
     }
 
     fn used(&self, device: u64) -> u64 {
-        let inodes = self.inodes.iter().filter_map(Weak::upgrade);
+        let inodes = self.inodes.iter();
         inodes.filter(|inode| inode.device == device).map(|inode| inode.used_bytes()).sum()
     }
 
@@ -97,9 +97,10 @@ impl DiskState {
 
     /// Adds a file to those that count as used space.
     pub fn track(&mut self, inode: Inode) -> Arc<Inode> {
-        self.inodes.retain(|inode| inode.strong_count() > 0);
+        // A mapping keeps the space of a file, although it has no reference to the inode.
+        self.inodes.retain(|inode| Arc::strong_count(inode) > 1 || inode.used_bytes() > 0);
         let inode = Arc::new(inode);
-        self.inodes.push(Arc::downgrade(&inode));
+        self.inodes.push(Arc::clone(&inode));
         inode
     }
 
@@ -387,7 +388,7 @@ impl DiskState {
         for inode in disk.entries.values() {
             inode.set_named(true);
         }
-        disk.inodes = inodes.values().map(Arc::downgrade).collect();
+        disk.inodes = inodes.into_values().collect();
         disk
     }
 }

@@ -269,6 +269,7 @@ fn space_is_freed_when_a_removed_file_is_no_longer_in_use() {
     drop(file);
     assert_eq!(space(), Space { used: 4 * BLOCK, available: 0 });
     disk.remove(&path("f")).unwrap();
+    disk.sync_dir(Path::new("/d")).unwrap();
     assert_eq!(space().used, 4 * BLOCK, "the file is still mapped");
     drop(map);
     assert_eq!(space(), Space { used: 0, available: 4 * BLOCK });

@@ -100,8 +100,13 @@ impl RecordQueue {
         let Some(segment) = self.ring.get(self.ring.number_of(position)) else {
             return Ok(false);
         };
-        self.evict_for(&segment);
-        let map = segment.map()?;
+        // The process that writes the queue may remove the file, and needs its space then.
+        let map = if self.options.read_only {
+            segment.map_privately()?
+        } else {
+            self.evict_for(&segment);
+            segment.map()?
+        };
         // Accessing a page that cannot be read would kill the process. This returns an error
         // instead.
         let resident = map.populate(0..segment.len_bytes(), Access::Read);

@@ -76,6 +76,12 @@ impl LocalStore {
         } else {
             *store.steps.lock() = Task::ALL.map(|task| store.step(task)).into();
         }
+        // A look at a store must work in a process that has no threads left.
+        if let Some(view) = &store.view
+            && let Err(error) = view.start()
+        {
+            log::warn!("files that the writer deletes may keep their space: {error}");
+        }
         Ok(store)
     }
 
@@ -168,7 +174,7 @@ impl LocalStore {
 
     /// Starts to run the background steps.
     fn start_threads(&self) -> Result<()> {
-        assert!(!self.options.read_only, "a read-only store has no background work");
+        assert!(!self.options.read_only, "a read-only store runs no tasks");
         let mut workers = self.workers.lock();
         for task in Task::ALL {
             let engine = Arc::clone(&self.engine);

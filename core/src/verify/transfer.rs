@@ -205,6 +205,7 @@ impl<'a> StoreCopy<'a> {
     /// Makes everything durable, and reserves the offsets of messages that the source lacks.
     fn finish(&mut self) -> Result<()> {
         assert!(!self.is_done, "a copy is finished once");
+        self.scan.leave_segment();
         self.target.wait_indexed()?;
         self.target.flush()?;
         Checkpointer::new(&self.target.local()?.engine).reserve_offsets(&self.queue_ends)?;

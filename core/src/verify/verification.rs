@@ -402,6 +402,7 @@ impl Verification {
 
     fn finish_log(&mut self, end: Position) -> Result<()> {
         self.end = Some(end);
+        self.scan.leave_segment();
         let mut should_reach = self.survey.flushed();
         // Without saved watermarks, the consume queues show where a closed log ended.
         if self.survey.clean && self.survey.watermarks.is_none() {

@@ -11,7 +11,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::DirectoryReport;
 use spanlog::{Durability, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{
     self, QUEUES, ROOT, TOPIC, append, bare_options, check, open, try_append,
 };
@@ -363,6 +363,30 @@ fn a_read_only_store_follows_a_failover() {
             check(&open(&mem, bare_options().read_only(true)).unwrap(), 0..60);
         }
     }
+}
+
+/// The reader has released its mapping of the last segment, and cannot open that file again.
+#[test]
+fn an_idle_read_only_store_follows_a_failover_from_a_dead_disk() {
+    let (_, faults) = disks();
+    let store = open(&faults, small_store::options()).unwrap();
+    append(&store, 0..5);
+    store.flush().unwrap();
+    let clock = small_store::fixed_clock();
+    let options = bare_options().read_only(true);
+    let reader = Store::open_on(faults.clone(), Arc::clone(&clock), ROOT, options).unwrap();
+    reader.refresh().unwrap();
+    for _ in 0..2 {
+        clock.advance(10_000);
+        reader.read("unknown", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    }
+    assert_eq!(reader.inspect().unwrap().maps, 0);
+    faults.set_conditions(Conditions { failing: vec![active(&store)], ..Conditions::default() });
+    append(&store, 5..8);
+    store.flush().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    reader.refresh().unwrap();
+    check(&reader, 0..8);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Closing a store or queue closes and unmaps all of its files, so that their file systems can be
-//! unmounted. A forked child does not keep them either.
+//! unmounted. A forked child does not keep them either, and an idle reader keeps no deleted file.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +11,12 @@ use spanlog::internal::disk::{Access, Disk, OsDisk};
 use spanlog::read::KeyQuery;
 use spanlog::repair::Verification;
 use spanlog::{
-    CursorOptions, Durability, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
-    ReadLimits, Store,
+    CursorOptions, Durability, ErrorKind, Message, Options, Position, Queue, QueueOffset,
+    QueueOptions, ReadLimits, Store,
 };
 use spanlog_tests::fork::succeeds_in_child;
+
+use crate::shared::wait_until;
 
 const MESSAGES: u64 = 300;
 
@@ -76,6 +78,66 @@ fn a_closed_queue_has_no_open_files() {
     queue.close().unwrap();
     assert_eq!(files_in_use(&root), [""; 0]);
     drop(reader);
+}
+
+fn deleted_files_in_use(root: &Path) -> Vec<String> {
+    let mut files = files_in_use(root);
+    // A file that was created without a name has its inode number instead, also once it has one.
+    files.retain(|path| path.ends_with("(deleted)") && !path.contains('#'));
+    files
+}
+
+#[test]
+fn idle_readers_keep_no_deleted_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    let options = Options::new().segment_size(1 << 16).queue_file_size(1000).shared(true);
+    let options = options.index_slots(Some(4)).index_entries(Some(50));
+    let append = |store: &Store| {
+        for _ in 0..MESSAGES {
+            store.append(&Message::new("orders", 0, &[b'x'; 1000]).keys(&["tea"])).unwrap();
+        }
+        store.wait_keys_indexed().unwrap();
+    };
+    // The files of a reopened store are mapped by their names.
+    append(&Store::open(&root, options.clone()).unwrap());
+    let owner = Store::open(&root, options.clone()).unwrap();
+    let client = Store::open(&root, options.clone()).unwrap();
+    let reader = Store::open(&root, options.shared(false).read_only(true)).unwrap();
+    let cursor = client.cursor("orders", "billing", CursorOptions::new().hold_bytes(0)).unwrap();
+    assert!(!cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().is_empty());
+    reader.refresh().unwrap();
+    for store in [&owner, &client, &reader] {
+        assert_eq!(store.messages("orders", 0, QueueOffset::ZERO).count() as u64, MESSAGES);
+        assert!(!store.query("orders", "tea", &KeyQuery::new()).unwrap().is_empty());
+    }
+    let held = reader.read("orders", 0, QueueOffset::ZERO, ReadLimits::new().max_messages(1));
+    // This read uses a descriptor.
+    let end = reader.watermarks().unwrap().appended;
+    assert!(!reader.read_log(Position::new(end.get() - 1), 1).unwrap().is_empty());
+    append(&owner);
+    owner.trim(owner.watermarks().unwrap().appended).unwrap();
+    wait_until(|| deleted_files_in_use(&root).len() == 1);
+    assert!(held.unwrap().iter().all(|message| message.decode_verified().is_ok()));
+    wait_until(|| deleted_files_in_use(&root).is_empty());
+    let newest = reader.messages("orders", 0, QueueOffset::ZERO).last().unwrap().unwrap();
+    assert_eq!(newest.view().queue_offset().get(), 2 * MESSAGES - 1);
+    assert!(!reader.query("orders", "tea", &KeyQuery::new()).unwrap().is_empty());
+}
+
+#[test]
+fn an_idle_read_only_queue_keeps_no_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    let options = QueueOptions::new().segment_size(1 << 16);
+    let queue = Queue::open(&root, options.clone()).unwrap();
+    for _ in 0..MESSAGES {
+        queue.push(&[b'x'; 1000]).unwrap();
+    }
+    queue.close().unwrap();
+    let reader = Queue::open(&root, options.read_only(true)).unwrap();
+    assert_eq!(reader.verify().unwrap().records, MESSAGES);
+    assert_eq!(files_in_use(&root), [""; 0]);
 }
 
 /// Workers live long. A file that they kept would keep its disk mounted, and its space in use.

@@ -178,6 +178,7 @@ impl Scan {
             if let Some(found) = find_record(segment, next)? {
                 return Ok(Some(found));
             }
+            segment.unmap_if_read_only();
             next = segment.end();
         }
         Ok(None)
@@ -209,6 +210,19 @@ impl Scan {
         }
     }
 
+    /// Stops using the current mapping. The next step gets it from its segment again.
+    pub(crate) fn pause(&mut self) {
+        self.mapped = None;
+    }
+
+    /// Lets go of the segment that was read last, so that its deletion frees its space.
+    pub fn leave_segment(&mut self) {
+        if let Some((segment, map)) = self.mapped.take() {
+            drop(map);
+            segment.unmap_if_read_only();
+        }
+    }
+
     /// Returns the segment at the current position, or the next one if the position is in a gap.
     fn map_segment(&mut self) -> Result<Option<(Arc<Segment>, Arc<Map>)>> {
         if let Some((segment, map)) = &self.mapped
@@ -220,6 +234,7 @@ impl Scan {
         if self.position < segment.base() {
             self.position = segment.base();
         }
+        self.leave_segment();
         let map = segment.map()?;
         self.mapped = Some((Arc::clone(&segment), Arc::clone(&map)));
         self.resident = 0;

@@ -3,11 +3,15 @@
 //! The processes do not communicate. The reader finds new records by their checksums after the last
 //! known record, new segments by listing the directories, and deleted segments by the saved
 //! watermarks, which the writer updates before it deletes a file.
+//!
+//! A mapping keeps the space of a deleted file, so the reader releases the mappings of deleted
+//! segments, and all that it no longer uses (docs/design/decisions/095-readers-let-go.md).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use crate::base::offsets::Position;
@@ -27,6 +31,12 @@ use crate::record::MessageView;
 
 /// How often a store opened read-only polls the writer while a caller waits.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// How often a store that has mappings looks for segments that the writer has deleted, in ms.
+const RELEASE_INTERVAL_MS: u32 = 250;
+
+/// A mapping is released after a whole period of this length without use, in milliseconds.
+const USE_PERIOD_MS: u64 = 2000;
 
 /// Number of attempts to read files while the writer is changing them.
 const MAX_ATTEMPTS: u32 = 8;
@@ -59,9 +69,15 @@ pub struct ReadOnlyView {
     engine: Arc<Engine>,
     /// Held during a refresh.
     seen: Mutex<Seen>,
-    /// Polls the writer for callers that wait with a descriptor. Started when needed. It has a lock
-    /// of its own, because stopping the thread waits for its refresh.
+    /// Releases mappings, and polls the writer for callers that wait with a descriptor. It has a
+    /// lock of its own, because stopping the thread waits for its refresh.
     worker: Mutex<Option<Workers>>,
+    /// True once a caller has waited with a descriptor.
+    is_polling: AtomicBool,
+    /// When a call of the program last released mappings, in milliseconds since 1970.
+    released_ms: AtomicI64,
+    /// When the current period of use began, in milliseconds since 1970.
+    period_start_ms: AtomicI64,
 }
 
 /// What the last refresh has seen of the writer's files.
@@ -92,11 +108,20 @@ impl ReadOnlyView {
             loss_files: [None; 2],
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
         };
-        Self { engine: Arc::clone(engine), seen: Mutex::new(seen), worker: Mutex::new(None) }
+        let now_ms = engine.clock.now_ms();
+        Self {
+            engine: Arc::clone(engine),
+            seen: Mutex::new(seen),
+            worker: Mutex::new(None),
+            is_polling: AtomicBool::new(false),
+            released_ms: AtomicI64::new(now_ms),
+            period_start_ms: AtomicI64::new(now_ms),
+        }
     }
 
     /// Picks up the writer's changes. Returns true if there were any.
     pub fn refresh(&self) -> Result<bool> {
+        self.release_without_thread();
         let mut seen = self.seen.lock();
         let before = self.extent();
         let has_deletions = load_deletions(&self.engine, &mut seen.deletions)?;
@@ -107,8 +132,17 @@ impl ReadOnlyView {
         Ok(has_deletions || self.extent() != before)
     }
 
-    /// Starts a thread that polls the writer while any caller waits, until the store is closed.
+    /// Polls the writer in the background while any caller waits, until the store is closed.
     pub(crate) fn start_polling(self: &Arc<Self>) -> Result<()> {
+        self.is_polling.store(true, Ordering::Release);
+        self.start()
+    }
+
+    /// Starts the background steps, unless they are running or the options forbid threads.
+    ///
+    /// # Errors
+    /// `Io` if the system cannot start a thread.
+    pub fn start(self: &Arc<Self>) -> Result<()> {
         let mut worker = self.worker.lock();
         let engine = &self.engine;
         if worker.is_some() || !engine.options.background || engine.is_closed() {
@@ -118,6 +152,9 @@ impl ReadOnlyView {
         let view = Arc::clone(self);
         let poll = Box::new(move |now_ms| view.poll(now_ms));
         started.add("follow", &engine.notifiers.index, poll, || false);
+        let view = Arc::clone(self);
+        let release = Box::new(move |now_ms| Ok(view.release_mappings(now_ms)));
+        started.add("release", &engine.budget.notifier, release, || false);
         started.start()?;
         *worker = Some(started);
         Ok(())
@@ -125,14 +162,52 @@ impl ReadOnlyView {
 
     /// Polls the writer while any caller waits.
     fn poll(&self, now_ms: i64) -> Result<Next> {
-        if !self.engine.waiting.has_waiters() {
+        if !self.is_polling.load(Ordering::Acquire) || !self.engine.waiting.has_waiters() {
             return Ok(Next::Idle);
         }
         self.refresh()?;
         Ok(Next::At(now_ms + POLL_INTERVAL.as_millis() as i64))
     }
 
-    /// Stops the polling thread. Requires: the store is closed.
+    /// Releases the mappings that are not in use, and those of segments that the writer has
+    /// deleted. Callers see no change until they refresh, or read such a segment.
+    fn release_mappings(&self, now_ms: i64) -> Next {
+        let Engine { budget, log, .. } = &*self.engine;
+        if now_ms.abs_diff(self.period_start_ms.load(Ordering::Relaxed)) >= USE_PERIOD_MS {
+            self.period_start_ms.store(now_ms, Ordering::Relaxed);
+            // Otherwise the last segment would stay mapped until the next refresh.
+            if let Some(mut seen) = self.seen.try_lock() {
+                seen.scan.pause();
+            }
+            budget.end_period();
+        }
+        if !budget.has_recent_use() {
+            return Next::Idle;
+        }
+        // If the file cannot be read, the next refresh reports that.
+        if let Ok(Some(saved)) = self.saved_watermarks() {
+            let snapshot = log.snapshot();
+            for segment in snapshot.segments().iter().take_while(|one| one.end() <= saved.start) {
+                segment.unmap_if_read_only();
+            }
+        }
+        Next::At(now_ms + i64::from(RELEASE_INTERVAL_MS))
+    }
+
+    /// Without background threads, the calls of the program release the mappings.
+    fn release_without_thread(&self) {
+        if self.engine.options.background {
+            return;
+        }
+        let now_ms = self.engine.clock.now_ms();
+        let elapsed_ms = now_ms.abs_diff(self.released_ms.load(Ordering::Relaxed));
+        if elapsed_ms >= u64::from(RELEASE_INTERVAL_MS) {
+            self.released_ms.store(now_ms, Ordering::Relaxed);
+            self.release_mappings(now_ms);
+        }
+    }
+
+    /// Stops the background steps. Requires: the store is closed.
     pub fn stop(&self) {
         assert!(self.engine.is_closed(), "only a closed store cannot start polling again");
         if let Some(mut worker) = self.worker.lock().take() {
@@ -255,19 +330,25 @@ impl ReadOnlyView {
         loop {
             let scan = &mut seen.scan;
             scan.set_limit(Published::until(limit));
-            let stop = scan.run(&mut |view| {
+            let scanned = scan.run(&mut |view| {
                 self.engine.queues.apply(&view);
                 count += 1;
                 if count % PUBLISH_RECORDS == 0 {
                     self.publish(end_of(&view), flushed, None)?;
                 }
                 Ok(())
-            })?;
+            });
+            let start = self.engine.log.start();
+            // The writer may have left a disk that failed while the segment was not mapped here.
+            if scanned.is_err() && self.find_segments(seen, start).unwrap_or(false) {
+                continue;
+            }
+            let stop = scanned?;
+            let scan = &seen.scan;
             self.publish(scan.position(), flushed, scan.last())?;
             if scan.position() >= limit {
                 return Ok(());
             }
-            let start = self.engine.log.start();
             // Durable records after the last one read are in another file: the segment was moved,
             // or its file was replaced.
             let continues = stop == StopReason::LastSegment || flushed > scan.position();
@@ -375,6 +456,7 @@ impl ReadOnlyView {
     /// Calls `read`. Refreshes and calls it again if a file is missing because the writer deleted
     /// or moved it.
     pub fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
+        self.release_without_thread();
         let mut start = self.engine.log.start();
         loop {
             let version = self.engine.losses.version();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::disk::{Access, Disk, File, Map, is_not_found};
@@ -309,7 +310,16 @@ impl Segment {
         Ok((map, true))
     }
 
-    /// Returns the file. It stays open until [`Segment::close_file`] is called.
+    /// Returns a new mapping that ends with its last user, and that the budget does not count.
+    ///
+    /// # Errors
+    /// The same as [`Segment::map`], except for `Full`.
+    pub fn map_privately(&self) -> Result<Arc<Map>> {
+        self.open_file(Access::Read)?.map(Access::Read)
+    }
+
+    /// Returns the file. It stays open until [`Segment::close_file`] is called, unless the segment
+    /// is read-only: the descriptor would keep the space of a file that another process deletes.
     ///
     /// # Errors
     /// The same as [`Segment::map`], except for `Full`.
@@ -321,6 +331,9 @@ impl Segment {
             return Ok(Arc::clone(file));
         }
         let file = self.open_file(self.access)?;
+        if !self.is_writable() {
+            return Ok(file);
+        }
         Ok(Arc::clone(self.file.lock().get_or_insert(file)))
     }
 
@@ -534,6 +547,14 @@ impl Segment {
         self.map.lock().is_none()
     }
 
+    /// Unmaps a read-only segment unless a reader holds the mapping, because another process may
+    /// delete its file. The writer unmaps its own segments when it deletes them.
+    pub(crate) fn unmap_if_read_only(&self) {
+        if !self.is_writable() && self.is_mapped() {
+            self.budget.unmap_where(|segment| std::ptr::eq(segment, self));
+        }
+    }
+
     /// Releases the mapping. It stays valid for readers that hold it.
     fn release_map(&self) {
         if self.map.lock().take().is_some() {
@@ -575,6 +596,12 @@ pub struct Budget {
     mapped: Mutex<Vec<Weak<Segment>>>,
     /// True if segments may no longer keep their mappings. Written under the lock of `mapped`.
     is_closed: AtomicBool,
+    /// The value of `tick` when the current period began. See [`Budget::end_period`].
+    period_start: AtomicU64,
+    /// Likewise for the previous period.
+    previous_start: AtomicU64,
+    /// Wakes the step of a read-only store that releases mappings.
+    pub(crate) notifier: Arc<Notifier>,
 }
 
 impl Budget {
@@ -587,6 +614,9 @@ impl Budget {
             tick: AtomicU64::new(0),
             mapped: Mutex::default(),
             is_closed: AtomicBool::new(false),
+            period_start: AtomicU64::new(0),
+            previous_start: AtomicU64::new(0),
+            notifier: Arc::default(),
         })
     }
 
@@ -597,6 +627,36 @@ impl Budget {
         for segment in mapped.drain(..).filter_map(|segment| segment.upgrade()) {
             segment.release_map();
         }
+    }
+
+    /// Unmaps the files that were not used since the last call, unless a reader holds them.
+    pub(crate) fn end_period(&self) {
+        let start = self.period_start.swap(self.tick.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.previous_start.store(start, Ordering::Relaxed);
+        self.unmap_where(|segment| segment.last_used() < start);
+    }
+
+    /// Returns true if a mapping was used in this period or the previous one. Otherwise only those
+    /// are left that readers held when this period began.
+    pub(crate) fn has_recent_use(&self) -> bool {
+        self.tick.load(Ordering::Relaxed) > self.previous_start.load(Ordering::Relaxed)
+    }
+
+    /// Unmaps the segments that are selected, unless a reader holds them.
+    fn unmap_where(&self, is_selected: impl Fn(&Segment) -> bool) {
+        let mut maps = Vec::new();
+        self.mapped.lock().retain(|segment| {
+            let Some(segment) = segment.upgrade() else { return false };
+            if is_selected(&segment)
+                && let Some(map) = segment.take_map_unless_held()
+            {
+                self.release();
+                maps.push(map);
+                return false;
+            }
+            segment.is_mapped()
+        });
+        Map::unmap_all(maps);
     }
 
     /// Returns the number of existing mappings.
@@ -646,6 +706,8 @@ impl Budget {
             mapped.retain(|segment| segment.strong_count() > 0);
         }
         mapped.push(Arc::downgrade(segment));
+        drop(mapped);
+        self.notifier.keep_active();
     }
 
     /// Releases one mapping.

@@ -2499,6 +2499,10 @@ export interface Inspection {
   maps: number;
   /** Why appends are refused, if they are. */
   refused?: string;
+  /**
+   * The likely cause if deleting segments frees no space. Only the process that writes knows it.
+   */
+  unfreed?: string;
   /** Why the store is poisoned, if it is. It must then be reopened. */
   poisoned?: string;
 }
@@ -2903,7 +2907,12 @@ export type Reason =
    */
   | 'kept_no_pressure'
   /** Kept in this round: the maximum number of unexpired segments was deleted. */
-  | 'kept_round_limit';
+  | 'kept_round_limit'
+  /**
+   * Kept although the disks are full: the segments that were deleted before it have freed no space
+   * yet.
+   */
+  | 'kept_frees_nothing';
 
 /** Where a message was stored. For a batch, position and offset are those of the first message. */
 export interface Receipt {

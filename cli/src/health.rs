@@ -35,7 +35,7 @@ pub enum Kind {
     Unresponsive,
     /// Messages were abandoned. The operator knows, so this and the rest are only warnings.
     Abandoned,
-    /// Segments are deleted before they expire.
+    /// Segments are deleted before they expire, or that frees no space.
     Full,
     /// Segments should move, but cannot.
     MoveBlocked,
@@ -265,6 +265,10 @@ impl Health {
         if let Some(why) = &inspection.poisoned {
             self.add(Kind::Poisoned, "the store is poisoned", why);
             self.advise_on_poison(&inspection.directories);
+        }
+        if let Some(why) = &inspection.unfreed {
+            self.add(Kind::Full, "deleting segments frees no space", why);
+            self.advise("release the deleted files; deleting then resumes by itself", "");
         }
         let last_forced = reports.deleted.iter().rfind(|segment| segment.is_forced);
         let was_full = last_forced.is_some_and(|segment| segment.at_ms > now_ms - FULL_WARNING_MS);

@@ -23,7 +23,7 @@ Examples:
   spanlog inspect --conf /etc/rocketmq/broker.conf --json | jq '.queues[]'
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
-segment_size, directories, segments, queues, offline, losses, refused, poisoned, maps.
+segment_size, directories, segments, queues, offline, losses, refused, unfreed, poisoned, maps.
 
 The store is opened read-only, so another process may write it at the same time. Then, and after a
 crash, `flushed` is the position that was last saved; the log ends at `appended`.";

@@ -524,7 +524,8 @@ table::operations! {
 
     /// Overrides the disk usage of a directory, for quotas that its file system does not report.
     /// `None` ends the override, and so does closing the store. While it is in effect, the
-    /// directory counts as a separate disk.
+    /// directory counts as a separate disk. Update it regularly: segments are only deleted before
+    /// they expire as long as that frees space.
     ///
     /// # Errors
     /// `Invalid` if the store has no such directory or was opened read-only; `Closed` if the store

@@ -360,6 +360,8 @@ class Inspection:
         losses: The messages that are lost or offline.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
+        unfreed: The likely cause if deleting segments frees no space. Only the process that writes
+            knows it.
         poisoned: Why the store is poisoned, if it is. It must then be reopened.
     """
 
@@ -376,6 +378,7 @@ class Inspection:
     losses: list[Loss]
     maps: int
     refused: str | None
+    unfreed: str | None
     poisoned: str | None
 
 
@@ -799,6 +802,7 @@ Reason = Literal[
     "kept_undated",
     "kept_no_pressure",
     "kept_round_limit",
+    "kept_frees_nothing",
 ]
 
 

@@ -107,6 +107,22 @@ fn a_store_that_has_deleted_early_warns_although_it_has_space_again() {
 }
 
 #[test]
+fn deleting_that_frees_no_space_is_a_warning() {
+    let cli = Cli::filled(10);
+    let store = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();
+    while store.segments().unwrap().len() < 6 {
+        store.append(&Message::new("web", 0, &[7; 50_000])).unwrap();
+    }
+    for name in ["a", "b"] {
+        store.set_usage(cli.path(name), Usage::new(87 << 30, 13 << 30)).unwrap();
+    }
+    store.clean(None).unwrap();
+    let (code, found) = report(&cli);
+    let title = found["problems"][0]["title"].as_str();
+    assert_eq!((code, title), (0, Some("deleting segments frees no space")), "{found}");
+}
+
+#[test]
 fn refused_appends_that_only_the_owner_knows_have_their_own_code() {
     let cli = Cli::filled(10);
     let store = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();

@@ -115,6 +115,7 @@ impl LocalStore {
             losses: self.known_losses()?,
             maps: self.engine.budget().in_use(),
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
+            unfreed: self.cleaner.describe_unfreed(),
             poisoned: self.poisoned(),
         })
     }

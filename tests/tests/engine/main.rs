@@ -40,6 +40,7 @@ mod slow_disks;
 mod space;
 mod state_file;
 mod unexpected_files;
+mod unfreed;
 mod unindexed;
 mod verify;
 mod verify_busy;

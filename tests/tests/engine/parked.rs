@@ -230,9 +230,11 @@ fn full_store_recovers_despite_parked_messages() {
         // Other records, for which moving the parked ones is worthwhile.
         let end = (0..3).map(|_| machine.fill().unwrap().position).max().unwrap();
         let count = machine.store.segments().unwrap().len();
-        machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
         machine.clock.advance(1);
         for _ in 0..5 * count {
+            let freed = machine.store.watermarks().unwrap().start.get();
+            let usage = Usage::new((95 << 20) - freed, (5 << 20) + freed);
+            machine.store.set_usage("/store/commitlog", usage).unwrap();
             machine.store.run(Task::Deliver).unwrap();
             machine.store.clean(None).unwrap();
             machine.store.run(Task::Clean).unwrap();

@@ -130,7 +130,8 @@ fn space_that_does_not_come_back_stops_the_deletions() {
     for _ in 0..5 {
         put(&store).unwrap_err();
     }
-    assert_eq!(store.deleted_segments().unwrap().len(), 10, "only one round");
+    assert_eq!(store.deleted_segments().unwrap().len(), 5, "a sixteenth of the log");
+    assert!(put(&store).unwrap_err().message().contains("set_usage"));
 }
 
 #[test]

@@ -8,9 +8,11 @@
 //! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
 //! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
 
+mod forced;
 mod room;
 mod rounds;
 mod state;
+mod unfreed;
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -222,7 +224,7 @@ impl Cleaner {
         self.engine.log.remove_expired_files()?;
         schedule.restart();
         let end = Some(engine.log.appended());
-        let plan = loop {
+        let mut plan = loop {
             let (plan, holders) = self.plan_with_holds(&options, now_ms, true, Position::ZERO);
             if !plan.awaits_moves()
                 || !self.vacate(self.vacate_request(&options, now_ms, end, &holders))
@@ -231,8 +233,18 @@ impl Cleaner {
             }
         };
         let mut deleted = Vec::new();
-        for decision in plan.deleted().iter().take(max_segments) {
-            deleted.extend(self.delete_first(decision, now_ms)?);
+        for at in 0..plan.delete_count.min(max_segments) {
+            let decision = &plan.decisions[at];
+            if !is_forced(decision) {
+                deleted.extend(self.delete_first(decision, now_ms)?);
+                continue;
+            }
+            engine.probe();
+            deleted.extend(self.delete_forced(decision, now_ms)?);
+            if self.has_stopped_forcing() {
+                plan.keep_from(at + 1, Reason::KeptFreesNothing);
+                break;
+            }
         }
         engine.probe();
         Ok((plan, deleted))
@@ -415,7 +427,13 @@ impl Cleaner {
             infos.retain(|info| info.base <= last);
             round.jump = self.clock_jump(options, &infos, now_ms);
         }
-        Round { holders: &holders(), ..round }.decide(&infos)
+        let mut plan = Round { holders: &holders(), ..round }.decide(&infos);
+        if let Some(at) = plan.deleted().iter().position(is_forced)
+            && !self.permits_force(manual)
+        {
+            plan.keep_from(at, Reason::KeptFreesNothing);
+        }
+        plan
     }
 
     fn segment_infos(

@@ -7,11 +7,10 @@ use std::time::Duration;
 use fastrand::Rng;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::MemDisk;
 use spanlog::jobs::JobState;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::simulation::open_all;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, files, open, options};
 
 use super::{trim_all, with_id};
@@ -156,24 +155,4 @@ fn the_journal_takes_at_most_three_times_its_content() {
     // With a generous allowance for each key.
     let content = KEYS * (VALUE.len() as u64 + 100);
     known_fault("journal-outgrows-its-content", *len <= 3 * content);
-}
-
-/// An idle reader or a backup program may keep the files open.
-#[test]
-fn deleting_stops_if_it_frees_nothing() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, bare_options().forced_clean(true)).unwrap();
-    append(&store, 0..1000);
-    store.flush().unwrap();
-    let count = store.segments().unwrap().len();
-    let _open = open_all(&disk, Path::new(ROOT));
-    let used = disk.space(Path::new(ROOT)).unwrap().used;
-    disk.set_capacity(Path::new("/"), used * 100 / 87);
-    for _ in 0..count {
-        store.run(Task::Probe).unwrap();
-        store.clean(None).unwrap();
-    }
-    let left = store.segments().unwrap().len();
-    assert!(left < count, "the disk is full enough for a forced deletion");
-    known_fault("useless-deletions-continue", left > count / 2);
 }

@@ -84,7 +84,8 @@ impl Round<'_> {
     ///   Their number is not limited. A jump of the clock by years does not count as age.
     /// * Other segments are deleted only if the options allow it and while [`Evaluation::force`] is
     ///   set. Their number per round is limited. The space of each deleted segment counts as free,
-    ///   so no more are deleted than necessary.
+    ///   so no more are deleted than necessary. The cleaner keeps them while earlier deletions
+    ///   have freed nothing: see [`Reason::KeptFreesNothing`].
     /// * Segments that end at or before [`Round::trim`] are deleted at any age.
     /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
     /// * A follower ignores ages. It deletes the segments before [`Round::leader_start`], and while

@@ -82,6 +82,9 @@ pub enum Reason {
     },
     /// Kept in this round: the maximum number of unexpired segments was deleted.
     KeptRoundLimit,
+    /// Kept although the disks are full: the segments that were deleted before it have freed no
+    /// space yet.
+    KeptFreesNothing,
 }
 
 impl Reason {
@@ -141,6 +144,10 @@ impl Reason {
                 let text = "kept in this round: max_forced_per_round is reached";
                 ("kept_round_limit", text.to_owned())
             }
+            Self::KeptFreesNothing => {
+                let text = "kept until the segments that were deleted have freed their space";
+                ("kept_frees_nothing", text.to_owned())
+            }
         }
     }
 
@@ -165,6 +172,7 @@ impl Reason {
                  frees space"
             }
             Self::KeptForLeader => "trim the leader's log, or finish the jobs that it holds",
+            Self::KeptFreesNothing => "release their files, or free other space",
             Self::KeptReadOnly => "give the directory another role",
             Self::KeptYoung { .. } | Self::KeptUndated => "trim the log, or lower the retention",
             _ => return None,
@@ -189,7 +197,8 @@ impl Reason {
             | Self::KeptYoung { .. }
             | Self::KeptUndated
             | Self::KeptNoPressure { .. }
-            | Self::KeptRoundLimit => false,
+            | Self::KeptRoundLimit
+            | Self::KeptFreesNothing => false,
         }
     }
 }
@@ -251,6 +260,13 @@ impl SegmentDecision {
             reason,
         }
     }
+
+    fn keep(&mut self, reason: Reason) {
+        assert!(!reason.deletes(), "the reason keeps the segment");
+        self.deletes = false;
+        self.text = reason.to_string();
+        self.reason = reason;
+    }
 }
 
 impl fmt::Display for SegmentDecision {
@@ -281,6 +297,20 @@ impl CleanPlan {
     #[must_use]
     pub fn deleted(&self) -> &[SegmentDecision] {
         &self.decisions[..self.delete_count]
+    }
+
+    /// Keeps the segment at index `at` for `reason`, and all later ones, if it was to be deleted.
+    pub(crate) fn keep_from(&mut self, at: usize, reason: Reason) {
+        if at >= self.delete_count {
+            return;
+        }
+        let last = self.decisions.len() - 1;
+        for decision in &mut self.decisions[at + 1..last] {
+            decision.keep(Reason::KeptNotOldest);
+        }
+        self.decisions[at].keep(reason);
+        self.delete_count = at;
+        self.start = if at > 0 { Some(self.decisions[at].base) } else { None };
     }
 
     /// Returns true if nothing can be deleted before parked messages are moved.

@@ -99,6 +99,10 @@ impl Cleaner {
         if let Some(failure) = failure {
             return error.with_advice(&format!("cleaning fails: {failure}"));
         }
+        let error = match self.describe_unfreed() {
+            Some(unfreed) => error.with_advice(&unfreed),
+            None => error,
+        };
         let Some(reason) = obstacle else { return error };
         let Some(way_out) = reason.way_out() else { return error };
         error.with_advice(&format!("the oldest segment is {reason}; {way_out}"))

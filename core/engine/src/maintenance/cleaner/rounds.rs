@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::retention::{Reason, SegmentDecision, evaluate};
+use crate::directory::retention::Reason;
 use crate::engine::background::{Next, Step};
 use crate::error::Result;
 use crate::maintenance::cleaner::state::Schedule;
@@ -56,7 +56,14 @@ impl Cleaner {
         };
         let start = self.engine.log.start();
         if is_forced(&decision) {
-            self.delete_if_needed(schedule, &decision, now_ms)?;
+            self.engine.probe();
+            // There may be enough space by now.
+            if self.needs_force() {
+                self.delete_forced(&decision, now_ms)?;
+            }
+            if self.has_stopped_forcing() {
+                schedule.restart();
+            }
         } else {
             self.delete_first(&decision, now_ms)?;
             if shortage.is_short() || self.engine.directories.space().needed().is_some() {
@@ -90,7 +97,6 @@ impl Cleaner {
         }
         if is_due {
             schedule.next_round_ms = Some(latest_ms);
-            schedule.awaited_room = None;
             self.holds.iter().for_each(|hold| hold.catch_up());
         }
         if let Err(error) = self.engine.log.remove_expired_files() {
@@ -102,11 +108,6 @@ impl Cleaner {
             // This round answers the request of that probe.
             shortage.take_request();
         }
-        if let Some(awaited) = schedule.awaited_room
-            && self.room() >= awaited
-        {
-            schedule.awaited_room = None;
-        }
         self.progress.begin_round();
         self.negotiate(now_ms);
         self.select(schedule, now_ms)
@@ -117,10 +118,7 @@ impl Cleaner {
     fn select(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
         let policy = self.engine.policy();
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, false, Position::ZERO);
-        let may_force = schedule.awaited_room.is_none();
-        let allowed =
-            plan.deleted().iter().take_while(|decision| may_force || !is_forced(decision));
-        schedule.remaining = allowed.cloned().collect();
+        schedule.remaining = plan.deleted().to_vec();
         schedule.remaining.reverse();
         let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
         if !schedule.remaining.is_empty() {
@@ -134,49 +132,5 @@ impl Cleaner {
             self.progress.set_idle(plan.decisions.first().map(|first| first.reason.clone()));
         }
         schedule.continues
-    }
-
-    /// Deletes a segment that has not expired, unless there is enough space by now.
-    ///
-    /// Some file systems give back the space of a file seconds later, or keep it for a snapshot,
-    /// and a usage that the caller has set never changes. Further rounds would then delete the
-    /// whole log, so they wait until the space appears, at most for `clean_interval`.
-    fn delete_if_needed(
-        &self,
-        schedule: &mut Schedule,
-        decision: &SegmentDecision,
-        now_ms: i64,
-    ) -> Result<()> {
-        let engine = &self.engine;
-        let end = engine.segments_end();
-        engine.probe();
-        let before = engine.directories.available_bytes().saturating_add(end.get());
-        let policy = engine.policy();
-        let directories = engine.directories.all();
-        if !evaluate(&directories, &policy).force {
-            return Ok(());
-        }
-        let frees_space = match engine.log.snapshot().find(decision.base) {
-            Some(segment) => {
-                let mut online = directories.iter().filter(|directory| directory.is_online());
-                !segment.is_held() && online.any(|directory| directory.id == segment.directory())
-            }
-            None => false,
-        };
-        self.delete_first(decision, now_ms)?;
-        engine.probe();
-        if frees_space && policy.capacity == 0 {
-            // Half of it, because other files grow meanwhile.
-            let awaited = schedule.awaited_room.unwrap_or(before);
-            let awaited = awaited.saturating_add(decision.len_bytes / 2);
-            schedule.awaited_room = if self.room() < awaited { Some(awaited) } else { None };
-        }
-        Ok(())
-    }
-
-    /// Returns the position that the log would reach if it took all free space, as of the last
-    /// probe. Deleting a segment raises it, and creating one leaves it unchanged.
-    fn room(&self) -> u64 {
-        self.engine.directories.available_bytes().saturating_add(self.engine.segments_end().get())
     }
 }

@@ -1,0 +1,140 @@
+//! Deletes segments before they expire, as long as that frees space.
+//!
+//! A deleted file keeps its space while a process has it open or a snapshot contains it, and some
+//! file systems give the space back seconds later. The disks then stay full, and further rounds
+//! would delete the whole log. So each forced deletion is measured, and after a few without effect,
+//! none follows until the space appears (docs/design/decisions/095-readers-let-go.md).
+
+use crate::directory::retention::{Directory, Pressure, SegmentDecision, evaluate};
+use crate::error::Result;
+use crate::files::segment::{Segment, SegmentList, used_bytes};
+use crate::maintenance::cleaner::unfreed::{Cause, Deletion, Situation, Unfreed};
+use crate::maintenance::cleaner::{Cleaner, DeletedSegment};
+use crate::options::millis;
+
+impl Cleaner {
+    /// Returns true if the last probe calls for deleting segments before they expire.
+    pub(super) fn needs_force(&self) -> bool {
+        evaluate(&self.engine.directories.all(), &self.engine.policy()).force
+    }
+
+    /// Returns false while forced deletions wait for the space of earlier ones. `manual` is true if
+    /// a caller requested the round.
+    pub(super) fn permits_force(&self, manual: bool) -> bool {
+        let Some((unfreed, now)) = self.unfreed() else { return true };
+        unfreed.permits_round(&now, manual, millis(self.engine.policy().clean_interval))
+    }
+
+    /// Returns true if so many forced deletions have freed nothing that the current round ends.
+    pub(super) fn has_stopped_forcing(&self) -> bool {
+        self.unfreed().is_some_and(|(unfreed, _)| unfreed.has_stopped())
+    }
+
+    /// Describes that deletions free no space, with the likely cause, if that has stopped them or
+    /// appends are refused.
+    #[must_use]
+    pub fn describe_unfreed(&self) -> Option<String> {
+        let (unfreed, now) = self.unfreed()?;
+        if unfreed.has_stopped() || now.is_full { Some(unfreed.to_string()) } else { None }
+    }
+
+    /// Returns the deletions whose space is still missing and needed, as of the last probe.
+    fn unfreed(&self) -> Option<(Unfreed, Situation)> {
+        let before = self.progress.state.lock().unfreed?;
+        let now = self.situation();
+        let is_needed = self.needs_force() && self.engine.policy().capacity == 0;
+        let after = if is_needed { before.observe(&now) } else { None };
+        let mut state = self.progress.state.lock();
+        // A deletion in between is newer than the measurement.
+        if state.unfreed == Some(before) {
+            state.unfreed = after;
+        }
+        Some((state.unfreed?, now))
+    }
+
+    fn situation(&self) -> Situation {
+        let engine = &self.engine;
+        let end = engine.segments_end().get();
+        Situation {
+            room: engine.directories.available_bytes().saturating_add(end),
+            is_full: engine.is_full(),
+            time_ms: engine.clock.now_ms(),
+        }
+    }
+
+    /// Like [`Cleaner::delete_first`], and measures what that frees. Requires: the disks were just
+    /// probed.
+    pub(super) fn delete_forced(
+        &self,
+        decision: &SegmentDecision,
+        now_ms: i64,
+    ) -> Result<Vec<DeletedSegment>> {
+        let engine = &self.engine;
+        let snapshot = engine.log.snapshot();
+        let directories = engine.directories.all();
+        let room_before = self.situation().room;
+        let mut measured = None;
+        // A deleted segment always leaves the capacity, and nothing is expected of an offline disk.
+        if engine.policy().capacity == 0
+            && let Some(segment) = snapshot.find(decision.base)
+            && let Some(directory) = directories.iter().find(|row| row.id == segment.directory())
+            && directory.is_online()
+            && !is_one_of_few_held(segment, &snapshot)
+        {
+            measured = Some((segment, directory, allocated_bytes(segment)));
+        }
+        // The segment may be deleted although this fails.
+        let outcome = self.delete_first(decision, now_ms);
+        engine.probe();
+        if let Some((segment, directory, bytes)) = measured
+            && segment.end() <= engine.log.start()
+        {
+            self.record(&Deletion {
+                bytes,
+                room_before,
+                after: self.situation(),
+                is_on_full_disk: directory.pressure >= Pressure::Force,
+                log_segments: snapshot.segments().len(),
+                cause: likely_cause(segment, directory),
+            });
+        }
+        outcome
+    }
+
+    fn record(&self, deletion: &Deletion) {
+        let mut state = self.progress.state.lock();
+        let unfreed = Unfreed::after(state.unfreed, deletion);
+        state.unfreed = unfreed;
+        // A logger may block, and writers wait for this lock.
+        drop(state);
+        if let Some(unfreed) = unfreed
+            && unfreed.has_stopped()
+        {
+            log::warn!("{unfreed}");
+        }
+    }
+}
+
+/// Returns true if readers in this process use the segment, but not most of the others. Deleting it
+/// frees nothing, but is known to lead to segments that do.
+fn is_one_of_few_held(segment: &Segment, log: &SegmentList) -> bool {
+    let all = log.segments();
+    segment.is_held() && all.iter().filter(|other| other.is_held()).count() < all.len() / 2
+}
+
+/// Returns the space that the file of a segment takes. One that was ended early has a hole.
+fn allocated_bytes(segment: &Segment) -> u64 {
+    // The deletion closes the file again.
+    let Ok(file) = segment.file_to_read() else { return segment.len_bytes() };
+    used_bytes(file.as_ref()).unwrap_or(segment.len_bytes())
+}
+
+fn likely_cause(segment: &Segment, directory: &Directory) -> Cause {
+    if directory.usage_override.is_some() {
+        Cause::GivenUsage
+    } else if segment.is_held() {
+        Cause::ThisProcess
+    } else {
+        Cause::Elsewhere
+    }
+}

@@ -1,0 +1,161 @@
+//! The account of forced deletions that have freed no space. It uses no disk, clock or lock.
+
+use std::fmt;
+
+/// Forced deletions stop after this many in a row have freed nothing. A reader that keeps a batch
+/// holds one or two segments, and the deletion of the next one helps.
+const MIN_LIMIT: usize = 3;
+
+/// In a longer log, they stop after this share of its segments, so that a file system that frees
+/// space late does not limit the rate of appends.
+const LIMIT_SHARE: usize = 16;
+
+/// A deletion has an effect if it frees this share of its file, which may be compressed.
+const EFFECT_SHARE: u64 = 8;
+
+/// While the log grows, its measurement is off by up to a segment, and this share is needed.
+const GROWING_SHARE: u64 = 2;
+
+/// Time after the stop at which a store that refuses appends tries one more deletion, in
+/// milliseconds. Another program may have taken the space as fast as it was freed.
+const FIRST_TRIAL_MS: u64 = 120_000;
+
+/// Each further trial waits this many times longer: seven of them take more than a year.
+const TRIAL_FACTOR: u64 = 8;
+
+/// The space of a store at one time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Situation {
+    /// The position that the log would reach if it took all free space. Deleting a segment raises
+    /// it, and creating one leaves it unchanged.
+    pub(super) room: u64,
+    /// Whether appends are refused for lack of space.
+    pub(super) is_full: bool,
+    /// The time in milliseconds since 1970.
+    pub(super) time_ms: i64,
+}
+
+/// The measurement of a forced deletion.
+#[derive(Debug)]
+pub(super) struct Deletion {
+    /// The space that the file took.
+    pub(super) bytes: u64,
+    pub(super) room_before: u64,
+    pub(super) after: Situation,
+    /// False if the segment was only deleted to reach later ones on another disk.
+    pub(super) is_on_full_disk: bool,
+    /// Number of segments that the log had.
+    pub(super) log_segments: usize,
+    /// What probably keeps the space, if it was not freed.
+    pub(super) cause: Cause,
+}
+
+/// What keeps the space of a deleted segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// A message or a batch.
+    ThisProcess,
+    /// The caller has set the usage of the directory.
+    GivenUsage,
+    /// Another process, or the file system.
+    Elsewhere,
+}
+
+/// The latest forced deletions, none of which has freed space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Unfreed {
+    segments: usize,
+    /// The number of `segments` at which deletions stop.
+    limit: usize,
+    /// The space that they took, in bytes.
+    bytes: u64,
+    /// The part of `bytes` that raises the room above `base_room` when it is freed.
+    awaited_bytes: u64,
+    base_room: u64,
+    /// The lowest room since the last deletion.
+    lowest_room: u64,
+    /// The time of the last deletion, in milliseconds since 1970.
+    last_ms: i64,
+    cause: Cause,
+}
+
+impl Unfreed {
+    /// Returns the account after a deletion, or `None` if deletions have an effect.
+    pub(super) fn after(earlier: Option<Self>, deletion: &Deletion) -> Option<Self> {
+        let room = deletion.after.room;
+        let freed = room.saturating_sub(deletion.room_before);
+        if !deletion.is_on_full_disk {
+            // This space does not help the full disks.
+            let mut unfreed = earlier?;
+            unfreed.base_room = unfreed.base_room.saturating_add(freed);
+            unfreed.lowest_room = unfreed.lowest_room.saturating_add(freed);
+            return Some(unfreed);
+        }
+        if freed >= deletion.bytes / EFFECT_SHARE {
+            return None;
+        }
+        let mut unfreed = Self {
+            segments: 1,
+            limit: MIN_LIMIT.max(deletion.log_segments / LIMIT_SHARE),
+            bytes: deletion.bytes,
+            awaited_bytes: deletion.bytes,
+            base_room: room,
+            lowest_room: room,
+            last_ms: deletion.after.time_ms,
+            cause: deletion.cause,
+        };
+        let Some(earlier) = earlier else { return Some(unfreed) };
+        unfreed.segments += earlier.segments;
+        unfreed.limit = earlier.limit;
+        unfreed.bytes += earlier.bytes;
+        // A trial is judged by itself, because the earlier space may have come back unnoticed.
+        if !earlier.has_stopped() {
+            unfreed.awaited_bytes += earlier.awaited_bytes;
+            unfreed.base_room = room.min(earlier.base_room);
+        }
+        Some(unfreed)
+    }
+
+    /// Returns the account after a probe, or `None` if the space has appeared.
+    pub(super) fn observe(self, now: &Situation) -> Option<Self> {
+        let share = if now.is_full { EFFECT_SHARE } else { GROWING_SHARE };
+        if now.room.saturating_sub(self.base_room) >= self.awaited_bytes / share {
+            return None;
+        }
+        Some(Self { lowest_room: self.lowest_room.min(now.room), ..self })
+    }
+
+    /// Returns true if the limit is reached.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.segments >= self.limit
+    }
+
+    /// Returns true if a round may delete segments before they expire. `manual` is true if a caller
+    /// requested it, and `interval_ms` is the time between regular rounds.
+    pub(super) fn permits_round(&self, now: &Situation, manual: bool, interval_ms: u64) -> bool {
+        let waited_ms = now.time_ms.abs_diff(self.last_ms);
+        if !self.has_stopped() {
+            return manual || now.is_full || waited_ms >= interval_ms;
+        }
+        let trials = u32::try_from(self.segments - self.limit).unwrap_or(u32::MAX);
+        let is_due =
+            waited_ms >= FIRST_TRIAL_MS.saturating_mul(TRIAL_FACTOR.saturating_pow(trials));
+        // The space may have come back after another program took more.
+        let has_risen = now.room.saturating_sub(self.lowest_room) >= self.bytes / GROWING_SHARE;
+        now.is_full && (is_due || has_risen)
+    }
+}
+
+impl fmt::Display for Unfreed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self.cause {
+            Cause::ThisProcess => "messages or batches of this program still use the files",
+            Cause::GivenUsage => "the usage that was given with set_usage has not decreased",
+            Cause::Elsewhere => {
+                "probably another program has the files open, which `lsof +L1` shows, or a \
+                 snapshot contains them"
+            }
+        };
+        write!(f, "deleting {} bytes of segments has freed no space: {cause}", self.bytes)
+    }
+}

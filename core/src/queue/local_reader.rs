@@ -210,6 +210,10 @@ impl LocalReader {
             self.queue.meta.lock().progress(&self.reader)?.next = next;
             frames.release_unless_covering(next.position);
         }
+        // The writer may delete the segment while this reader is idle.
+        if self.queue.options.read_only {
+            frames.release();
+        }
         Ok(batch.len())
     }
 

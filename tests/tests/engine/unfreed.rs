@@ -118,6 +118,23 @@ fn deleting_stops_if_it_frees_nothing() {
     }
 }
 
+/// Regression test: only reports and forced deletions noticed that the space had returned.
+#[test]
+fn a_stop_does_not_outlast_its_shortage() {
+    let machine = Machine::new();
+    let files = machine.open_files();
+    machine.fill_to(87);
+    for _ in 0..SEGMENTS {
+        machine.clean_after(DAY_MS);
+    }
+    drop(files);
+    machine.clean_after(DAY_MS);
+    assert_eq!(machine.deleted(), 3);
+    let _other = machine.disk.create_reserved(Path::new(LOG), 3 * SEGMENT).unwrap();
+    machine.clean_after(DAY_MS);
+    assert!(machine.deleted() > 3);
+}
+
 #[test]
 fn a_requested_round_reports_only_the_segments_that_it_has_deleted() {
     let machine = Machine::new();

@@ -173,12 +173,14 @@ impl ReadOnlyView {
     /// deleted. Callers see no change until they refresh, or read such a segment.
     fn release_mappings(&self, now_ms: i64) -> Next {
         let Engine { budget, log, .. } = &*self.engine;
-        if now_ms.abs_diff(self.period_start_ms.load(Ordering::Relaxed)) >= USE_PERIOD_MS {
+        // A refresh that is under way uses the last segment without telling the budget.
+        if now_ms.abs_diff(self.period_start_ms.load(Ordering::Relaxed)) >= USE_PERIOD_MS
+            && let Some(mut seen) = self.seen.try_lock()
+        {
             self.period_start_ms.store(now_ms, Ordering::Relaxed);
             // Otherwise the last segment would stay mapped until the next refresh.
-            if let Some(mut seen) = self.seen.try_lock() {
-                seen.scan.pause();
-            }
+            seen.scan.pause();
+            drop(seen);
             budget.end_period();
         }
         if !budget.has_recent_use() {

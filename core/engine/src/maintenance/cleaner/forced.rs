@@ -38,8 +38,9 @@ impl Cleaner {
         if unfreed.has_stopped() || now.is_full { Some(unfreed.to_string()) } else { None }
     }
 
-    /// Returns the deletions whose space is still missing and needed, as of the last probe.
-    fn unfreed(&self) -> Option<(Unfreed, Situation)> {
+    /// Returns the deletions whose space is still missing and needed, as of the last probe, and
+    /// forgets the others.
+    pub(super) fn unfreed(&self) -> Option<(Unfreed, Situation)> {
         let before = self.progress.state.lock().unfreed?;
         let now = self.situation();
         let is_needed = self.needs_force() && self.engine.policy().capacity == 0;

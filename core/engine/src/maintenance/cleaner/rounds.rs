@@ -108,6 +108,8 @@ impl Cleaner {
             // This round answers the request of that probe.
             shortage.take_request();
         }
+        // A stop must not outlast its shortage, or it would apply to the next one.
+        self.unfreed();
         self.progress.begin_round();
         self.holds.iter().for_each(|hold| hold.begin_round(self, now_ms));
         self.select(schedule, now_ms)

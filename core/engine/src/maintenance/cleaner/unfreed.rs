@@ -67,6 +67,8 @@ pub(super) struct Unfreed {
     segments: usize,
     /// The number of `segments` at which deletions stop.
     limit: usize,
+    /// The deletions since then that have shown that nothing is freed.
+    trials: u32,
     /// The space that they took, in bytes.
     bytes: u64,
     /// The part of `bytes` that raises the room above `base_room` when it is freed.
@@ -91,12 +93,15 @@ impl Unfreed {
             unfreed.lowest_room = unfreed.lowest_room.saturating_add(freed);
             return Some(unfreed);
         }
-        if freed >= deletion.bytes / EFFECT_SHARE {
+        let effect_bytes = deletion.bytes / EFFECT_SHARE;
+        // A usage that was given may have another unit than bytes.
+        if freed >= effect_bytes || (freed > 0 && deletion.cause == Cause::GivenUsage) {
             return None;
         }
         let mut unfreed = Self {
             segments: 1,
             limit: MIN_LIMIT.max(deletion.log_segments / LIMIT_SHARE),
+            trials: 0,
             bytes: deletion.bytes,
             awaited_bytes: deletion.bytes,
             base_room: room,
@@ -112,14 +117,19 @@ impl Unfreed {
         if !earlier.has_stopped() {
             unfreed.awaited_bytes += earlier.awaited_bytes;
             unfreed.base_room = room.min(earlier.base_room);
+            return Some(unfreed);
         }
+        // While another program writes faster than this one deletes, a trial shows nothing.
+        let has_fallen = deletion.room_before.saturating_sub(room) >= effect_bytes;
+        unfreed.trials = earlier.trials + u32::from(!has_fallen);
         Some(unfreed)
     }
 
     /// Returns the account after a probe, or `None` if the space has appeared.
     pub(super) fn observe(self, now: &Situation) -> Option<Self> {
         let share = if now.is_full { EFFECT_SHARE } else { GROWING_SHARE };
-        if now.room.saturating_sub(self.base_room) >= self.awaited_bytes / share {
+        let freed = now.room.saturating_sub(self.base_room);
+        if freed >= self.awaited_bytes / share {
             return None;
         }
         Some(Self { lowest_room: self.lowest_room.min(now.room), ..self })
@@ -137,9 +147,8 @@ impl Unfreed {
         if !self.has_stopped() {
             return manual || now.is_full || waited_ms >= interval_ms;
         }
-        let trials = u32::try_from(self.segments - self.limit).unwrap_or(u32::MAX);
         let is_due =
-            waited_ms >= FIRST_TRIAL_MS.saturating_mul(TRIAL_FACTOR.saturating_pow(trials));
+            waited_ms >= FIRST_TRIAL_MS.saturating_mul(TRIAL_FACTOR.saturating_pow(self.trials));
         // The space may have come back after another program took more.
         let has_risen = now.room.saturating_sub(self.lowest_room) >= self.bytes / GROWING_SHARE;
         now.is_full && (is_due || has_risen)
@@ -157,5 +166,49 @@ impl fmt::Display for Unfreed {
             }
         };
         write!(f, "deleting {} bytes of segments has freed no space: {cause}", self.bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEGMENT: u64 = 1 << 20;
+
+    fn full(room: u64, time_ms: i64) -> Situation {
+        Situation { room, is_full: true, time_ms }
+    }
+
+    fn delete(earlier: Option<Unfreed>, before: u64, after: u64, cause: Cause) -> Option<Unfreed> {
+        let deletion = Deletion {
+            bytes: SEGMENT,
+            room_before: before,
+            after: full(after, 0),
+            is_on_full_disk: true,
+            log_segments: 10,
+            cause,
+        };
+        Unfreed::after(earlier, &deletion)
+    }
+
+    /// Otherwise appends would be refused for hours after the other program has ended.
+    #[test]
+    fn trials_beside_a_fast_writer_do_not_delay_the_next_one() {
+        for (taken, is_due) in [(SEGMENT, true), (0, false)] {
+            let mut unfreed = None;
+            let mut room = 100 * SEGMENT;
+            for _ in 0..MIN_LIMIT + 2 {
+                unfreed = delete(unfreed, room, room - taken, Cause::Elsewhere);
+                room -= taken;
+            }
+            let now = full(room, FIRST_TRIAL_MS as i64);
+            assert_eq!(unfreed.unwrap().permits_round(&now, false, 0), is_due);
+        }
+    }
+
+    #[test]
+    fn a_given_usage_may_have_any_unit() {
+        assert_eq!(delete(None, 10, 11, Cause::GivenUsage), None);
+        assert!(delete(None, 10, 10, Cause::GivenUsage).is_some());
     }
 }

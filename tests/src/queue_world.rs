@@ -68,6 +68,8 @@ pub struct QueueWorld {
     scheduler: Arc<Scheduler>,
     options: QueueOptions,
     dirs: Vec<PathBuf>,
+    /// The number of segments that had records at the last opening. It may exceed the capacity.
+    backlog_segments: u64,
     queue: Option<Queue>,
     entries: Vec<Entry>,
     /// Records that may or may not be stored, because their push failed.
@@ -141,6 +143,7 @@ impl QueueWorld {
             scheduler,
             options,
             dirs,
+            backlog_segments: 0,
             queue: None,
             entries: Vec::new(),
             uncertain: Vec::new(),
@@ -212,18 +215,10 @@ impl QueueWorld {
         self.reopen(false)
     }
 
-    /// Reopens the queue with a random capacity. The capacity stays as it was if the queue does not
-    /// fit into the new one.
+    /// Selects a random capacity for the next opening. It may be less than the records take.
     fn change_capacity(&mut self) {
-        let capacity = self.rng.u64(4..16) * self.options.segment_size;
-        let before = std::mem::replace(&mut self.options.capacity, capacity);
-        match self.try_open() {
-            Ok(queue) => drop(queue),
-            Err(error) => {
-                self.note(format!("capacity {capacity} instead of {before}: {error}"));
-                self.options.capacity = before;
-            }
-        }
+        self.options.capacity = self.rng.u64(4..16) * self.options.segment_size;
+        self.note(format!("capacity {}", self.options.capacity));
     }
 
     /// Kills the process or, if `power` is true, simulates a power failure.
@@ -262,6 +257,9 @@ impl QueueWorld {
             power |= again;
         }
         let queue = self.try_open().map_err(|error| format!("open: {error}"))?;
+        let stat = queue.stat().unwrap();
+        let len = self.options.segment_size;
+        self.backlog_segments = stat.end.get().div_ceil(len) - stat.start.get() / len;
         self.queue = Some(queue);
         self.check_recovered(power)?;
         self.faulted = false;
@@ -335,7 +333,8 @@ impl QueueWorld {
         let count: u64 = self.dirs.iter().map(files).sum();
         let stat = self.queue().stat().unwrap();
         let capacity = self.options.capacity / self.options.segment_size;
-        ensure!(count <= capacity, "{count} segment files, the capacity is {capacity}");
+        let most = capacity.max(self.backlog_segments);
+        ensure!(count <= most, "{count} segment files, the capacity is {capacity}");
         ensure!(stat.start <= stat.end && stat.flushed <= stat.end.max(stat.start), "{stat:?}");
         let below = self.disk.below_mount_point();
         ensure!(below.is_none(), "a file was created below an empty mount point: {below:?}");

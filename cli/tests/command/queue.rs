@@ -127,9 +127,6 @@ fn inspecting_a_queue_respects_its_capacity() {
 fn corrupt_records_and_small_capacity_have_exit_codes() {
     let cli = Cli::new();
     cli.run_with("queue push --lines --segment-size 4KiB", &lines(2000)).text();
-    let error = cli.run("queue config --capacity 16KiB --json").error(3);
-    let text = error["message"].as_str().unwrap();
-    assert!(text.contains("capacity of 16384 bytes is less than the 73728"), "{text}");
     let error = cli.run("queue config --capacity 12KiB --json").error(3);
     assert!(error["message"].as_str().unwrap().contains("capacity"), "{error}");
 

@@ -70,8 +70,8 @@ impl Queue {
     /// After a crash the queue is recovered first; see [`Queue::recovery`].
     ///
     /// # Errors
-    /// * [`ErrorKind::Invalid`]: an option is out of range, the capacity is less than the number of
-    ///   segments in use, `root` contains a store, or there is no queue and `create` is false.
+    /// * [`ErrorKind::Invalid`]: an option is out of range, `root` contains a store, or there is no
+    ///   queue and `create` is false.
     /// * [`ErrorKind::Locked`]: the queue is already open in this or another process.
     /// * [`ErrorKind::Offline`]: a directory or a segment file is missing.
     /// * [`ErrorKind::Foreign`]: a directory belongs to another queue or store.
@@ -124,9 +124,8 @@ impl Queue {
     /// ones are added.
     ///
     /// # Errors
-    /// * [`ErrorKind::Invalid`]: a value is invalid, an option is not one that is saved, the
-    ///   capacity is less than the segments in use, a directory would become read-only,
-    ///   or the queue was opened read-only.
+    /// * [`ErrorKind::Invalid`]: a value is invalid, an option is not one that is saved, a
+    ///   directory would become read-only, or the queue was opened read-only.
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the change cannot be saved. [`Queue::options`]
     ///   shows what is in force.
     /// * [`ErrorKind::Closed`]: the queue was closed.

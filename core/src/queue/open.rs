@@ -308,7 +308,6 @@ impl RecordQueue {
         assert!(end >= durable, "recovery keeps every durable record");
         recovery.found_records = end.number - durable.number;
         if !self.options.read_only {
-            self.check_capacity(start, end, self.capacity())?;
             self.clean_tail(start, durable, end)?;
             self.remove_excess_files(start, end)?;
         }
@@ -431,7 +430,7 @@ impl RecordQueue {
         file.sync()
     }
 
-    /// Removes segment files that exceed a reduced capacity.
+    /// Removes the segment files without records that exceed a reduced capacity.
     fn remove_excess_files(&self, start: RecordBoundary, end: RecordBoundary) -> Result<()> {
         let ring = &self.ring;
         let capacity = usize::try_from(self.capacity()).unwrap_or(usize::MAX);

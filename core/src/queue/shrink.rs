@@ -19,6 +19,7 @@ const STEP_FILES: usize = 64;
 impl RecordQueue {
     /// Removes free files that have not been reused for some time. Returns true if there are more.
     pub fn shrink_if_due(&self, now_ms: i64) -> Result<bool> {
+        self.remove_files_above_capacity()?;
         let mut sample = self.free_sample.lock();
         if now_ms.abs_diff(sample.time_ms) < UNUSED_MS {
             return Ok(false);
@@ -33,7 +34,16 @@ impl RecordQueue {
 
     /// Removes all free files but the spare ones, for a queue that is being closed.
     pub fn shrink(&self) -> Result<()> {
+        self.remove_files_above_capacity()?;
         self.remove_surplus_files(u64::MAX, usize::MAX).map(drop)
+    }
+
+    /// Removes free files, even spare ones, while the queue has more than its capacity allows. That
+    /// happens if the capacity was lowered.
+    pub fn remove_files_above_capacity(&self) -> Result<()> {
+        let free_below = self.free_below.load(Ordering::Acquire);
+        while self.ring.files() as u64 > self.capacity() && self.ring.remove_oldest(free_below)? {}
+        Ok(())
     }
 
     /// Removes a free file, even a spare one. Returns false if none exists. Where blocks cannot be

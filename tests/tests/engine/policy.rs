@@ -235,7 +235,6 @@ fn queue_keeps_and_changes_its_options() {
     assert_eq!(fill(), 16);
     queue.configure(&capacity(8)).unwrap();
     assert_eq!(fill(), 16);
-    assert_eq!(queue.configure(&capacity(7)).unwrap_err().kind(), ErrorKind::Invalid);
 
     // Only the oldest segment is dropped, although it was written under another policy.
     queue.configure(&QueueOptions::new().on_full(OnFull::DropOldest)).unwrap();

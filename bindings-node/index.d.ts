@@ -349,7 +349,8 @@ export interface QueueOptions {
   segmentSize?: number | Size;
   /**
    * Maximum total length of the segment files. 0 selects no limit; otherwise there must be space
-   * for at least 4 segments. Default: as saved, or `500MiB`.
+   * for at least 4 segments. It may be less than the records take: the queue is then full until
+   * readers have acknowledged enough. Default: as saved, or `500MiB`.
    */
   capacity?: number | Size;
   /**
@@ -1675,7 +1676,7 @@ export interface CursorOptions {
    */
   holdAgeMs?: number;
   /**
-   * Ends the hold for segments that start farther than this from the end of the log, in bytes. With
+   * Ends the hold for a segment once it is followed by this many bytes of the log. With
    * 0, the cursor holds nothing. Default: the saved value, or no limit.
    */
   holdBytes?: number;
@@ -1783,7 +1784,8 @@ export interface Options {
   /**
    * Maximum space for the files of the store; 0 selects no limit. With a capacity, the thresholds
    * apply to it instead of the disks: a disk then counts only when it is nearly out of space, and
-   * never causes unexpired messages to be deleted. Default: as saved, or `0B`.
+   * never causes unexpired messages to be deleted. It can be lowered at any time, down to 4 MiB.
+   * Default: as saved, or `0B`.
    */
   capacity?: number | Size;
   /**
@@ -2299,8 +2301,8 @@ export interface CursorReport {
    */
   holdAgeMs?: number;
   /**
-   * If set, it holds unacknowledged messages only until their segment starts farther than this from
-   * the end of the log, in bytes. With 0, it holds none.
+   * If set, it holds unacknowledged messages only until their segment is followed by this many
+   * bytes of the log. With 0, it holds none.
    */
   holdBytes?: number;
   /** Time after which a message that was not acknowledged is delivered again, in milliseconds. */
@@ -2379,7 +2381,7 @@ export interface DirectoryReport {
   isReadable: boolean;
   /** Number of segments. */
   segments: number;
-  /** Total length of the segments, in bytes. */
+  /** The space that the segments take, in bytes. */
   segmentBytes: number;
 }
 
@@ -3077,6 +3079,8 @@ export interface SegmentDecision {
   base: bigint;
   /** Length in bytes. */
   lenBytes: number;
+  /** The space that it takes, in bytes. It is less than the length if the file is sparse. */
+  allocatedBytes: number;
   /** Store time of its last record, in milliseconds since 1970, if known. */
   lastStoreMs?: number;
   /** True if a message or batch is using it. Its space is then freed later. */
@@ -3095,6 +3099,8 @@ export interface SegmentReport {
   base: bigint;
   /** Length in bytes. */
   lenBytes: number;
+  /** The space that it takes, in bytes. It is less than the length if the file is sparse. */
+  allocatedBytes: number;
   /** Path of its file. */
   path: string;
   /** Store time of its last record, in milliseconds since 1970, if known. */

@@ -1226,7 +1226,7 @@ typedef struct spanlog_cursor_options {
      */
     uint64_t hold_age_ms;
     /**
-     * Ends the hold for segments that start farther than this from the end of the log, in bytes.
+     * Ends the hold for a segment once it is followed by this many bytes of the log.
      * With SPANLOG_ZERO, the cursor holds nothing. Default: the saved value, or no limit.
      */
     uint64_t hold_bytes;

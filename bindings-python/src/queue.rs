@@ -37,7 +37,8 @@ use crate::reports;
 ///     segment_size: Length of the segment files of a new queue, a multiple of 4096 bytes; an
 ///         existing queue keeps its length. Default: "2MiB"; range: "4KiB" to "1GiB".
 ///     capacity: Maximum total length of the segment files. 0 selects no limit; otherwise there
-///         must be space for at least 4 segments. Default: as saved, or "500MiB".
+///         must be space for at least 4 segments. It may be less than the records take: the queue
+///         is then full until readers have acknowledged enough. Default: as saved, or "500MiB".
 ///     max_record: Maximum length of a record, which can span several segments, but must fit into
 ///         the capacity less one segment. Default: as saved, or "4MiB"; range: "1B" to
 ///         "2147483647".

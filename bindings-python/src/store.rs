@@ -45,8 +45,8 @@ use crate::{arguments, reports};
 ///         RocketMQ, or with other limits as in `async=50ms,1MiB`). Default: as saved, or "async".
 ///     capacity: Maximum space for the files of the store; 0 selects no limit. With a capacity, the
 ///         thresholds apply to it instead of the disks: a disk then counts only when it is nearly
-///         out of space, and never causes unexpired messages to be deleted. Default: as saved, or
-///         "0B".
+///         out of space, and never causes unexpired messages to be deleted. It can be lowered at
+///         any time, down to 4 MiB. Default: as saved, or "0B".
 ///     thresholds: Usage thresholds of the capacity, or without one, of the disks of the root and
 ///         of directories without their own: expired segments are deleted above `clean`, other
 ///         segments above `force`, and appends are refused above `refuse`. Each is a used ratio, or

@@ -36,7 +36,8 @@ store.
 cursor holds are kept, and so are all after them, so the plan is an upper bound.
 
 In JSON the output is one object: deleted, bytes, start, root, applied, and without --before
-decisions (each with base, len_bytes, last_store_ms, held, deletes, reason, text, path).";
+decisions (each with base, len_bytes, allocated_bytes, last_store_ms, held, deletes, reason, text,
+path).";
 
 /// The number of segments that are deleted between two looks at signals.
 const STEP_SEGMENTS: usize = 32;
@@ -100,7 +101,7 @@ fn trim(target: Target, before: Position, apply: Apply, output: &mut Output) -> 
     };
     store.close()?;
     segments.retain(|segment| segment.base < start);
-    let bytes: u64 = segments.iter().map(|segment| segment.len_bytes).sum();
+    let bytes: u64 = segments.iter().map(|segment| segment.allocated_bytes).sum();
     let object = json!({"deleted": segments.len(), "bytes": bytes, "start": start});
     let text = summary(apply, segments.len(), bytes, start);
     apply.report(store.root(), object, format_args!("{}{text}", apply.tense("up to ", "")), output)
@@ -169,7 +170,7 @@ fn clean_round(
 impl Round {
     fn bytes(&self) -> u64 {
         let deleted = self.plan.decisions.iter().take(self.deleted);
-        deleted.map(|decision| decision.len_bytes).sum()
+        deleted.map(|decision| decision.allocated_bytes).sum()
     }
 
     fn to_json(&self) -> serde_json::Value {
@@ -208,7 +209,7 @@ impl Round {
             let style = if decision.deletes { yellow } else { Style::new() };
             table.row([
                 decision.base.into(),
-                HumanBytes(decision.len_bytes).into(),
+                HumanBytes(decision.allocated_bytes).into(),
                 directory.map_or_else(String::new, |path| path.display().to_string()).into(),
                 Cell::styled(decision.text.clone(), style),
             ]);

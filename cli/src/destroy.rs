@@ -40,7 +40,8 @@ pub fn run(args: &DestroyArgs, output: &mut Output) -> Outcome<()> {
             let paths = inspection.directories.iter().map(|row| row.path.to_string_lossy());
             let paths: Vec<_> = paths.collect();
             let segments = inspection.segments.len() as u64;
-            let bytes: u64 = inspection.segments.iter().map(|segment| segment.len_bytes).sum();
+            let bytes: u64 =
+                inspection.segments.iter().map(|segment| segment.allocated_bytes).sum();
             let size = format!("{} ({})", counted(segments, "segment"), HumanBytes(bytes));
             let object = json!({"directories": paths, "segments": segments, "bytes": bytes});
             (object, format!("{size} in {}", paths.join(", ")))

@@ -116,7 +116,7 @@ fn segments(inspection: &Inspection) -> Table {
         };
         table.row([
             row.base.into(),
-            HumanBytes(row.len_bytes).into(),
+            HumanBytes(row.allocated_bytes).into(),
             directory.display().into(),
             row.last_store_ms.map_or_else(String::new, time_text).into(),
             state.into(),

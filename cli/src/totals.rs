@@ -18,7 +18,7 @@ pub struct Totals {
     pub offline: usize,
     /// Number of segments.
     pub segments: usize,
-    /// Length of the segments.
+    /// The space that the segments take.
     pub segment_bytes: u64,
     /// Used space of the disks, including the files of others.
     pub used_bytes: u64,

@@ -63,7 +63,7 @@ pub struct spanlog_cursor_options<'a> {
     /// deletes them, and a full store refuses appends instead. This ends the hold for segments
     /// whose last record is older, in milliseconds. Default: the saved value, or no limit.
     pub hold_age_ms: u64,
-    /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
+    /// Ends the hold for a segment once it is followed by this many bytes of the log.
     /// With SPANLOG_ZERO, the cursor holds nothing. Default: the saved value, or no limit.
     pub hold_bytes: u64,
     /// Whether a new cursor starts at the end of its queues instead of at their start: a

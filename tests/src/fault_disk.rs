@@ -680,6 +680,11 @@ impl File for FaultFile {
         if self.disk.plan().sparse { Ok(false) } else { self.inner.reserve_range(range) }
     }
 
+    fn release_from(&self, from: u64) -> Result<u64> {
+        self.enter(Operation::Zero)?;
+        self.inner.release_from(from)
+    }
+
     fn link(&self, path: &Path) -> Result<()> {
         let is_unmounted = self.disk.is_unmounted(path);
         self.enter(Operation::Link)?;

@@ -160,8 +160,8 @@ class CursorReport:
         is_open: True if the cursor is open in this process, or in one that shares the store.
         hold_age: If set, it holds unacknowledged messages only until the last record of their
             segment is older than this, in seconds.
-        hold_bytes: If set, it holds unacknowledged messages only until their segment starts farther
-            than this from the end of the log, in bytes. With 0, it holds none.
+        hold_bytes: If set, it holds unacknowledged messages only until their segment is followed by
+            this many bytes of the log. With 0, it holds none.
         visibility: Time after which a message that was not acknowledged is delivered again, in
             seconds.
         max_pending: Maximum number of messages per queue that may be in process.
@@ -244,7 +244,7 @@ class DirectoryReport:
         is_readable: True if its segments can be read. An offline directory that is readable can be
             drained.
         segments: Number of segments.
-        segment_bytes: Total length of the segments, in bytes.
+        segment_bytes: The space that the segments take, in bytes.
     """
 
     path: str
@@ -938,6 +938,8 @@ class SegmentDecision:
     Attributes:
         base: Position of its first byte.
         len_bytes: Length in bytes.
+        allocated_bytes: The space that it takes, in bytes. It is less than the length if the file
+            is sparse.
         last_store_time: Store time of its last record, in seconds since 1970, if known.
         held: True if a message or batch is using it. Its space is then freed later.
         deletes: True if the segment is deleted.
@@ -947,6 +949,7 @@ class SegmentDecision:
 
     base: int
     len_bytes: int
+    allocated_bytes: int
     last_store_time: float | None
     held: bool
     deletes: bool
@@ -961,6 +964,8 @@ class SegmentReport:
     Attributes:
         base: Position of its first byte.
         len_bytes: Length in bytes.
+        allocated_bytes: The space that it takes, in bytes. It is less than the length if the file
+            is sparse.
         path: Path of its file.
         last_store_time: Store time of its last record, in seconds since 1970, if known.
         held: True if a message or batch is using it.
@@ -969,6 +974,7 @@ class SegmentReport:
 
     base: int
     len_bytes: int
+    allocated_bytes: int
     path: str
     last_store_time: float | None
     held: bool

@@ -99,7 +99,7 @@ pub fn print_losses(losses: &[Loss], output: &mut Output) -> Outcome<()> {
 
 fn print_plan(plan: &CleanPlan, output: &mut Output) -> Outcome<()> {
     let all = counted(plan.decisions.len() as u64, "segment");
-    let bytes = plan.deleted().iter().map(|decision| decision.len_bytes).sum();
+    let bytes = plan.deleted().iter().map(|decision| decision.allocated_bytes).sum();
     match plan.start {
         Some(start) => output.line(format_args!(
             "next       delete {} of {all} ({}), the log then starts at {start}",

@@ -47,7 +47,7 @@ pub struct CursorOptions {
     /// disk deletes them, and a full store refuses appends instead. This ends the hold for segments
     /// whose last record is older. Default `None`: the saved value, or no limit.
     pub hold_age: Option<Duration>,
-    /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
+    /// Ends the hold for a segment once it is followed by this many bytes of the log.
     /// With 0, the cursor holds nothing. Default `None`: the saved value, or no limit.
     pub hold_bytes: Option<u64>,
     /// Maximum number of times that a message is delivered, at least 1. After that it is moved to

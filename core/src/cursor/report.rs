@@ -62,8 +62,8 @@ pub struct CursorReport {
     /// If set, it holds unacknowledged messages only until the last record of their segment is
     /// older than this, in milliseconds.
     pub hold_age_ms: Option<u64>,
-    /// If set, it holds unacknowledged messages only until their segment starts farther than this
-    /// from the end of the log, in bytes. With 0, it holds none.
+    /// If set, it holds unacknowledged messages only until their segment is followed by this
+    /// many bytes of the log. With 0, it holds none.
     pub hold_bytes: Option<u64>,
     /// Time after which a message that was not acknowledged is delivered again, in milliseconds.
     pub visibility_ms: u64,

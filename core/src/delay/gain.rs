@@ -11,6 +11,10 @@ use spanlog_engine::record::PADDING_BYTES;
 #[derive(Debug)]
 pub struct Occupancy {
     segment_len: u64,
+    /// The bytes of a segment that the log fills.
+    segment_limit: u64,
+    /// The bytes of the segments that take more than that, by their number.
+    larger: BTreeMap<u64, u64>,
     /// By the number of the segment.
     segments: BTreeMap<u64, Parked>,
 }
@@ -24,8 +28,20 @@ struct Parked {
 }
 
 impl Occupancy {
-    pub fn new(segment_len: u64) -> Self {
-        Self { segment_len, segments: BTreeMap::new() }
+    pub fn new(segment_len: u64, segment_limit: u64) -> Self {
+        Self { segment_len, segment_limit, larger: BTreeMap::new(), segments: BTreeMap::new() }
+    }
+
+    /// Adds a segment that takes `bytes`.
+    pub fn add_segment(&mut self, base: Position, bytes: u64) {
+        if bytes > self.segment_limit {
+            self.larger.insert(base.get() / self.segment_len, bytes);
+        }
+    }
+
+    /// Returns the bytes that deleting a segment frees.
+    fn size(&self, number: u64) -> u64 {
+        self.larger.get(&number).copied().unwrap_or(self.segment_limit)
     }
 
     /// Adds a parked record whose move appends `bytes`.
@@ -42,8 +58,8 @@ impl Occupancy {
         let bytes = self.segments.get(&number).map_or(0, |parked| parked.bytes);
         let next_len = self.segments.get(&(number + 1)).map_or(0, |next| next.first_len);
         // If the next one did not fit, the rest of the segment is padding, and would be again.
-        let is_padded = bytes + next_len + PADDING_BYTES > self.segment_len;
-        if is_padded { self.segment_len } else { bytes }
+        let is_padded = bytes + next_len + PADDING_BYTES > self.size(number);
+        if is_padded { self.size(number) } else { bytes }
     }
 
     /// Returns the position before which parked messages should be moved.
@@ -62,8 +78,8 @@ impl Occupancy {
                 break;
             }
             cost += self.cost(number);
-            gain += len - self.cost(number);
-            if gain >= cost / 2 || (request.is_urgent && gain >= len) {
+            gain += self.size(number) - self.cost(number);
+            if gain >= cost / 2 || (request.is_urgent && gain >= self.segment_limit) {
                 end = Position::new((number + 1) * len);
                 cost = 0;
                 gain = 0;
@@ -79,7 +95,7 @@ mod tests {
 
     /// Each segment of 1000 bytes starts with one parked record of the given length.
     fn worthwhile(lens: &[u64], required: u64, is_urgent: bool) -> u64 {
-        let mut occupancy = Occupancy::new(1000);
+        let mut occupancy = Occupancy::new(1000, 1000);
         for (number, &len) in (0..).zip(lens).filter(|&(_, &len)| len > 0) {
             occupancy.add(Position::new(number * 1000), len);
         }

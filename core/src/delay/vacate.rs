@@ -21,7 +21,7 @@ const MARKER_BYTES: u64 = 256;
 /// segment, because the copies need space before any is freed. Returns true if any was moved.
 pub fn vacate(state: &Mutex<ParkingState>, request: VacateRequest) -> Result<bool> {
     let Some(end) = state.lock().start_moving(request)? else { return Ok(false) };
-    let most = state.lock().engine.options().segment_size / 2;
+    let most = state.lock().engine.directories().segment_limit() / 2;
     let mut moved = 0;
     while moved < most {
         // Deliveries continue between two messages.
@@ -63,7 +63,11 @@ impl ParkingState {
 
     /// Returns where the parked messages are, up to the record at `limit`.
     fn occupancy(&self, limit: Position) -> Result<Occupancy> {
-        let mut occupancy = Occupancy::new(self.engine.options().segment_size);
+        let segment_limit = self.engine.directories().segment_limit();
+        let mut occupancy = Occupancy::new(self.engine.options().segment_size, segment_limit);
+        for segment in self.engine.log().snapshot().segments() {
+            occupancy.add_segment(segment.base(), segment.allocated_bytes());
+        }
         for (lane, queue) in lanes(&self.engine) {
             let end = queue.first_at(limit + 1)?;
             for (_, first) in self.set.blocks(lane..=lane).take_while(|block| block.1 < end) {

@@ -182,7 +182,7 @@ fn write_disks(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     let online = per_directory(metrics, |directory| Some(directory.offline.is_none().into()));
     out.gauges("disk_used_bytes", "Used space of the disk.", used)?;
     out.gauges("disk_available_bytes", "Free space of the disk.", available)?;
-    out.gauges("directory_bytes", "Length of the segments.", segments)?;
+    out.gauges("directory_bytes", "Space that the segments take.", segments)?;
     out.gauges("directory_online", "1 if the directory is online.", online)
 }
 

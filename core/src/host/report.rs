@@ -60,7 +60,7 @@ pub struct DirectoryReport {
     pub is_readable: bool,
     /// Number of segments.
     pub segments: usize,
-    /// Total length of the segments, in bytes.
+    /// The space that the segments take, in bytes.
     pub segment_bytes: u64,
 }
 
@@ -72,6 +72,8 @@ pub struct SegmentReport {
     pub base: Position,
     /// Length in bytes.
     pub len_bytes: u64,
+    /// The space that it takes, in bytes. It is less than the length if the file is sparse.
+    pub allocated_bytes: u64,
     /// Path of its file.
     #[serde(serialize_with = "path_text")]
     pub path: PathBuf,

@@ -47,7 +47,7 @@ impl Outgoing {
             self.bytes.push(0);
             content.put_unlogged(&mut self.bytes);
         }
-        let part_bytes = MAX_PART_BYTES.min(engine.options().segment_size / 4) as usize;
+        let part_bytes = MAX_PART_BYTES.min(engine.directories().segment_limit() / 4) as usize;
         let len = self.bytes.len() - 1;
         loop {
             let end = len.min(self.written + part_bytes);

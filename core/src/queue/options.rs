@@ -158,7 +158,8 @@ option_table! {
     /// keeps its length.
     segment_size: u64 = "2MiB" from "4KiB" to "1GiB" in Creation;
     /// Maximum total length of the segment files. 0 selects no limit; otherwise there must be space
-    /// for at least 4 segments.
+    /// for at least 4 segments. It may be less than the records take: the queue is then full until
+    /// readers have acknowledged enough.
     capacity: u64 = "500MiB";
     /// Maximum length of a record, which can span several segments, but must fit into the capacity
     /// less one segment.

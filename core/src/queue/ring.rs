@@ -183,6 +183,7 @@ impl Ring {
         SegmentLocation {
             base,
             len: self.segment_len,
+            allocated: self.segment_len,
             path: path.join(segment_name(base)),
             directory: *directory,
         }

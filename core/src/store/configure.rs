@@ -35,8 +35,8 @@ impl LocalStore {
         if !made.is_empty() {
             self.engine.probe();
             self.mover.replan();
-            // It may have been decided under the old options.
-            self.cleaner.wait_for_deletion();
+            // This also waits for a deletion that was decided under the old options.
+            self.cleaner.apply_capacity();
         }
         Ok(made)
     }
@@ -54,6 +54,13 @@ impl LocalStore {
         self.engine.directories().options().reload_policy();
         let saved = self.engine.policy().settings(OptionScope::is_saved);
         let options = self.options.with_settings(&saved).expect("the engine has valid options");
-        Options { shared: self.options.shared, ..options }.in_effect(self.engine.options())
+        let options = options.in_effect(self.engine.options());
+        let shape = self.engine.keys().shape();
+        Options {
+            shared: self.options.shared,
+            index_slots: Some(shape.slots),
+            index_entries: Some(shape.entries),
+            ..options
+        }
     }
 }

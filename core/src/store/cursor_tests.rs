@@ -567,9 +567,9 @@ fn hold_keeps_segments_until_acknowledged_or_past_bound() {
     world.append(0, 100);
     let bytes = 5 * 4096;
     let cursor = world.cursor(quick().hold_bytes(bytes));
-    let end = world.store.segments().unwrap().last().unwrap().base + 4096;
     world.clean(10);
-    assert_eq!(end - world.store.watermarks().unwrap().start, bytes);
+    let watermarks = world.store.watermarks().unwrap();
+    assert!((bytes..bytes + 4096).contains(&(watermarks.appended - watermarks.start)));
     let plan = world.store.plan_clean(true).unwrap();
     assert_eq!(
         plan.decisions[0].reason.to_string(),

@@ -40,6 +40,7 @@ impl LocalStore {
         let report = |segment: &Segment, deleted| SegmentReport {
             base: segment.base(),
             len_bytes: segment.len_bytes(),
+            allocated_bytes: segment.allocated_bytes(),
             path: segment.path().to_owned(),
             last_store_ms: segment.last_store_ms(),
             held: segment.is_held(),
@@ -217,7 +218,7 @@ impl LocalStore {
                 is_readable: !directory.is_missing(),
                 thresholds: directory.disk_thresholds(),
                 segments: held.clone().count(),
-                segment_bytes: held.map(|segment| segment.len_bytes()).sum(),
+                segment_bytes: held.map(|segment| segment.allocated_bytes()).sum(),
                 path: directory.path,
                 role: directory.role,
                 device: directory.device,

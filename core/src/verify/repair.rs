@@ -480,7 +480,7 @@ fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
     let aside = find_aside(disk, path)?;
     let old = disk.open(aside.as_deref().unwrap_or(path), Access::Read)?;
     let used = used_bytes(old.as_ref())?.min(len);
-    let new = create_segment_file(disk, dir, len, used)?;
+    let new = create_segment_file(disk, dir, len, used, len)?;
     copy(old.as_ref(), new.as_ref(), used)?;
     new.sync()?;
     let aside = match aside {

@@ -2,6 +2,7 @@
 //! files, failing disks, RocketMQ's stores, and replication. They need neither root nor Java.
 
 mod adversarial;
+mod capacity;
 mod clocks;
 mod corruption;
 mod delay_levels;

@@ -89,12 +89,6 @@ fn the_lengths_of_files_follow_the_capacity() {
         assert!(store.options().queue_file_size < capacity / 200);
         assert_eq!(store.metrics().unwrap().capacity_bytes, Some(capacity));
     }
-    let disk = disk(1 << 40);
-    let store = open(&disk, options().segment_size(1 << 20)).unwrap();
-    let too_small = Options::new().capacity(SMALL);
-    assert_eq!(store.configure(&too_small).unwrap_err().kind(), ErrorKind::Invalid);
-    drop(store);
-    assert_eq!(open(&disk, too_small).unwrap_err().kind(), ErrorKind::Invalid);
 }
 
 #[test]

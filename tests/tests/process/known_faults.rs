@@ -11,53 +11,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rusty_fork::{fork, rusty_fork_id, rusty_fork_test, rusty_fork_test_name};
-use spanlog::config::Role;
 use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::Bounds;
 use spanlog::repair::StoreCopy;
-use spanlog::{
-    CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store,
-};
+use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::shortage::limit;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
-
-const SEGMENT_BYTES: u64 = 1 << 20;
-
-/// Ends the active segment early, by draining its directory.
-fn end_segment(store: &Store) {
-    let active = store.segments().unwrap().pop().unwrap().path;
-    let dir = active.parent().unwrap();
-    store.drain(dir).unwrap();
-    store.set_role(dir, Role::ReadWrite).unwrap();
-}
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open};
 
 #[test]
-fn a_sparse_segment_counts_with_its_bytes() {
-    let options = options().segment_size(SEGMENT_BYTES).capacity(10 * SEGMENT_BYTES).move_rate(0);
+fn expired_index_entries_do_not_fill_a_lowered_capacity() {
+    let options = Options::new().segment_size(1 << 18).key_index(false).background(false);
     let store = open(&Arc::new(MemDisk::new()), options).unwrap();
-    for number in 0..12 {
-        append(&store, number..number + 1);
-        end_segment(&store);
-    }
-    let is_kept = store.watermarks().unwrap().start == Position::ZERO;
-    known_fault("sparse-segments-fill-the-capacity", is_kept);
-}
-
-#[test]
-fn a_small_hold_keeps_the_latest_messages() {
-    let options = options().segment_size(SEGMENT_BYTES).move_rate(0).test_clock(true);
-    let store = open(&Arc::new(MemDisk::new()), options).unwrap();
-    let hold = CursorOptions::new().hold_bytes(SEGMENT_BYTES / 10);
-    let _cursor = store.cursor(TOPIC, "workers", hold).unwrap();
-    append(&store, 0..1);
-    end_segment(&store);
-    append(&store, 1..2);
-    store.flush().unwrap();
-    store.advance_clock(Duration::from_secs(1)).unwrap();
-    let deleted = store.clean(Some(Duration::ZERO)).unwrap();
-    known_fault("small-hold-keeps-nothing", deleted.is_empty());
+    store.configure(&Options::new().capacity(4 << 20)).unwrap();
+    let batch = vec![Message::new(TOPIC, 0, b""); 1000];
+    let is_accepted = (0..220).all(|_| store.append_many(&batch).is_ok());
+    known_fault("queue-files-outgrow-a-lowered-capacity", is_accepted);
 }
 
 /// Locks an open directory, as any user can. It waits for the child process of another test, which

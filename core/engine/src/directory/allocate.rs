@@ -1,5 +1,6 @@
 //! Allocation of new segments. The next segment is preallocated before it is needed.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -12,7 +13,7 @@ use crate::directory::retention::{Directory, order};
 use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{segment_name, segment_paths};
-use crate::files::segment::{Budget, Segment, SegmentLocation, create_segment_file};
+use crate::files::segment::{Budget, Segment, SegmentLocation, create_segment_file, increment_end};
 use crate::options::Placement;
 
 /// Whether a caller waits for a slow disk if no other directory can take the segment.
@@ -57,6 +58,11 @@ impl Allocator {
         }
     }
 
+    /// Returns how many bytes of a new segment the log fills.
+    pub(super) fn segment_limit(&self) -> u64 {
+        self.drives.segment_limit(&self.options.in_force())
+    }
+
     /// Returns the directory of the preallocated segment, if there is one.
     pub(super) fn preallocated_directory(&self) -> Option<u64> {
         self.preallocated.lock().as_ref().map(|segment| segment.directory())
@@ -75,8 +81,7 @@ impl Allocator {
         }
         // Probes wait for the lock.
         let candidates = self.candidates(base, Limit::Refuse);
-        let segment =
-            self.create_in(candidates, base, self.drives.segment_len(), Patience::GiveUp)?;
+        let segment = self.create_in(candidates, base, self.segment_limit(), Patience::GiveUp)?;
         let replaced = preallocated.replace(segment);
         drop(preallocated);
         self.release(replaced);
@@ -218,7 +223,7 @@ impl Allocator {
     /// Like [`Allocator::create_unnamed`], for records that are not new. Its disk stays below
     /// `force`, so that the segment causes no deletion.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
-        let len = self.drives.segment_len();
+        let len = self.segment_limit().max(used);
         let mut candidates = self.candidates(base, Limit::Refuse);
         candidates.retain(|directory| directory.has_room(len));
         if candidates.is_empty() {
@@ -237,11 +242,11 @@ impl Allocator {
         used: u64,
     ) -> Result<Arc<Segment>> {
         let [path, _] = segment_paths(&target.path, base);
-        let location =
-            SegmentLocation { base, len: self.drives.segment_len(), path, directory: target.id };
+        let location = self.location(base, used, path, target.id);
+        let limit = self.segment_limit();
         let disk = self.drives.disk_of(target.id);
         let budget = Arc::clone(&self.budget);
-        self.drives.call(target.id, move || create(&disk, &budget, location, used))
+        self.drives.call(target.id, move || create(&disk, &budget, location, limit))
     }
 
     /// Like [`Allocator::create_unnamed`], in the first of `candidates` that works.
@@ -252,7 +257,7 @@ impl Allocator {
         used: u64,
         patience: Patience,
     ) -> Result<Arc<Segment>> {
-        let len = self.drives.segment_len();
+        let limit = self.segment_limit();
         let mut errors = Vec::new();
         for Directory { id: directory, path, .. } in candidates {
             let Some(drive) = self.drives.drive(directory) else { continue };
@@ -262,8 +267,8 @@ impl Allocator {
             let disk: Arc<dyn Disk> = drive.clone();
             let budget = Arc::clone(&self.budget);
             let path = path.join(segment_name(base));
-            let location = SegmentLocation { base, len, path, directory };
-            let creating = drive.start(move || create(&disk, &budget, location, used));
+            let location = self.location(base, used, path, directory);
+            let creating = drive.start(move || create(&disk, &budget, location, limit));
             let created = creating.wait_briefly(|| {
                 patience == Patience::GiveUp || self.drives.has_other_than(directory)
             });
@@ -276,7 +281,19 @@ impl Allocator {
                 None => errors.push(self.give_up(&drive)),
             }
         }
-        Err(allocation_error(errors, len))
+        Err(allocation_error(errors, limit))
+    }
+
+    /// Returns the location of a new segment with space for `used` bytes.
+    fn location(
+        &self,
+        base: Position,
+        used: u64,
+        path: PathBuf,
+        directory: u64,
+    ) -> SegmentLocation {
+        let len = self.drives.segment_len();
+        SegmentLocation { base, len, allocated: increment_end(used, len), path, directory }
     }
 
     /// Returns the directories that can take the segment at `base`, in order of preference.
@@ -300,15 +317,15 @@ impl Allocator {
     }
 }
 
-/// Creates a segment whose file has space for `used` bytes, and no name yet.
+/// Creates a segment that may grow to `limit` bytes. Its file has no name yet.
 fn create(
     disk: &Arc<dyn Disk>,
     budget: &Arc<Budget>,
     location: SegmentLocation,
-    used: u64,
+    limit: u64,
 ) -> Result<Arc<Segment>> {
     let dir = location.path.parent().expect("a segment file is in a directory");
-    let file = create_segment_file(disk.as_ref(), dir, location.len, used)?;
+    let file = create_segment_file(disk.as_ref(), dir, location.len, location.allocated, limit)?;
     Ok(Arc::new(Segment::created(disk, budget, location, file)))
 }
 

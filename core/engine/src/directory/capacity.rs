@@ -14,6 +14,13 @@ impl Directories {
         assert!(self.meter.set(meter).is_ok(), "a store has one meter");
     }
 
+    /// Returns how many bytes of a segment the log fills: all, unless the capacity is too small for
+    /// that. Space is taken and freed in steps of this size.
+    #[must_use]
+    pub fn segment_limit(&self) -> u64 {
+        self.allocator.segment_limit()
+    }
+
     /// Returns the space that the files of the store take, if there is a capacity.
     pub(super) fn measure_store(&self, policy: &Options) -> Option<u64> {
         if policy.capacity == 0 {
@@ -22,7 +29,7 @@ impl Directories {
         if let Some(meter) = self.meter.get()
             && let Some(meter) = meter.upgrade()
         {
-            return Some(meter.store_bytes());
+            return Some(meter.charged_bytes());
         }
         Some(0)
     }
@@ -36,7 +43,7 @@ impl Directories {
     /// the disks, as of the last probe.
     pub(crate) fn has_spare_segment(&self) -> bool {
         let policy = self.policy();
-        let len = self.segment_len();
+        let len = self.segment_limit();
         let mut all = self.all();
         if let Some(used) = all.iter().find_map(|directory| directory.capacity)
             && used.available_bytes(&policy) < len
@@ -52,7 +59,7 @@ impl State {
     /// Updates what the disk policy knows besides the usage of the disks. `store_bytes` is the
     /// result of [`Directories::measure_store`].
     pub(super) fn set_store_bytes(&mut self, store_bytes: Option<u64>, policy: &Options) {
-        let segment_len = self.registry.segment_len;
+        let segment_len = self.registry.segment_limit(policy);
         let pressure = self.root.capacity.unwrap_or_default().pressure;
         self.root.capacity =
             store_bytes.map(|used_bytes| Capacity { used_bytes, segment_len, pressure });

@@ -17,6 +17,7 @@ use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, withou
 use crate::directory::reserve::Reserve;
 use crate::directory::retention::Directory;
 use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
+use crate::directory::segment_size::segment_len_for;
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
@@ -32,20 +33,11 @@ use crate::options::{DirectoryOptions, Options, Role};
 /// RocketMQ's default segment length, and the longest one that is chosen automatically.
 pub const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
 
-/// The shortest segment length that is chosen automatically.
-const MIN_SEGMENT_BYTES: u64 = 8 << 20;
-
-/// With this many segments on a disk, one fits between the default thresholds `force` and `refuse`.
-const SEGMENTS_PER_DISK: u64 = 32;
-
 /// With files of this share of the capacity, the expired entries of 200 queues take a tenth of it.
 const QUEUE_FILES_PER_CAPACITY: u64 = 2000;
 
 /// The shortest length that is a multiple of an index entry and of a page.
 const QUEUE_FILE_UNIT_BYTES: u64 = 20 * 1024;
-
-/// More bytes than a record needs for its header, topic and properties.
-const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 
 /// The directories of a store or record queue. Thread-safe.
 ///
@@ -501,15 +493,7 @@ fn default_segment_len(
     let spaces = writers.filter_map(|directory| disk.space(&directory.path).ok());
     let sizes = spaces.map(|space| space.used.saturating_add(space.available));
     let smallest = sizes.filter(|&size| size > 0).min().unwrap_or(u64::MAX);
-    let share = 1 << (smallest / SEGMENTS_PER_DISK).max(MIN_SEGMENT_BYTES).ilog2();
-    let record = (options.max_body + RECORD_OVERHEAD_BYTES).next_power_of_two();
-    let by_disks = record.max(share).min(ROCKETMQ_SEGMENT_BYTES);
-    if options.capacity == 0 {
-        return Ok(by_disks);
-    }
-    // Twice the usual share if the longest record needs it. A small capacity limits the records.
-    let share: u64 = 1 << (options.capacity / SEGMENTS_PER_DISK).ilog2();
-    Ok(record.clamp(share, 2 * share).min(by_disks))
+    Ok(segment_len_for(smallest, options).min(ROCKETMQ_SEGMENT_BYTES))
 }
 
 /// Returns the length of the consume queue files of a new store. Each queue keeps up to one file

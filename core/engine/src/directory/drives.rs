@@ -12,7 +12,7 @@ use crate::directory::registry::Registry;
 use crate::directory::retention::Directory;
 use crate::disk::{Disk, Entry, Lock, Space};
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::Role;
+use crate::options::{Options, Role};
 
 /// The directories of an open store: the row of each in the registry, and its `Drive`. Thread-safe.
 #[derive(Debug)]
@@ -83,6 +83,10 @@ impl Drives {
 
     pub(super) fn registry(&self) -> Registry {
         self.state.lock().registry.clone()
+    }
+
+    pub(super) fn segment_limit(&self, options: &Options) -> u64 {
+        self.state.lock().registry.segment_limit(options)
     }
 
     pub(super) fn segment_len(&self) -> u64 {

@@ -11,7 +11,7 @@ use crate::directory::registry::LENGTHS;
 use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
-use crate::disk::{Access, Disk, EntryKind, UNNAMED_PREFIX};
+use crate::disk::{Access, Disk, Entry, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{is_moving, parse_segment_file, parse_segment_name};
 use crate::files::segment::{SegmentLocation, resident_from};
@@ -121,8 +121,8 @@ impl Inventory {
             let path = dir.join(&entry.name);
             match parse_segment_file(&entry.name) {
                 Some(base) if entry.kind == EntryKind::File => {
-                    let len = entry.len;
-                    self.segments.push(SegmentLocation { base, len, path, directory });
+                    let Entry { len, allocated, .. } = entry;
+                    self.segments.push(SegmentLocation { base, len, allocated, path, directory });
                 }
                 _ if entry.name == PRIVATE_DIR => {}
                 _ => self.ignored.push(path),

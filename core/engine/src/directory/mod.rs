@@ -26,6 +26,7 @@ mod reserve;
 mod resolve;
 pub mod retention;
 mod root;
+mod segment_size;
 mod space;
 #[cfg(test)]
 mod tests;

@@ -112,7 +112,9 @@ impl Drives {
                 let disk = self.disk_of(row.id);
                 let wanted = path.clone();
                 if let Some(stat) = self.call_to_read(row.id, move || disk.stat(&wanted))? {
-                    files.push(SegmentLocation { base, len: stat.len, path, directory: row.id });
+                    let len = stat.len;
+                    let directory = row.id;
+                    files.push(SegmentLocation { base, len, allocated: len, path, directory });
                 }
             }
         }

@@ -6,7 +6,7 @@ use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::directory::allocate::Limit;
 use crate::error::{ErrorKind, Result};
-use crate::files::segment::{Segment, increment_end};
+use crate::files::segment::{MAPPED_BYTES, Segment, increment_end};
 
 impl Directories {
     /// Returns a new, empty segment at `base`. Its file has its final name, and space for at least
@@ -22,6 +22,7 @@ impl Directories {
         limit: Limit,
     ) -> Result<Arc<Segment>> {
         let len = self.segment_len();
+        let used = used.max(MAPPED_BYTES.min(self.segment_limit()));
         if increment_end(used, len) < len {
             self.allocator.discard_preallocated();
         }

@@ -114,7 +114,7 @@ impl Directories {
         let usage = Usage::new(space.used, space.available)?;
         match holder {
             Some(holder) if holder.device == directory.device => {
-                Some(usage.freed(self.segment_len()))
+                Some(usage.freed(self.segment_limit()))
             }
             _ => Some(usage),
         }

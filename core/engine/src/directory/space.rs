@@ -15,8 +15,8 @@ use crate::error::Result;
 
 /// Measures the files of a store.
 pub(crate) trait Meter: Send + Sync {
-    /// Returns the space that the files take, in bytes.
-    fn store_bytes(&self) -> u64;
+    /// Returns how many bytes of the capacity the files take.
+    fn charged_bytes(&self) -> u64;
 }
 
 /// Starts cleaning as soon as it may free space that is needed.

@@ -73,6 +73,8 @@ pub struct Entry {
     pub kind: EntryKind,
     /// Length of a file in bytes.
     pub len: u64,
+    /// The bytes of a file that take space on the disk, at most `len`.
+    pub allocated: u64,
 }
 
 /// Metadata of a path, with symbolic links followed.
@@ -330,6 +332,11 @@ pub trait File: Send + Sync + Debug {
     /// stores to this range of a map cannot run out of space. May return false if there are holes
     /// before it.
     fn reserve_range(&self, range: Range<u64>) -> Result<bool>;
+
+    /// Frees the blocks from offset `from` on, if the file system can. Requires: those bytes are
+    /// not needed, and nothing stores to them through a map. Returns the [`Entry::allocated`] bytes
+    /// of the file.
+    fn release_from(&self, from: u64) -> Result<u64>;
 
     /// Gives an unnamed file its name. Fails if the name exists. The name is durable after
     /// [`Disk::sync_dir`].

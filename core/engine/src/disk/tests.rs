@@ -316,11 +316,8 @@ fn list_returns_kinds_and_lengths() {
         world.disk.make_dir(&world.path("dir/inner")).unwrap();
         let mut entries = world.disk.list(&world.root).unwrap();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
-        let expected = [
-            Entry { name: "a".into(), kind: EntryKind::File, len: 4097 },
-            Entry { name: "dir".into(), kind: EntryKind::Directory, len: 0 },
-        ];
-        assert_eq!(entries, expected);
+        let found: Vec<_> = entries.iter().map(|one| (&*one.name, one.kind, one.len)).collect();
+        assert_eq!(found, [("a", EntryKind::File, 4097), ("dir", EntryKind::Directory, 0)]);
         assert_eq!(kind_of(world.disk.list(&world.path("missing"))), ErrorKind::Io);
         assert_eq!(kind_of(world.disk.list(&world.path("a"))), ErrorKind::Io);
     }

@@ -16,7 +16,6 @@ impl Engine {
         let directories = &self.directories;
         let before = self.policy();
         let changed = directories.options().changed_options(&*before, changes)?;
-        changed.check_capacity(directories.segment_len())?;
         if changed.durability != Durability::Group {
             // Before any append returns without a flush.
             self.log.stop_staging()?;

@@ -166,7 +166,7 @@ fn pressure_of_full_disks(log: &Log) -> SpacePressure {
         return SpacePressure::LastSegment;
     }
     let len = log.directories.segment_len();
-    if log.appended().get() % len > len / 2 {
+    if log.appended().get() % len > log.directories.segment_limit() / 2 {
         return SpacePressure::EmptyingSecondHalf;
     }
     SpacePressure::Emptying

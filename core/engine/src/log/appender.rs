@@ -8,7 +8,7 @@ use crate::base::sync::MutexGuard;
 use crate::directory::Limit;
 use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
+use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::admission::{Allowance, SpacePressure};
 use crate::log::flush::{limit_unflushed, start_flush};
 use crate::log::tail::{Tail, WritePath, Writer};
@@ -152,15 +152,22 @@ impl<'a> Appender<'a> {
         if self.has_room(size) {
             return Ok(());
         }
-        let limit = segment.len_bytes() - PADDING_BYTES;
-        if size > limit {
+        let limit = self.log.directories.segment_limit();
+        // Other records derive from messages that may have been accepted with a higher capacity.
+        let most = if self.purpose == Purpose::Message { limit } else { segment.len_bytes() };
+        if size + PADDING_BYTES > most {
+            let advice = if most < segment.len_bytes() {
+                "append fewer at once, or raise the option capacity"
+            } else {
+                "append fewer at once, or create the store with a larger segment_size"
+            };
             return Err(Error::new(ErrorKind::TooLarge, "the records do not fit in a segment")
-                .with_advice("append fewer at once, or create the store with a larger segment_size")
+                .with_advice(advice)
                 .with_offset(size)
-                .with_limit(limit));
+                .with_limit(most - PADDING_BYTES));
         }
-        let fits = size + PADDING_BYTES <= segment.end() - self.end();
         let is_empty = segment.base() == self.end();
+        let fits = is_empty || self.end() + size + PADDING_BYTES <= segment.base() + limit;
         if fits {
             match self.grow(size) {
                 // Another directory may have space.
@@ -184,7 +191,8 @@ impl<'a> Appender<'a> {
         let end = if segment.file()?.is_reserved() {
             segment.end()
         } else {
-            segment.increment_end(tail.end + size + PADDING_BYTES)
+            let least = segment.base() + MAPPED_BYTES.min(self.log.directories.segment_limit());
+            segment.increment_end(least.max(tail.end + size + PADDING_BYTES))
         };
         let is_reserved = match segment.grow(tail.end, end) {
             Ok(is_reserved) => is_reserved,
@@ -241,9 +249,12 @@ impl<'a> Appender<'a> {
     fn roll(&mut self, base: Position) -> Result<Arc<Segment>> {
         let log = self.log;
         // Only a log that fills its segments gets whole ones. A segment can also end early, for
-        // example because its directory is drained.
+        // example because its directory is drained, or because the capacity is small.
         let len = log.directories.segment_len();
-        let is_filled = self.tail.open.is_some() && base - self.end() <= len / 2;
+        let records_end = self.end();
+        let is_filled = self.tail.open.is_some()
+            && base - records_end <= len / 2
+            && log.directories.segment_limit() == len;
         let segment = self.create_segment(base, if is_filled { len } else { 0 })?;
         log.prepare_notifier.notify();
         let writer = match self.pad_before(&segment) {
@@ -259,6 +270,13 @@ impl<'a> Appender<'a> {
         self.tail.refused = None;
         // The padding is part of the log, even if the record that follows is refused.
         log.appended.publish(base);
+        if let Some((ended, _)) = &full
+            && !is_filled
+            && log.directories.drives().is_ready(ended.directory())
+            && let Err(error) = ended.release_after(records_end + PADDING_BYTES)
+        {
+            log::warn!("cannot free the unused space of a segment: {error}");
+        }
         if let Some((full, Writer::Map(_) | Writer::File(_))) = full {
             start_flush(log, full);
         }
@@ -305,6 +323,28 @@ impl Log {
     /// no directory can take the next segment.
     pub fn end_segment(&self, purpose: Purpose) -> Result<Position> {
         Appender::new(self, purpose)?.end_segment()
+    }
+
+    /// Ends the last segment if it takes much more than the capacity allows one, because retention
+    /// never deletes it. Returns true if it did.
+    ///
+    /// # Errors
+    /// See [`Log::end_segment`].
+    pub(crate) fn end_oversized_segment(&self) -> Result<bool> {
+        // Twice the limit, because file systems count blocks of their own.
+        let most = 2 * self.directories.segment_limit();
+        let is_oversized =
+            || self.snapshot().last().is_some_and(|last| last.allocated_bytes() > most);
+        // An append may hang with the lock, so that is only taken if necessary.
+        if !is_oversized() {
+            return Ok(false);
+        }
+        let mut appender = Appender::new(self, Purpose::FreesOldest)?;
+        if !is_oversized() {
+            return Ok(false);
+        }
+        appender.end_segment()?;
+        Ok(true)
     }
 
     /// Returns true if an append was refused because the open segment could not grow, and the space

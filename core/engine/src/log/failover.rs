@@ -235,6 +235,8 @@ impl Failover<'_> {
         // This identifies the directory of the copy once more.
         copy.exists()?;
         copy.link()?;
+        // It may have got its blocks as it was written.
+        copy.set_allocated_bytes(copy.allocated_bytes().max(self.segment.allocated_bytes()));
         assert!(self.log.install(copy, Some(self.segment)), "retention keeps this segment");
         if let Some(writer) = writer {
             tail.open = Some((Arc::clone(copy), writer));

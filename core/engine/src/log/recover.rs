@@ -289,7 +289,8 @@ fn find_record(segment: &Arc<Segment>, from: Position) -> Result<Option<Position
 pub(super) fn written_chunks(file: &dyn File, mut from: u64) -> Result<Vec<Range<u64>>> {
     let mut chunks = Vec::new();
     while let Some(chunk) = file.next_data(from)? {
-        from = (chunk + 1).next_multiple_of(CHUNK_BYTES).min(file.len_bytes());
+        let increment_end = increment_end(chunk + 1, file.len_bytes());
+        from = (chunk + 1).next_multiple_of(CHUNK_BYTES).min(increment_end);
         chunks.push(chunk..from);
     }
     Ok(chunks)

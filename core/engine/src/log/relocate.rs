@@ -101,7 +101,8 @@ pub(crate) fn finish_move(log: &Log, moved: &Arc<Segment>, source: Option<u64>) 
     let directory = moved.directory();
     let base = moved.base();
     let path = log.directories.drives().finish_move(directory, base, source)?;
-    let location = SegmentLocation { base, len: moved.len_bytes(), path, directory };
+    let allocated = moved.allocated_bytes();
+    let location = SegmentLocation { base, len: moved.len_bytes(), allocated, path, directory };
     let renamed = log.directories.segment(location);
     renamed.set_name_durable();
     install_or_remove(log, &renamed, moved);

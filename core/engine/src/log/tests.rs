@@ -136,8 +136,13 @@ fn found(disk: &Arc<MemDisk>) -> SegmentList {
     for dir in DIRS.map(Path::new) {
         for entry in disk.list(dir).unwrap() {
             let base = crate::files::segment::name::parse_segment_name(&entry.name).unwrap();
-            let place =
-                SegmentLocation { base, len: LEN, path: dir.join(entry.name), directory: 0 };
+            let place = SegmentLocation {
+                base,
+                len: LEN,
+                allocated: LEN,
+                path: dir.join(entry.name),
+                directory: 0,
+            };
             segments.push(Arc::new(Segment::existing(&seam, &budget, place, Access::Write)));
         }
     }

@@ -8,6 +8,7 @@
 //! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
 //! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
 
+mod fit;
 mod room;
 mod rounds;
 mod state;
@@ -209,6 +210,9 @@ impl Cleaner {
         // Checked under the lock: `close` waits for it.
         engine.check_open()?;
         self.unmap_released();
+        if max_segments > 0 {
+            self.fit_files();
+        }
         engine.directories.probe();
         let now_ms = engine.clock.now_ms();
         let policy = engine.policy();
@@ -371,7 +375,7 @@ impl Cleaner {
             for segment in self.progress.in_use() {
                 let index = directory_index(&directories, &segment);
                 if let Some(disk) = directories.get_mut(index) {
-                    disk.usage = disk.usage.map(|usage| usage.freed(segment.len_bytes()));
+                    disk.usage = disk.usage.map(|usage| usage.freed(segment.allocated_bytes()));
                 }
             }
         }
@@ -396,6 +400,7 @@ impl Cleaner {
             manual,
             trim,
             leader_start,
+            appended: engine.log.appended(),
             options,
             directories,
             holders: &[],
@@ -466,6 +471,7 @@ impl Cleaner {
             infos.push(SegmentInfo {
                 base: segment.base(),
                 len: segment.len_bytes(),
+                allocated: segment.allocated_bytes(),
                 directory: directory_index(directories, segment),
                 last_store_ms: time_ms,
                 held: segment.is_held(),

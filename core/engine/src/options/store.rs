@@ -16,9 +16,6 @@ const INDEX_ENTRY_BYTES: u64 = 20;
 /// The smallest capacity in bytes. The files of the cursors and the reserve take more than half.
 const MIN_CAPACITY_BYTES: u64 = 4 << 20;
 
-/// The smallest capacity in segments, of which three stay free.
-const MIN_SEGMENTS: u64 = 8;
-
 /// The longest interval: a larger value is probably in the wrong unit.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -50,7 +47,8 @@ macro_rules! store_options {
     durability: Durability = "async";
     /// Maximum space for the files of the store; 0 selects no limit. With a capacity, the
     /// thresholds apply to it instead of the disks: a disk then counts only when it is nearly out
-    /// of space, and never causes unexpired messages to be deleted.
+    /// of space, and never causes unexpired messages to be deleted. It can be lowered at any time,
+    /// down to 4 MiB.
     capacity: u64 = "0B";
     /// Usage thresholds of the capacity, or without one, of the disks of the root and of
     /// directories without their own: expired segments are deleted above `clean`, other segments
@@ -168,7 +166,7 @@ impl Options {
         self.thresholds.validate()?;
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
-        self.check_capacity(self.segment_size)?;
+        self.check_capacity()?;
         check_range("delay_levels.len", self.delay_levels.len(), 1..=MAX_DELAY_LEVELS)?;
         if let Durability::Async { interval, bytes } = self.durability {
             check_range("durability.interval in ms", millis(interval), 1..=DAY_MS)?;
@@ -180,18 +178,14 @@ impl Options {
         Ok(())
     }
 
-    /// Checks that the capacity, if there is one, has room for segments of this length.
-    pub(crate) fn check_capacity(&self, segment_len: u64) -> Result<()> {
+    /// Checks that the capacity, if there is one, has room for a store and for its thresholds.
+    fn check_capacity(&self) -> Result<()> {
         let capacity = self.capacity;
         if capacity == 0 {
             return Ok(());
         }
-        let least = MIN_CAPACITY_BYTES.max(MIN_SEGMENTS * segment_len);
-        if capacity < least {
-            let text = format!(
-                "option capacity is {capacity}: it must be 0 or at least {least}, which is 4 MiB \
-                 or {MIN_SEGMENTS} segments, whichever is more"
-            );
+        if capacity < MIN_CAPACITY_BYTES {
+            let text = format!("option capacity is {capacity}: it must be 0 or at least 4 MiB");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
         let rows = self.thresholds.rows();

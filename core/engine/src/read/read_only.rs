@@ -287,6 +287,9 @@ impl ReadOnlyView {
         let engine = &self.engine;
         if end > engine.log.appended() {
             engine.log.advance_to(end, flushed);
+            if let Some(last) = engine.log.snapshot().find(end) {
+                last.set_allocated_bytes(last.allocated_bytes().max(end - last.base()));
+            }
             engine.queues.publish(Position::ZERO);
             engine.indexer.publish(end, last);
         }
@@ -309,6 +312,10 @@ impl ReadOnlyView {
         let mut changed = false;
         let lost = directories.registry().lost_positions();
         for found in inventory.segments {
+            // The writer may have grown or ended it.
+            if let Some(known) = engine.log.snapshot().find(found.base) {
+                known.set_allocated_bytes(found.allocated.min(known.len_bytes()));
+            }
             let old = if lacks_records && self.is_replaced(&found, last_file)? {
                 engine.log.snapshot().last().cloned()
             } else {

@@ -131,13 +131,10 @@ impl Survey {
     ) -> Result<Self> {
         let mut survey = Self::new(disk, clock, root, options)?;
         survey.inventory.check_files()?;
-        if !options.read_only {
-            survey.options.check_capacity(survey.directories.segment_len())?;
-            if survey.directories.drives().finish_moves(&survey.inventory) {
-                // It has the old names, and the locks of the directories.
-                drop(survey);
-                survey = Self::new(disk, clock, root, options)?;
-            }
+        if !options.read_only && survey.directories.drives().finish_moves(&survey.inventory) {
+            // It has the old names, and the locks of the directories.
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
         }
         if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;

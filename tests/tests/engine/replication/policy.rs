@@ -238,6 +238,22 @@ fn a_full_follower_keeps_held_jobs_and_resumes_once_they_are_finished() {
 }
 
 #[test]
+fn a_follower_with_a_small_capacity_keeps_up_with_segments_of_any_size() {
+    let sizes = [("segment_size", "6MiB"), ("forced_clean", "true")];
+    let [leader, follower] = pair().map(|machine| machine.with(&sizes).open());
+    configure(&follower, "capacity=4MiB").unwrap();
+    let caught_up = || {
+        wait_for(&follower, |report| report.flushed >= leader.watermarks().unwrap().appended);
+    };
+    (0..TOO_MANY).for_each(|_| put(&leader).unwrap());
+    caught_up();
+    configure(&leader, "capacity=4MiB").unwrap();
+    (0..100).for_each(|_| put(&leader).unwrap());
+    caught_up();
+    wait_for(&follower, |_| follower.metrics().unwrap().store_bytes <= 4 << 20);
+}
+
+#[test]
 fn a_group_with_full_disks_drains() {
     for is_leader_small in [true, false] {
         let machines = group::<2>().map(|machine| machine.with(&LARGE));

@@ -15,7 +15,7 @@ const FORCE_SEGMENTS: u64 = 3;
 pub struct Capacity {
     /// The space that the files of the store take, in bytes. It can exceed the capacity.
     pub used_bytes: u64,
-    /// Length of a segment in bytes.
+    /// The bytes that a new segment takes once it is filled.
     pub segment_len: u64,
     /// Pressure at the last probe, or [`Pressure::None`] before the first one.
     pub pressure: Pressure,

@@ -16,7 +16,7 @@ pub struct Holder {
     pub from: Position,
     /// Maximum age of the segments it keeps, in milliseconds.
     pub max_age_ms: Option<u64>,
-    /// Maximum distance from the start of a segment it keeps to the end of the log, in bytes.
+    /// It keeps only the segments that contain some of this many latest bytes of the log.
     pub max_bytes: Option<u64>,
 }
 
@@ -27,8 +27,8 @@ impl Holder {
         Self { reason, from, max_age_ms: None, max_bytes: None }
     }
 
-    /// Returns true if the holder keeps `segment`, in a log that ends at `end`.
-    fn keeps(&self, segment: &SegmentInfo, age_ms: Option<u64>, end: Position) -> bool {
+    /// Returns true if the holder keeps `segment`, which is followed by `later_bytes`.
+    fn keeps(&self, segment: &SegmentInfo, age_ms: Option<u64>, later_bytes: u64) -> bool {
         if self.from >= segment.base + segment.len {
             return false;
         }
@@ -39,7 +39,7 @@ impl Holder {
             return false;
         }
         if let Some(most) = self.max_bytes
-            && end.since(segment.base) > most
+            && later_bytes >= most
         {
             return false;
         }
@@ -64,6 +64,8 @@ pub struct Round<'a> {
     pub trim: Position,
     /// At a follower, the start of its leader's log.
     pub leader_start: Option<Position>,
+    /// The end of the log.
+    pub appended: Position,
     /// The options of the store.
     pub options: &'a Options,
     /// The store's directories. The space of deleted segments is counted as free here.
@@ -106,11 +108,12 @@ impl Round<'_> {
         }
         let is_hour = self.options.delete_hours.contains(self.local_hour);
         let deletes_expired = self.manual || is_hour || evaluation.clean || evaluation.force;
-        let end = segments.last().map_or(Position::ZERO, |last| last.base + last.len);
+        let mut later_bytes: u64 = segments.iter().map(|one| self.filled_bytes(one)).sum();
         let mut forced = 0;
         let mut decisions: Vec<SegmentDecision> = Vec::with_capacity(segments.len());
         let dates = dates(segments, self.now_ms, self.jump, self.options);
         for (segment, stored_ms) in segments.iter().zip(dates.times_ms) {
+            later_bytes -= self.filled_bytes(segment);
             let reason = if decisions.len() + 1 == segments.len() {
                 Reason::KeptLast
             } else if decisions.last().is_some_and(|earlier| !earlier.deletes) {
@@ -125,7 +128,7 @@ impl Round<'_> {
                 } else {
                     self.decide_by_age_and_usage(stored_ms, deletes_expired, forced)
                 };
-                match self.holder_of(segment, stored_ms, end) {
+                match self.holder_of(segment, stored_ms, later_bytes) {
                     Some(held) if reason.deletes() => held,
                     _ => reason,
                 }
@@ -155,16 +158,21 @@ impl Round<'_> {
         directory.is_some_and(|directory| directory.role == Role::ReadOnly)
     }
 
-    /// Returns the reason to keep a segment for a holder, if there is one. The log ends at `end`.
+    /// Returns the bytes of a segment without its hole, and without the space after the log's end.
+    fn filled_bytes(&self, segment: &SegmentInfo) -> u64 {
+        segment.allocated.min(self.appended.since(segment.base))
+    }
+
+    /// Returns the reason to keep a segment for a holder, if there is one.
     fn holder_of(
         &self,
         segment: &SegmentInfo,
         stored_ms: Option<i64>,
-        end: Position,
+        later_bytes: u64,
     ) -> Option<Reason> {
         let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
         let mut holders = self.holders.iter();
-        let holder = holders.find(|holder| holder.keeps(segment, age_ms, end))?;
+        let holder = holders.find(|holder| holder.keeps(segment, age_ms, later_bytes))?;
         Some(holder.reason.clone())
     }
 
@@ -239,7 +247,7 @@ impl Round<'_> {
     /// directory is offline. It leaves the capacity in any case.
     fn count_as_free(&mut self, segment: &SegmentInfo) {
         for used in self.directories.iter_mut().filter_map(|row| row.capacity.as_mut()) {
-            used.used_bytes = used.used_bytes.saturating_sub(segment.len);
+            used.used_bytes = used.used_bytes.saturating_sub(segment.allocated);
         }
         let Some(directory) = self.directories.get(segment.directory) else { return };
         if segment.held {
@@ -247,7 +255,7 @@ impl Round<'_> {
         }
         let directory = directory.clone();
         for row in self.directories.iter_mut().filter(|row| directory.shares_disk(row)) {
-            row.usage = row.usage.map(|usage| usage.freed(segment.len));
+            row.usage = row.usage.map(|usage| usage.freed(segment.allocated));
         }
     }
 }

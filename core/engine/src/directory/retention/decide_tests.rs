@@ -18,6 +18,7 @@ fn aged(hours: &[i64]) -> Vec<SegmentInfo> {
     let segment = |(i, hours): (usize, &i64)| SegmentInfo {
         base: Position::new(i as u64 * LEN),
         len: LEN,
+        allocated: LEN,
         directory: 0,
         last_store_ms: Some(NOW_MS - hours * HOUR_MS),
         held: false,
@@ -45,6 +46,7 @@ fn at_five() -> Round<'static> {
         manual: false,
         trim: Position::ZERO,
         leader_start: None,
+        appended: Position::MAX_STORED,
         options,
         directories: Vec::new(),
         holders: &[],
@@ -246,7 +248,7 @@ fn forced_deletions_are_limited_per_round() {
 #[test]
 fn forced_deletions_stop_when_enough_space_is_freed() {
     let mut segments = aged(&[5; 12]);
-    segments.iter_mut().for_each(|segment| segment.len = 1000);
+    segments.iter_mut().for_each(|segment| segment.allocated = 1000);
     let rows = [
         // From 86% to 84%: two segments of 1%.
         (86, 0, 2),
@@ -263,7 +265,7 @@ fn forced_deletions_stop_when_enough_space_is_freed() {
     }
     // Deleting expired segments can free enough space.
     let mut older = aged(&[80, 80, 5, 1]);
-    older.iter_mut().for_each(|segment| segment.len = 1000);
+    older.iter_mut().for_each(|segment| segment.allocated = 1000);
     assert_eq!(names(&plan(&older, &[disk(0, 86)], at_five()))[2], "kept_young");
 }
 
@@ -404,8 +406,8 @@ fn cursor_keeps_unacknowledged_segments_within_its_limits() {
         (vec![holder(300, None, None)], 3),
         (vec![holder(0, hours(100), None)], 0),
         (vec![holder(0, hours(99), None)], 1),
-        (vec![holder(0, None, Some(400))], 0),
-        (vec![holder(0, None, Some(399))], 1),
+        (vec![holder(0, None, Some(301))], 0),
+        (vec![holder(0, None, Some(300))], 1),
         (vec![holder(0, hours(99), Some(200))], 2),
         (vec![holder(250, None, None), holder(100, None, None)], 1),
     ];

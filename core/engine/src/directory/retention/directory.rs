@@ -41,8 +41,8 @@ pub struct Directory {
     pub pressure: Pressure,
     /// Whether it can take the next segment, as of the last probe.
     pub takes_segments: bool,
-    /// Length of a segment in bytes, or 0 if it receives none. A disk without room for one counts
-    /// as above `force`, whatever its thresholds are.
+    /// The bytes that a new segment takes once it is filled, or 0 if it receives none. A disk
+    /// without room for one counts as above `force`, whatever its thresholds are.
     pub segment_len: u64,
     /// Whether its thresholds apply to the capacity of the store, and not to its disk.
     pub has_capacity: bool,

@@ -14,6 +14,8 @@ pub struct SegmentInfo {
     pub base: Position,
     /// Length of its file in bytes.
     pub len: u64,
+    /// The bytes that it takes on its disk.
+    pub allocated: u64,
     /// Index of its directory in [`Round::directories`](super::Round::directories).
     pub directory: usize,
     /// Time at which its last record was stored, in milliseconds since 1970, or `None` if it cannot
@@ -226,6 +228,8 @@ pub struct SegmentDecision {
     pub base: Position,
     /// Length in bytes.
     pub len_bytes: u64,
+    /// The space that it takes, in bytes. It is less than the length if the file is sparse.
+    pub allocated_bytes: u64,
     /// Store time of its last record, in milliseconds since 1970, if known.
     pub last_store_ms: Option<i64>,
     /// True if a message or batch is using it. Its space is then freed later.
@@ -244,6 +248,7 @@ impl SegmentDecision {
         Self {
             base: segment.base,
             len_bytes: segment.len,
+            allocated_bytes: segment.allocated,
             last_store_ms: segment.last_store_ms,
             held: segment.held,
             deletes: reason.deletes(),

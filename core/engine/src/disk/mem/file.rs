@@ -118,6 +118,14 @@ impl File for MemFile {
         Ok(true)
     }
 
+    fn release_from(&self, from: u64) -> Result<u64> {
+        self.check(from, Some(self.inode.len()))?;
+        self.check_writable(&self.state.lock())
+            .map_err(|error| self.io_error("free file blocks", error).with_offset(from))?;
+        self.inode.release_from(from);
+        Ok(self.inode.size_bytes().min(self.inode.len()))
+    }
+
     fn link(&self, path: &Path) -> Result<()> {
         let mut state = self.state.lock();
         if self.inode.is_named() {

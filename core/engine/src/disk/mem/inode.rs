@@ -115,6 +115,11 @@ impl Inode {
         self.reserved.fetch_max(end.next_multiple_of(BLOCK_BYTES), Ordering::Relaxed);
     }
 
+    /// Frees the blocks from `from` on that were never written.
+    pub fn release_from(&self, from: u64) {
+        self.reserved.fetch_min(from.next_multiple_of(BLOCK_BYTES), Ordering::Relaxed);
+    }
+
     /// Returns true if the file has a name.
     pub fn is_named(&self) -> bool {
         self.named.load(Ordering::Relaxed)

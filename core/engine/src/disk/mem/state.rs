@@ -161,7 +161,9 @@ impl DiskState {
         for (path, inode) in below(&self.entries, dir) {
             if path.parent() == Some(dir) {
                 let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                entries.push(Entry { name, kind: inode.kind, len: inode.len() });
+                let len = inode.len();
+                let allocated = inode.size_bytes().min(len);
+                entries.push(Entry { name, kind: inode.kind, len, allocated });
             }
         }
         Ok(entries)

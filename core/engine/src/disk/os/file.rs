@@ -109,10 +109,9 @@ impl OsFile {
     /// Updates the `reserved` flag: set if all blocks are allocated and stay allocated when they
     /// are overwritten.
     fn update_reserved(&self, found: &Metadata) {
-        let taken = found.blocks().saturating_mul(STAT_BLOCK_BYTES);
         // The cheap check comes first: most files are sparse, and the second check needs a system
         // call.
-        let is_reserved = taken >= self.len && self.overwrites_in_place();
+        let is_reserved = allocated_bytes(found) >= self.len && self.overwrites_in_place();
         self.reserved.store(is_reserved, Ordering::Relaxed);
     }
 
@@ -241,6 +240,19 @@ impl File for OsFile {
         }
     }
 
+    fn release_from(&self, from: u64) -> Result<u64> {
+        self.check(from, Some(self.len))?;
+        // First, because some of the blocks may be free after a failure.
+        self.reserved.store(false, Ordering::Relaxed);
+        if let Err(error) = system::free_blocks(&self.file, from, self.len)
+            && !calls::is_unsupported(&error)
+        {
+            return Err(self.io_error("free file blocks", error).with_offset(from));
+        }
+        let found = self.file.metadata().map_err(failed("read file metadata", self.path.get()))?;
+        Ok(allocated_bytes(&found).min(self.len))
+    }
+
     fn overwrites_in_place(&self) -> bool {
         system::overwrites_in_place(&self.file, self.len)
     }
@@ -352,6 +364,11 @@ impl Drop for OsFile {
             });
         }
     }
+}
+
+/// Returns the size of the blocks of a file.
+pub(super) fn allocated_bytes(found: &Metadata) -> u64 {
+    found.blocks().saturating_mul(STAT_BLOCK_BYTES)
 }
 
 /// Returns true for the errors of file systems without `O_TMPFILE` and of kernels before 3.11.

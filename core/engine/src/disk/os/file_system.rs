@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::file::OsFile;
+use super::file::{OsFile, allocated_bytes};
 use super::fork::ForkDelay;
 use super::lock::{
     directory_locked, held_by, initialize_lock_file, is_held, lock_file_of, locked_by,
@@ -373,7 +373,7 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<Entry>> {
         let Some(metadata) = none_if_missing(entry.metadata())? else { continue };
         let (kind, len) = kind_of(&metadata);
         let name = entry.file_name().to_string_lossy().into_owned();
-        entries.push(Entry { name, kind, len });
+        entries.push(Entry { name, kind, len, allocated: allocated_bytes(&metadata).min(len) });
     }
     Ok(entries)
 }

@@ -14,7 +14,7 @@ use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
 use crate::index::consume_queue::IndexEntry;
-use crate::index::key_index::Catalogue;
+use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
 use crate::options::millis;
 
@@ -120,6 +120,12 @@ impl<'a> Checkpointer<'a> {
     /// # Errors
     /// `Closed`, or an error of removing the catalogue. The key index is unchanged then.
     pub fn rebuild_keys(self) -> Result<()> {
+        let shape = self.engine.keys.shape();
+        self.rebuild_keys_as(shape)
+    }
+
+    /// Like [`Checkpointer::rebuild_keys`], in files of another shape.
+    pub(crate) fn rebuild_keys_as(self, shape: Shape) -> Result<()> {
         let engine = self.engine;
         // After the final checkpoint, the files belong to the next process that opens the store.
         engine.check_open()?;
@@ -130,7 +136,7 @@ impl<'a> Checkpointer<'a> {
             engine.disk.remove(&path)?;
             engine.disk.sync_dir(&dir)?;
         }
-        engine.keys.rebuild_from(engine.log.start());
+        engine.keys.rebuild_from(engine.log.start(), shape);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use crate::disk::{Access, GAUGE_PERIOD_MS, HUGE_PAGE_BYTES};
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
 use crate::error::Result;
-use crate::files::segment::Segment;
+use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::WritePath;
 
 /// Bytes that are prepared per step. An appender wakes the step each time it has written this many.
@@ -73,15 +73,19 @@ impl Preparation {
         } else {
             prefault
         };
-        let target = (appended + prefault).min(segment.increment_end(appended + ahead));
-        if !self.populate(segment, appended, target)? {
+        let limit = self.engine.directories.segment_limit();
+        let reserved = segment.increment_end((appended + ahead).max(segment.base() + MAPPED_BYTES));
+        let target = (appended + prefault).min(reserved).min(segment.base() + limit);
+        if limit >= MAPPED_BYTES.min(segment.len_bytes())
+            && !self.populate(segment, appended, target)?
+        {
             return Ok(Next::Again);
         }
         let is_busy = prefault > 0 && self.appended.since(before) >= BUSY_BYTES;
         let is_nearly_full = appended + (segment.len_bytes() / 4).max(ahead) >= segment.end();
         // A busy appender may be taking the prepared segment right now.
         let is_prepared = is_busy && self.next_populated > segment.end();
-        if is_nearly_full && !is_prepared {
+        if is_nearly_full && !is_prepared && limit == segment.len_bytes() {
             self.prepare_next(segment, appended + ahead, now_ms)?;
         }
         Ok(if is_busy { Next::Soon } else { Next::Idle })

@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
 use crate::files::private_dir;
+use crate::log::LogState;
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -35,17 +36,28 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
 const BLOCK_BYTES: u64 = 4096;
 
 impl Meter for Engine {
-    fn store_bytes(&self) -> u64 {
-        Self::store_bytes(self)
+    fn charged_bytes(&self) -> u64 {
+        let mut bytes = self.store_bytes();
+        // Only the leader can end a segment. If a follower refused the rest of its last one, it
+        // could never delete it.
+        if self.log.status.is(LogState::Following)
+            && let Some(last) = self.log.snapshot().last()
+        {
+            let excess = last.allocated_bytes().saturating_sub(self.directories.segment_limit());
+            bytes = bytes.saturating_sub(excess);
+        }
+        bytes
     }
 }
 
 impl Engine {
-    /// Returns the space that the files of the store take, in bytes. Segments count with their full
-    /// length, and indexes as far as they are written. Only the metadata is looked up on the disk.
+    /// Returns the space that the files of the store take, in bytes. Segments count as far as they
+    /// are allocated, and indexes as far as they are written. Only the metadata is looked up on the
+    /// disk.
     #[must_use]
     pub fn store_bytes(&self) -> u64 {
-        let segments = self.log.snapshot().segments().len() as u64 * self.options.segment_size;
+        let snapshot = self.log.snapshot();
+        let segments: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
         // A queue has a directory, and so may its topic.
         let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * self.queues.count() as u64;
         let files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();

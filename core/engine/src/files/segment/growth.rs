@@ -12,32 +12,39 @@ use crate::disk::{Disk, File};
 use crate::error::Result;
 use crate::files::segment::Segment;
 
-/// Length of the first increment in bytes. No other one is shorter.
-const FIRST_BYTES: u64 = 4 << 20;
+/// Length of the first increment in bytes. Up to [`MAPPED_BYTES`], each one doubles the space.
+const FIRST_BYTES: u64 = 64 << 10;
 
-/// Later increments end at multiples of this. A store to a mapping needs the blocks of its whole
-/// folio in the page cache, so no folio may span two increments.
+/// A segment is written through its mapping once this much is reserved. A store to a mapping needs
+/// the blocks of its whole folio in the page cache, so no folio may span two later increments.
+pub(crate) const MAPPED_BYTES: u64 = 4 << 20;
+
+/// Later increments end at multiples of this.
 const INCREMENT_BYTES: u64 = 8 << 20;
 
 /// Returns the first offset at or after `at` where an increment ends, in a segment of `len` bytes.
 #[must_use]
 pub(crate) fn increment_end(at: u64, len: u64) -> u64 {
-    let end = if at <= FIRST_BYTES { FIRST_BYTES } else { at.next_multiple_of(INCREMENT_BYTES) };
-    if end + FIRST_BYTES > len { len } else { end }
+    if at <= MAPPED_BYTES / 2 {
+        return at.next_power_of_two().max(FIRST_BYTES).min(len);
+    }
+    let end = if at <= MAPPED_BYTES { MAPPED_BYTES } else { at.next_multiple_of(INCREMENT_BYTES) };
+    if end + MAPPED_BYTES > len { len } else { end }
 }
 
 /// Creates the file of a segment of `len` bytes in `dir`, and reserves the increments of its first
-/// `used` bytes. Every segment file is created here.
+/// `used` bytes. It may grow to `limit` bytes. Every segment file is created here.
 pub fn create_segment_file(
     disk: &dyn Disk,
     dir: &Path,
     len: u64,
     used: u64,
+    limit: u64,
 ) -> Result<Arc<dyn File>> {
     let end = increment_end(used, len);
-    // A segment that is longer than the free space fails now. It would fill the disk, and retention
+    // A segment that would outgrow the free space fails now. It would fill the disk, and retention
     // never deletes the last segment.
-    if end == len || disk.space(dir)?.available < len {
+    if end == len || disk.space(dir)?.available < limit {
         return disk.create_reserved(dir, len);
     }
     let file = disk.create(dir, len)?;
@@ -76,10 +83,37 @@ impl Segment {
         let from = from.max(self.grown.load(Ordering::Acquire));
         let to = self.increment_end(end) - self.base();
         let is_reserved = file.is_reserved() || to <= from || file.reserve_range(from..to)?;
-        if is_reserved {
-            self.grown.fetch_max(to, Ordering::Release);
+        self.allocated.fetch_max(to, Ordering::Relaxed);
+        if !is_reserved {
+            return Ok(false);
         }
-        Ok(is_reserved)
+        let grown = self.grown.fetch_max(to, Ordering::Release).max(to);
+        Ok(grown >= MAPPED_BYTES || file.is_reserved())
+    }
+
+    /// Frees the increments after the one that contains `end`. Requires: the segment has ended, and
+    /// its padding record ends there.
+    pub(crate) fn release_after(&self, end: Position) -> Result<()> {
+        let kept = self.increment_end(end) - self.base();
+        if kept >= self.allocated_bytes() {
+            return Ok(());
+        }
+        self.forget_growth();
+        // Some file systems count the latest writes only seconds later.
+        self.set_allocated_bytes(self.file()?.release_from(kept)?.max(kept));
+        Ok(())
+    }
+
+    /// Returns the bytes that the segment takes on its disk, or has reserved there.
+    #[must_use]
+    pub fn allocated_bytes(&self) -> u64 {
+        self.allocated.load(Ordering::Relaxed)
+    }
+
+    /// Sets the result of [`Segment::allocated_bytes`].
+    pub(crate) fn set_allocated_bytes(&self, bytes: u64) {
+        debug_assert!(bytes <= self.len_bytes(), "a segment takes at most its length");
+        self.allocated.store(bytes, Ordering::Relaxed);
     }
 
     /// Has the increments reserved again, because a truncation may have freed their blocks.

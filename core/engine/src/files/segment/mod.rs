@@ -15,7 +15,7 @@ pub use growth::{create_segment_file, used_bytes};
 pub use list::SegmentList;
 pub use segment::{Budget, Segment, SegmentLocation};
 
-pub(crate) use growth::increment_end;
+pub(crate) use growth::{MAPPED_BYTES, increment_end};
 pub(crate) use resident::resident_from;
 pub(crate) use segment::FindMoved;
 pub(crate) use store_time::{is_dated_by_index, last_store_ms};

@@ -36,6 +36,8 @@ pub struct Segment {
     is_allocated: AtomicBool,
     /// The offset up to which [`Segment::grow`] has reserved the blocks.
     pub(super) grown: AtomicU64,
+    /// See [`Segment::allocated_bytes`].
+    pub(super) allocated: AtomicU64,
     /// True if an fsync of the file failed. Locked during each one: the system reports a failure to
     /// only one of two concurrent calls.
     has_sync_failed: Mutex<bool>,
@@ -69,6 +71,8 @@ pub struct SegmentLocation {
     pub base: Position,
     /// Length in bytes.
     pub len: u64,
+    /// The bytes of the file that take space on the disk; `len` if that is unknown.
+    pub allocated: u64,
     /// Path of the file.
     pub path: PathBuf,
     /// Id of the directory within its store.
@@ -99,6 +103,7 @@ impl Segment {
             is_name_durable: AtomicBool::new(access == Access::Read),
             is_allocated: AtomicBool::new(false),
             grown: AtomicU64::new(0),
+            allocated: AtomicU64::new(location.allocated),
             has_sync_failed: Mutex::new(false),
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),

@@ -21,7 +21,8 @@ fn segment(disk: &Arc<MemDisk>, budget: &Arc<Budget>, base: u64) -> Arc<Segment>
     disk.make_dir(dir).unwrap();
     disk.create_reserved(dir, LEN).unwrap().link(&path).unwrap();
     let disk = Arc::clone(disk) as Arc<dyn Disk>;
-    let location = SegmentLocation { base: Position::new(base), len: LEN, path, directory: 0 };
+    let location =
+        SegmentLocation { base: Position::new(base), len: LEN, allocated: LEN, path, directory: 0 };
     Arc::new(Segment::existing(&disk, budget, location, Access::Read))
 }
 

@@ -257,7 +257,8 @@ impl EntryFiles {
 
     fn location(&self, base: Position) -> SegmentLocation {
         let path = self.dir.join(segment_name(base));
-        SegmentLocation { base, len: self.storage.file_len, path, directory: 0 }
+        let len = self.storage.file_len;
+        SegmentLocation { base, len, allocated: len, path, directory: 0 }
     }
 
     fn existing(&self, base: Position) -> Arc<Segment> {

@@ -56,6 +56,16 @@ impl Shape {
         Self { slots: scaled(Self::DEFAULT.slots), entries: scaled(Self::DEFAULT.entries) }
     }
 
+    /// Returns the shape that should replace this one in a log that fills `limit` bytes of segments
+    /// of `len` bytes. The last file is never deleted, so it has to be small next to the capacity.
+    #[must_use]
+    pub(crate) fn fitted_to(self, limit: u64, len: u64) -> Self {
+        let is_too_long = limit < len && self.file_len() > limit;
+        let mut lower_limits = (0..limit.ilog2()).map(|exponent| 1 << exponent);
+        let was_shortened = lower_limits.any(|lower| self == Self::for_segments(lower));
+        if is_too_long || was_shortened { Self::for_segments(limit) } else { self }
+    }
+
     /// Returns the shape of a file with this length and the usual four entries per slot.
     #[must_use]
     pub fn of_len(len: u64) -> Option<Self> {
@@ -233,7 +243,7 @@ impl IndexFile {
     }
 
     /// Returns the current metadata.
-    pub(super) fn summary(&self) -> Summary {
+    pub(crate) fn summary(&self) -> Summary {
         Summary {
             number: self.number,
             count: self.count.load(Ordering::Acquire),
@@ -298,6 +308,7 @@ pub struct KeyIndexStorage {
 impl KeyIndexStorage {
     pub(super) fn location(&self, number: u64) -> SegmentLocation {
         let path = self.dir.join(index_name(number));
-        SegmentLocation { base: Position::ZERO, len: self.shape.file_len(), path, directory: 0 }
+        let len = self.shape.file_len();
+        SegmentLocation { base: Position::ZERO, len, allocated: len, path, directory: 0 }
     }
 }

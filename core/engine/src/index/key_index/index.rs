@@ -38,7 +38,10 @@ pub struct Catalogue {
 /// The key index of a store. Any thread may look up keys. One thread at a time adds them.
 #[derive(Debug)]
 pub struct KeyIndex {
+    /// Its shape is that of the opening: see [`KeyIndex::shape`].
     pub(super) storage: KeyIndexStorage,
+    /// The numbers of slots and of entries. They only change while there are no files.
+    shape: AtomicU64,
     files: RwLock<Arc<Vec<Arc<IndexFile>>>>,
     /// Locked while entries are added.
     pub(super) active: Mutex<Option<Active>>,
@@ -123,6 +126,7 @@ impl KeyIndex {
         is_native: bool,
     ) -> Self {
         Self {
+            shape: AtomicU64::new(pack(storage.shape)),
             storage,
             files: RwLock::new(Arc::new(files)),
             active: Mutex::default(),
@@ -176,8 +180,9 @@ impl KeyIndex {
 
     /// Returns the shape of the files.
     #[must_use]
-    pub(crate) fn shape(&self) -> Shape {
-        self.storage.shape
+    pub fn shape(&self) -> Shape {
+        let packed = self.shape.load(Ordering::Acquire);
+        Shape { slots: (packed >> 32) as u32, entries: packed as u32 }
     }
 
     /// Returns the space that the sparse files take at most, in bytes.
@@ -334,9 +339,9 @@ impl KeyIndex {
         Ok(())
     }
 
-    /// Discards all files because they are corrupt. The index is rebuilt from `start` on; in a
+    /// Discards all files. The index is rebuilt from `start` on, in files of `shape`; in a
     /// read-only store it is not used any more. Requires: the catalogue on disk was deleted.
-    pub(crate) fn rebuild_from(&self, start: Position) {
+    pub(crate) fn rebuild_from(&self, start: Position, shape: Shape) {
         if !self.is_writable() {
             self.is_corrupt.store(true, Ordering::Release);
             return;
@@ -348,6 +353,11 @@ impl KeyIndex {
         self.has_stray_files.store(true, Ordering::Relaxed);
         self.set_full_ms(0);
         self.synced.store(0, Ordering::Relaxed);
+        self.shape.store(pack(shape), Ordering::Release);
+        // They no longer count in the capacity, and the log may have no record for a new one.
+        if let Err(error) = self.remove_stray_files() {
+            log::debug!("cannot delete the old files of the key index yet: {error}");
+        }
     }
 
     /// Closes the file that entries are added to. Requires: no more entries are added.
@@ -390,6 +400,10 @@ impl KeyIndex {
         debug_assert!(catalogue.position <= self.indexed(), "a catalogue covers only added keys");
         self.synced.store(catalogue.position.get(), Ordering::Relaxed);
     }
+}
+
+fn pack(shape: Shape) -> u64 {
+    u64::from(shape.slots) << 32 | u64::from(shape.entries)
 }
 
 /// Returns RocketMQ's files and the ranges of the log that they do not cover.

@@ -8,7 +8,7 @@ use crate::base::sync::MutexGuard;
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::index::key_index::active::Active;
-use crate::index::key_index::file::{END_MS, IndexFile, SLOT_BYTES, Summary};
+use crate::index::key_index::file::{END_MS, IndexFile, KeyIndexStorage, SLOT_BYTES, Summary};
 use crate::index::key_index::index::KeyIndex;
 use crate::index::key_index::name::index_number;
 
@@ -127,7 +127,7 @@ impl KeyWriter<'_> {
 
     /// Creates an index file. If it cannot be mapped, it is deleted again.
     fn create_file(&self, number: u64) -> Result<Arc<IndexFile>> {
-        let storage = &self.index.storage;
+        let storage = KeyIndexStorage { shape: self.index.shape(), ..self.index.storage.clone() };
         storage.disk.make_dir(&storage.dir)?;
         let file = storage.disk.create(&storage.dir, storage.shape.file_len())?;
         let location = storage.location(number);

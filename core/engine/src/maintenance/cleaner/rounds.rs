@@ -97,6 +97,7 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.unmap_released();
+        self.fit_files();
         if shortage.is_short() {
             self.engine.probe();
             // This round answers the request of that probe.
@@ -148,6 +149,7 @@ impl Cleaner {
         now_ms: i64,
     ) -> Result<()> {
         let engine = &self.engine;
+        self.fit_files();
         let end = engine.segments_end();
         engine.probe();
         let before = engine.directories.available_bytes().saturating_add(end.get());
@@ -168,7 +170,7 @@ impl Cleaner {
         if frees_space && policy.capacity == 0 {
             // Half of it, because other files grow meanwhile.
             let awaited = schedule.awaited_room.unwrap_or(before);
-            let awaited = awaited.saturating_add(decision.len_bytes / 2);
+            let awaited = awaited.saturating_add(decision.allocated_bytes / 2);
             schedule.awaited_room = if self.room() < awaited { Some(awaited) } else { None };
         }
         Ok(())

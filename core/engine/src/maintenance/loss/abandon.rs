@@ -24,7 +24,7 @@ use crate::engine::losses::{
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
-use crate::files::segment::{Segment, SegmentList};
+use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
 use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy};
 use crate::maintenance::loss::report::report_losses;
@@ -161,6 +161,7 @@ impl DirectoryRemoval<'_> {
                 && old.len == segment.len_bytes()
                 && !engine.log.saved.has_failed(old.directory, old.base)
             {
+                let old = SegmentLocation { allocated: segment.allocated_bytes(), ..old };
                 return Ok(engine.log.install(&engine.directories.segment(old), Some(segment)));
             }
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::directory::{default_directory, parse_label, read_registry};
-use crate::disk::{Access, EntryKind, is_inaccessible};
+use crate::disk::{Access, Entry, EntryKind, is_inaccessible};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::parse_segment_name;
@@ -116,7 +116,8 @@ impl Backup {
                     && let Some(base) = parse_segment_name(&entry.name)
                     && base.get().is_multiple_of(entry.len)
                 {
-                    let location = SegmentLocation { base, len: entry.len, path, directory: 0 };
+                    let Entry { len, allocated, .. } = entry;
+                    let location = SegmentLocation { base, len, allocated, path, directory: 0 };
                     let segment = Segment::existing(&engine.disk, &budget, location, Access::Read);
                     found.entry(base).or_insert_with(|| Arc::new(segment));
                 } else if entry.kind == EntryKind::Directory

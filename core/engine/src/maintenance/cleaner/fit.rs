@@ -1,0 +1,63 @@
+//! Fits the files that retention never deletes to a capacity that was changed: the last segment,
+//! and the last file of the key index.
+
+use crate::engine::background::Checkpointer;
+use crate::error::Result;
+use crate::log::LogState;
+use crate::maintenance::cleaner::Cleaner;
+
+impl Cleaner {
+    /// Frees the space that the store has only taken because its capacity was higher. Also blocks
+    /// until a deletion that began before the call has ended.
+    pub fn apply_capacity(&self) {
+        let _schedule = self.deleting.lock();
+        self.fit_files();
+    }
+
+    /// Called before each decision to delete unexpired segments, so that none is deleted for space
+    /// that holds no messages. Requires: the lock `deleting` is held.
+    pub(super) fn fit_files(&self) {
+        if self.engine.log.status.is(LogState::ReadOnly) || self.engine.is_closed() {
+            return;
+        }
+        for outcome in [self.fit_key_index(), self.fit_last_segment()] {
+            match outcome {
+                Ok(true) => drop(self.engine.probe()),
+                Ok(false) => {}
+                // The next round tries again.
+                Err(error) => log::debug!("cannot fit a file to the capacity yet: {error}"),
+            }
+        }
+    }
+
+    /// Returns true if the key index gets another shape.
+    fn fit_key_index(&self) -> Result<bool> {
+        let engine = &self.engine;
+        let policy = engine.policy();
+        if policy.index_slots.is_some()
+            || policy.index_entries.is_some()
+            || !engine.keys.is_writable()
+        {
+            return Ok(false);
+        }
+        let current = engine.keys.shape();
+        let limit = engine.directories.segment_limit();
+        let fitted = current.fitted_to(limit, engine.options.segment_size);
+        if fitted == current {
+            return Ok(false);
+        }
+        log::info!("rebuilding the key index in files that fit the capacity");
+        Checkpointer::new(engine).rebuild_keys_as(fitted)?;
+        engine.notifiers.index.notify_always();
+        Ok(true)
+    }
+
+    /// Returns true if the last segment is ended.
+    fn fit_last_segment(&self) -> Result<bool> {
+        if self.check_leading().is_err() || !self.engine.log.end_oversized_segment()? {
+            return Ok(false);
+        }
+        self.engine.publish_appended()?;
+        Ok(true)
+    }
+}

@@ -1676,8 +1676,8 @@ export interface CursorOptions {
    */
   holdAgeMs?: number;
   /**
-   * Ends the hold for a segment once it is followed by this many bytes of the log. With
-   * 0, the cursor holds nothing. Default: the saved value, or no limit.
+   * Ends the hold for a segment once it is followed by this many bytes of the log. With 0, the
+   * cursor holds nothing. Default: the saved value, or no limit.
    */
   holdBytes?: number;
   /**

@@ -85,7 +85,9 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
         "in use by another process, or not closed cleanly"
     };
     output.heading(&format!("Store {}", inspection.root.display()))?;
-    let len = HumanBytes(watermarks.appended.since(watermarks.start));
+    // Positions also count the holes of segments that have ended early.
+    let allocated = inspection.segments.iter().map(|row| row.allocated_bytes).sum();
+    let len = HumanBytes(watermarks.appended.since(watermarks.start).min(allocated));
     let mut flushed = watermarks.flushed.to_string();
     if watermarks.flushed < watermarks.appended {
         flushed = format!("at least {flushed} (as last saved; the later records are valid too)");

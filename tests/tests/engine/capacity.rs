@@ -101,10 +101,12 @@ fn a_store_with_rocketmqs_segments_stays_within_any_capacity() {
         let kept = store.bounds("jobs", 0).unwrap().unwrap();
         let kept_bytes = (kept.max - kept.min) * BODY.len() as u64;
         assert!(kept_bytes > (capacity - 3 * MIB) / 2, "only {kept_bytes} bytes were kept");
-        let files = store.segments().unwrap();
         store.close().unwrap();
         assert!(du(root.path()) <= capacity, "{} of {capacity}", du(root.path()));
-        assert!(files.iter().all(|file| fs::metadata(&file.path).unwrap().len() == 1 << 30));
+        for entry in fs::read_dir(root.path().join("commitlog")).unwrap() {
+            let found = entry.unwrap().metadata().unwrap();
+            assert!(found.is_dir() || found.len() == 1 << 30);
+        }
     }
 }
 

@@ -7,7 +7,7 @@
 
 use crate::directory::retention::{Directory, Pressure, SegmentDecision, evaluate};
 use crate::error::Result;
-use crate::files::segment::{Segment, SegmentList, used_bytes};
+use crate::files::segment::{Segment, SegmentList};
 use crate::maintenance::cleaner::unfreed::{Cause, Deletion, Situation, Unfreed};
 use crate::maintenance::cleaner::{Cleaner, DeletedSegment};
 use crate::options::millis;
@@ -82,7 +82,7 @@ impl Cleaner {
             && directory.is_online()
             && !is_one_of_few_held(segment, &snapshot)
         {
-            measured = Some((segment, directory, allocated_bytes(segment)));
+            measured = Some((segment, directory, measure(segment)));
         }
         // The segment may be deleted although this fails.
         let outcome = self.delete_first(decision, now_ms);
@@ -123,11 +123,11 @@ fn is_one_of_few_held(segment: &Segment, log: &SegmentList) -> bool {
     segment.is_held() && all.iter().filter(|other| other.is_held()).count() < all.len() / 2
 }
 
-/// Returns the space that the file of a segment takes. One that was ended early has a hole.
-fn allocated_bytes(segment: &Segment) -> u64 {
+/// Returns the space that the file of a segment takes now. It may have been compressed.
+fn measure(segment: &Segment) -> u64 {
     // The deletion closes the file again.
-    let Ok(file) = segment.file_to_read() else { return segment.len_bytes() };
-    used_bytes(file.as_ref()).unwrap_or(segment.len_bytes())
+    let Ok(file) = segment.file_to_read() else { return segment.allocated_bytes() };
+    file.allocated_bytes().unwrap_or(segment.allocated_bytes())
 }
 
 fn likely_cause(segment: &Segment, directory: &Directory) -> Cause {

@@ -56,6 +56,7 @@ impl Cleaner {
         };
         let start = self.engine.log.start();
         if is_forced(&decision) {
+            self.fit_files();
             self.engine.probe();
             // There may be enough space by now.
             if self.needs_force() {
@@ -103,6 +104,7 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.unmap_released();
+        self.fit_files();
         if shortage.is_short() {
             self.engine.probe();
             // This round answers the request of that probe.

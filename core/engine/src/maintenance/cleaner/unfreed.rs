@@ -10,7 +10,7 @@ const MIN_LIMIT: usize = 3;
 /// space late does not limit the rate of appends.
 const LIMIT_SHARE: usize = 16;
 
-/// A deletion has an effect if it frees this share of its file, which may be compressed.
+/// A deletion has an effect if it frees this share of its file. Other files grow meanwhile.
 const EFFECT_SHARE: u64 = 8;
 
 /// While the log grows, its measurement is off by up to a segment, and this share is needed.
@@ -93,7 +93,7 @@ impl Unfreed {
             unfreed.lowest_room = unfreed.lowest_room.saturating_add(freed);
             return Some(unfreed);
         }
-        let effect_bytes = deletion.bytes / EFFECT_SHARE;
+        let effect_bytes = (deletion.bytes / EFFECT_SHARE).max(1);
         // A usage that was given may have another unit than bytes.
         if freed >= effect_bytes || (freed > 0 && deletion.cause == Cause::GivenUsage) {
             return None;

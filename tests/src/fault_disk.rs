@@ -190,6 +190,9 @@ pub struct Conditions {
     pub unmounted: Option<PathBuf>,
     /// Disks that another program has filled, and their usage in percent.
     pub filled: Option<(PathBuf, u64)>,
+    /// Directories in which no block can be written or reserved, although their disks report free
+    /// space: they have reached a quota.
+    pub over_quota: Vec<PathBuf>,
     /// A file that cannot be opened for writing, because it belongs to another user. It can be
     /// removed.
     pub protected: Option<PathBuf>,
@@ -260,6 +263,11 @@ impl Plan {
     /// Applies the conditions to a call, and returns its failure.
     fn apply_conditions(&self, operation: Operation, path: &Path) -> Option<Failure> {
         let conditions = &self.conditions;
+        if matches!(operation, Operation::WriteAt | Operation::Reserve)
+            && conditions.over_quota.iter().any(|dir| path.starts_with(dir))
+        {
+            return Some(Failure::Full);
+        }
         let has_bad_sector = conditions.bad_sector.as_ref().is_some_and(|(bad, _)| bad == path);
         let fails = match operation {
             Operation::Stat => false,

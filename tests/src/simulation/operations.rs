@@ -284,11 +284,28 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
     if only(Fault::FullDisk) || only(Fault::FilledByOthers) {
         ensure!(FullDisk, error.kind() == ErrorKind::Full, "a lack of space caused {error}");
     }
+    if only(Fault::FullDisk) {
+        check_no_disk_has_space(world, error)?;
+    }
     // A poisoned store failed earlier.
     let is_sick = [Fault::FailingDisk, Fault::DeadDisk, Fault::UnmountedDisk].into_iter().any(only);
     if is_sick && error.kind() != ErrorKind::Poisoned {
         check_no_directory_is_left(world, error)?;
     }
+    Ok(())
+}
+
+/// Checks that one full disk refuses no append while the root and another disk have space.
+fn check_no_disk_has_space(world: &World, error: &Error) -> Checked {
+    if world.has_capacity || world.has_few_maps() {
+        return Ok(());
+    }
+    let has_space = |path: &Path| world.mem.space(path).is_ok_and(|free| free.available > 1 << 20);
+    let inspection = world.owner().inspect()?;
+    let mut writable = inspection.directories.iter().filter(|row| row.role == Role::ReadWrite);
+    let has_room = has_space(&world.root) && writable.any(|row| has_space(&row.path));
+    let is_right = !has_room || inspection.poisoned.is_some();
+    ensure!(FullDisk, is_right, "another disk has space, but: {error}");
     Ok(())
 }
 

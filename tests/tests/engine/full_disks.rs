@@ -1,15 +1,15 @@
 //! A store on a disk without a free block or inode. It can be opened, so that it can be cleaned. A
-//! queue file that cannot be written does not affect other queues.
+//! queue file that cannot be written does not affect other queues. The log leaves such a disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
-use spanlog::{ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
+use spanlog::{Durability, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{ROOT, TOPIC, append, check, open, options, try_append};
 
 fn disks() -> (Arc<MemDisk>, Arc<FaultDisk>) {
@@ -149,4 +149,96 @@ fn a_partial_write_that_closing_cannot_erase_is_erased_by_the_next_open() {
     assert!(!store.recovery().was_clean);
     append(&store, 1..2);
     check(&open(&Arc::new(mem.kill()), options()).unwrap(), 0..2);
+}
+
+fn set_over_quota(faults: &FaultDisk, dirs: &[&str]) {
+    let over_quota = dirs.iter().map(PathBuf::from).collect();
+    faults.set_conditions(Conditions { over_quota, ..Conditions::default() });
+}
+
+fn active(store: &Store) -> PathBuf {
+    store.segments().unwrap().pop().unwrap().path
+}
+
+/// Without reserved blocks, any write can find no space: that of a record, or that of a padding.
+#[test]
+fn the_log_leaves_each_directory_that_has_no_space() {
+    for durability in [Durability::default(), Durability::Group] {
+        // With one of these numbers, the next message does not fit into the first segment.
+        for before in 1..20 {
+            let (mem, faults) = disks();
+            faults.set_sparse(true);
+            let store = open(&faults, options().durability(durability)).unwrap();
+            append(&store, 0..before);
+            set_over_quota(&faults, &["/d0", "/d1"]);
+            append(&store, before..60);
+            assert!(active(&store).starts_with("/d2"));
+            assert!(store.disks().unwrap().iter().all(|disk| disk.offline.is_none()));
+            check(&store, 0..60);
+            store.flush().unwrap();
+            check(&open(&Arc::new(mem.crash(&mut || false)), options()).unwrap(), 0..60);
+        }
+    }
+}
+
+#[test]
+fn appends_are_refused_only_while_no_directory_has_space() {
+    let (mem, faults) = disks();
+    faults.set_sparse(true);
+    let store = open(&faults, options()).unwrap();
+    append(&store, 0..5);
+    set_over_quota(&faults, &["/d0", "/d1", "/d2"]);
+    for _ in 0..2 {
+        assert_eq!(try_append(&store, 5).unwrap_err().kind(), ErrorKind::Full);
+    }
+    check(&open(&Arc::new(mem.kill()), options()).unwrap(), 0..5);
+    set_over_quota(&faults, &["/d0", "/d2"]);
+    append(&store, 5..10);
+    assert!(active(&store).starts_with("/d1"));
+    check(&store, 0..10);
+}
+
+/// Each directory accepts the copy of the segment, but cannot reserve the next increment.
+#[test]
+fn a_segment_does_not_move_in_circles() {
+    let (_, faults) = disks();
+    faults.set_sparse(true);
+    let store = open(&faults, options().segment_size(16 << 20).max_body(8 << 20)).unwrap();
+    append(&store, 0..1);
+    store.drain("/d0").unwrap();
+    // The calls alternate between growing the segment and creating its copy.
+    for nth in (1..100).step_by(2) {
+        faults.fail_nth(Operation::Reserve, nth, Failure::Full);
+    }
+    let body = vec![7; 5 << 20];
+    let error = store.append(&Message::new("long", 0, &body)).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Full);
+    assert!(faults.fired().len() < 10, "{:?}", faults.fired());
+    faults.heal();
+    store.append(&Message::new("long", 0, &body)).unwrap();
+}
+
+#[test]
+fn an_empty_segment_that_cannot_grow_moves() {
+    let (_, faults) = disks();
+    let store = open(&faults, options().segment_size(16 << 20).max_body(8 << 20)).unwrap();
+    append(&store, 0..1);
+    store.drain("/d0").unwrap();
+    let before = active(&store);
+    set_over_quota(&faults, &[before.parent().unwrap().to_str().unwrap()]);
+    let receipt = store.append(&Message::new("long", 0, &vec![7; 5 << 20])).unwrap();
+    assert_eq!(receipt.position.get(), 16 << 20);
+    assert_ne!(active(&store), before);
+}
+
+#[test]
+fn a_full_directory_can_be_drained() {
+    let (_, faults) = disks();
+    faults.set_sparse(true);
+    let store = open(&faults, options()).unwrap();
+    append(&store, 0..5);
+    set_over_quota(&faults, &["/d0"]);
+    store.drain("/d0").unwrap();
+    assert_eq!(store.disks().unwrap()[0].segments, 0);
+    check(&store, 0..5);
 }

@@ -215,6 +215,23 @@ impl Allocator {
         self.create_in(self.candidates(base, limit), base, used, Patience::Wait)
     }
 
+    /// Like [`Allocator::create_unnamed`], for the copy of a segment: in any directory that has
+    /// room, except for those with the ids `avoided`.
+    pub(crate) fn create_copy(
+        &self,
+        base: Position,
+        used: u64,
+        avoided: &[u64],
+    ) -> Result<Arc<Segment>> {
+        let candidates = self.candidates_except(base, Limit::Disk, avoided);
+        self.create_in(candidates, base, used, Patience::Wait)
+    }
+
+    /// Returns true if [`Allocator::create_copy`] may succeed, as of the last probe.
+    pub(crate) fn has_room_for_copy(&self, base: Position, avoided: &[u64]) -> bool {
+        self.candidates_except(base, Limit::Disk, avoided).iter().any(Directory::fits_segment)
+    }
+
     /// Like [`Allocator::create_unnamed`], for records that are not new. Its disk stays below
     /// `force`, so that the segment causes no deletion.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
@@ -281,7 +298,12 @@ impl Allocator {
 
     /// Returns the directories that can take the segment at `base`, in order of preference.
     fn candidates(&self, base: Position, limit: Limit) -> Vec<Directory> {
+        self.candidates_except(base, limit, &[])
+    }
+
+    fn candidates_except(&self, base: Position, limit: Limit, avoided: &[u64]) -> Vec<Directory> {
         let mut all = self.drives.all();
+        all.retain(|directory| !avoided.contains(&directory.id));
         let has_chosen = all.iter().any(|directory| directory.takes_segments);
         all.retain(|directory| self.drives.is_ready(directory.id));
         if all.iter().any(|directory| directory.takes_segments) {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::directory::drive::Machine;
-use crate::disk::{Disk, PRIVATE_DIR, is_not_found, is_out_of_resources};
-use crate::error::{ErrorKind, Result};
+use crate::disk::{Disk, PRIVATE_DIR, is_not_found, lacks_space};
+use crate::error::Result;
 use crate::files::RESERVE;
 
 /// Length of each file. All of them have room for the saved watermarks and the offsets of some
@@ -82,10 +82,7 @@ pub fn with_reserve<T>(
     loop {
         match write() {
             // The reserve does not help if the file size limit of the process is the reason.
-            Err(error)
-                if error.kind() == ErrorKind::Full
-                    && !is_out_of_resources(&error)
-                    && release_one(disk, root)? => {}
+            Err(error) if lacks_space(&error) && release_one(disk, root)? => {}
             result => return result,
         }
     }

@@ -42,7 +42,7 @@ pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found};
 pub(crate) use map::prefetch;
-pub(crate) use os::{UNNAMED_PREFIX, ok_unless_exhausted, timed};
+pub(crate) use os::{UNNAMED_PREFIX, lacks_space, ok_unless_exhausted, timed};
 pub(crate) use pool::{is_pooled, ready};
 
 use std::fmt::{self, Debug};

@@ -169,19 +169,25 @@ impl Engine {
         let size = draft.len as u64;
 
         let mut appender = Appender::new(&self.log, purpose)?;
-        if !appender.has_room(size) {
-            appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
-        }
-        let position = appender.end();
-        // Store times follow the order of the log, so the time from before the lock will do
-        // only if no other record was appended since.
-        let store_ms = if position == end_before { now_ms } else { self.clock.now_ms() };
-        let queue_offset = if number.is_some() { queue.next() } else { 0 };
-        let stamp = Stamp { position: position.get(), queue_offset, store_ms };
-        let bytes = &mut draft.bytes[..draft.len];
-        stamp_all(bytes, &mut draft.records, stamp, number);
-        checksum_all(bytes, &draft.records, messages, &draft.body_crcs);
-        appender.write(bytes, durable || self.is_group_durable())?;
+        let Stamp { position, queue_offset, store_ms } = loop {
+            if !appender.has_room(size) {
+                appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
+            }
+            let position = appender.end();
+            // Store times follow the order of the log, so the time from before the lock will do
+            // only if no other record was appended since.
+            let store_ms = if position == end_before { now_ms } else { self.clock.now_ms() };
+            let queue_offset = if number.is_some() { queue.next() } else { 0 };
+            let stamp = Stamp { position: position.get(), queue_offset, store_ms };
+            let bytes = &mut draft.bytes[..draft.len];
+            stamp_all(bytes, &mut draft.records, stamp, number);
+            checksum_all(bytes, &draft.records, messages, &draft.body_crcs);
+            match appender.write(bytes, durable || self.is_group_durable()) {
+                Ok(()) => break stamp,
+                Err(error) => appender = appender.leave_full_disk(error)?,
+            }
+        };
+        let position = Position::new(position);
         queue.advance(if number.is_some() { messages.len() as u64 } else { 0 });
         // The tag codes of RocketMQ's delay topic are times, which the index step reads.
         if first.topic != DELAY_TOPIC {
@@ -293,12 +299,17 @@ pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
     let mut bytes = view.bytes().to_vec();
     let size = bytes.len() as u64;
     let mut appender = Appender::new(&engine.log, Purpose::Message)?;
-    if !appender.has_room(size) {
-        appender = limit_unindexed(engine, appender, Purpose::Message)?.make_room(size)?;
+    loop {
+        if !appender.has_room(size) {
+            appender = limit_unindexed(engine, appender, Purpose::Message)?.make_room(size)?;
+        }
+        let position = appender.end().get();
+        stamp(&mut bytes, &Stamp { position, queue_offset, store_ms: view.store_ms() });
+        match appender.write(&bytes, false) {
+            Ok(()) => break,
+            Err(error) => appender = appender.leave_full_disk(error)?,
+        }
     }
-    let position = appender.end().get();
-    stamp(&mut bytes, &Stamp { position, queue_offset, store_ms: view.store_ms() });
-    appender.write(&bytes, false)?;
     if view.has_index_entry() {
         queue.advance((queue_offset + 1).saturating_sub(queue.next()));
     }

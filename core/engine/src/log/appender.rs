@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
 use crate::directory::Limit;
-use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
+use crate::disk::{HEAD_BYTES, is_out_of_resources, lacks_space, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::log::admission::{Allowance, SpacePressure};
@@ -25,7 +25,7 @@ const MAX_UNINDEXED_SEGMENTS: u64 = 8;
 ///
 /// An append calls [`Appender::make_room`], stamps its records with [`Appender::end`], and calls
 /// [`Appender::write`] and [`Appender::publish`]. Nothing was appended if it stops before `write`
-/// has succeeded.
+/// has succeeded. It passes an error of `write` to [`Appender::leave_full_disk`], and starts again.
 #[derive(Debug)]
 pub(crate) struct Appender<'a> {
     pub(super) log: &'a Log,
@@ -65,29 +65,68 @@ impl<'a> Appender<'a> {
         Position::new(segment.end().get().saturating_sub(lag))
     }
 
-    /// Makes room for `size` bytes. If the last segment cannot be opened, or its name cannot be
-    /// made durable, it moves to another directory first. The lock is released meanwhile.
+    /// Makes room for `size` bytes. If the last segment cannot be opened, its name cannot be made
+    /// durable, or its disk is full, it moves to another directory first. The lock is released
+    /// meanwhile.
     ///
     /// # Errors
     /// `TooLarge` if the bytes do not fit in a segment, and `Full` or `Io` if no directory can take
     /// a new one.
     #[cold]
     pub(crate) fn make_room(mut self, size: u64) -> Result<Self> {
-        let Err(error) = self.grow_or_roll(size) else { return Ok(self) };
-        if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline) {
+        let mut was_checked = false;
+        while let Err(error) = self.grow_or_roll(size) {
+            if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline) {
+                self = self.leave_full_disk(error)?;
+                continue;
+            }
+            if was_checked || self.tail.open.as_ref().is_some_and(|open| open.0.is_name_durable()) {
+                return Err(error);
+            }
+            let Self { log, tail, purpose } = self;
+            drop(tail);
+            log.flusher().ensure_last_writable()?;
+            was_checked = true;
+            self = Self::new(log, purpose)?;
+        }
+        Ok(self)
+    }
+
+    /// Handles the `error` of a step that writes at the end of the log. If the disk of the open
+    /// segment had no space, moves the segment to another directory, so that the step can be
+    /// repeated. The lock is released meanwhile, so the log may have grown.
+    ///
+    /// A padding would be cheaper than the copy, but it needs a block too on a copy-on-write file
+    /// system, and neither an empty segment nor that of a follower may have one.
+    ///
+    /// # Errors
+    /// `error`, unless the segment has moved.
+    #[cold]
+    pub(crate) fn leave_full_disk(self, error: Error) -> Result<Self> {
+        let Self { log, mut tail, purpose } = self;
+        let Some((segment, _)) = &tail.open else { return Err(error) };
+        let segment = Arc::clone(segment);
+        let is_full = lacks_space(&error) && error.path() == Some(segment.path());
+        if !is_full || !log.directories.drives().has_several() {
             return Err(error);
         }
-        if let Some((segment, _)) = &self.tail.open
-            && segment.is_name_durable()
-        {
-            return Err(error);
+        // A quota does not show in the usage of a disk. Without this list, the segment could move
+        // back and forth between two such directories forever.
+        if tail.full_at != tail.end {
+            tail.full_at = tail.end;
+            tail.full_directories.clear();
         }
-        let Self { log, tail, purpose } = self;
+        tail.full_directories.push(segment.directory());
+        let full = tail.full_directories.clone();
         drop(tail);
-        log.flusher().ensure_last_writable()?;
+        let has_left = log.flusher().leave_full_disk(&segment, full, purpose);
         let mut appender = Self::new(log, purpose)?;
-        appender.grow_or_roll(size)?;
-        Ok(appender)
+        if has_left {
+            return Ok(appender);
+        }
+        // Any of them may have space for the next write.
+        appender.tail.full_directories.clear();
+        Err(error)
     }
 
     /// Writes records for which there is room. `will_flush` is true if the caller flushes them
@@ -249,7 +288,8 @@ impl<'a> Appender<'a> {
         let writer = match self.pad_before(&segment) {
             Ok(writer) => writer,
             Err(error) => {
-                drop(segment.remove());
+                // The next attempt may create it in another directory.
+                drop(segment.remove_durably());
                 return Err(error);
             }
         };
@@ -304,7 +344,13 @@ impl Log {
     /// Those of a [`LogState`](crate::log::LogState) that refuses `purpose`, and `Full` or `Io` if
     /// no directory can take the next segment.
     pub fn end_segment(&self, purpose: Purpose) -> Result<Position> {
-        Appender::new(self, purpose)?.end_segment()
+        let mut appender = Appender::new(self, purpose)?;
+        loop {
+            match appender.end_segment() {
+                Ok(end) => return Ok(end),
+                Err(error) => appender = appender.leave_full_disk(error)?,
+            }
+        }
     }
 
     /// Returns true if an append was refused because the open segment could not grow, and the space

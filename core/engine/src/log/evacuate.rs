@@ -71,8 +71,10 @@ impl Log {
         let mut appender = Appender::new(self, Purpose::Maintenance)?;
         if !self.status.is(LogState::Following) {
             self.admit(Purpose::Message)?;
-            if appender.open_segment()?.directory() == id {
-                appender.end_segment()?;
+            while appender.open_segment()?.directory() == id
+                && let Err(error) = appender.end_segment()
+            {
+                appender = appender.leave_full_disk(error)?;
             }
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Failover: moves a segment whose flush failed to another directory.
+//! Failover: moves a segment to another directory if its flush has failed, or its disk is full.
 //!
 //! After a failed flush the operating system may show pages as written that never reached the disk,
 //! and may later drop them and read the old content back. So the file is never flushed again and
@@ -10,8 +10,7 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::Limit;
-use crate::disk::{File, is_out_of_resources};
+use crate::disk::{File, is_out_of_resources, lacks_space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, used_bytes};
 use crate::log::Log;
@@ -27,6 +26,9 @@ pub(super) enum MoveReason {
     Failed(Error),
     /// The directory is drained, and a follower must not end the segment with a padding.
     Draining,
+    /// Its disk has no space for the next write. The segment avoids the directories with these
+    /// ids, among them its own. They stay online.
+    Full(Vec<u64>),
 }
 
 /// What a flush or a failover has to make durable.
@@ -54,7 +56,7 @@ pub(super) fn fail_over(
     log: &Log,
     segment: &Arc<Segment>,
     extent: Extent<'_>,
-    reason: MoveReason,
+    mut reason: MoveReason,
 ) -> Result<()> {
     debug_assert!(log.flushing.try_lock().is_none(), "the flush lock is held");
     let path = segment.path().display();
@@ -62,9 +64,10 @@ pub(super) fn fail_over(
         MoveReason::Failed(cause) if is_out_of_resources(cause) => return Err(cause.duplicate()),
         MoveReason::Failed(cause) => log::warn!("moving {path} to another directory: {cause}"),
         MoveReason::Draining => log::info!("moving {path} out of its draining directory"),
+        MoveReason::Full(_) => log::warn!("moving {path} to another directory: its disk is full"),
     }
     let failover = Failover { log, segment, extent };
-    let copy = match failover.relocate(&reason) {
+    let copy = match failover.relocate(&mut reason) {
         Ok(copy) => copy,
         Err(error) => return Err(explain(segment, reason, error)),
     };
@@ -112,7 +115,7 @@ struct Failover<'a> {
 
 impl Failover<'_> {
     /// Copies the segment to the first directory that can take it, and installs the copy.
-    fn relocate(&self, reason: &MoveReason) -> CopyResult<Arc<Segment>> {
+    fn relocate(&self, reason: &mut MoveReason) -> CopyResult<Arc<Segment>> {
         let source = self.segment.file_to_read().map_err(CopyError::Source)?;
         // If the disk no longer answers, the copy gets its blocks as it is written.
         let used = used_bytes(source.as_ref()).unwrap_or(0);
@@ -124,7 +127,14 @@ impl Failover<'_> {
                 Ok(()) => return Ok(target),
                 // A lack of process resources says nothing about the new directory.
                 Err(CopyError::Target(error)) if !is_out_of_resources(&error) => {
-                    target = self.replace(&target, used, &MoveReason::Failed(error))?;
+                    if lacks_space(&error)
+                        && let MoveReason::Full(avoided) = reason
+                    {
+                        avoided.push(target.directory());
+                        target = self.replace(self.segment, used, reason)?;
+                    } else {
+                        target = self.replace(&target, used, &MoveReason::Failed(error))?;
+                    }
                 }
                 Err(error) => return Err(error),
             }
@@ -159,7 +169,11 @@ impl Failover<'_> {
         let directories = &self.log.directories;
         let was_failing = match reason {
             MoveReason::Failed(cause) => directories.mark_failed(failed.directory(), cause),
-            MoveReason::Draining => false,
+            MoveReason::Draining | MoveReason::Full(_) => false,
+        };
+        let avoided = match reason {
+            MoveReason::Full(avoided) => avoided.as_slice(),
+            MoveReason::Failed(_) | MoveReason::Draining => &[],
         };
         // Saved before the copy has a name, so that recovery knows which of two files with the same
         // base to use. Also before anything else can fail: until a copy exists, the next open must
@@ -167,14 +181,13 @@ impl Failover<'_> {
         failed_files::mark(self.log, failed, was_failing)?;
         loop {
             // The copy only replaces a file, so a store that is full still needs it.
-            let target =
-                directories.allocator().create_unnamed(failed.base(), used, Limit::Disk)?;
+            let target = directories.allocator().create_copy(failed.base(), used, avoided)?;
             let error = match self.remove_earlier_file(&target) {
                 Ok(()) => return Ok(target),
                 Err(ClearError::Watermarks(error)) => return Err(error),
                 Err(ClearError::Directory(error)) => error,
             };
-            if matches!(reason, MoveReason::Draining) || is_out_of_resources(&error) {
+            if !matches!(reason, MoveReason::Failed(_)) || is_out_of_resources(&error) {
                 return Err(error);
             }
             directories.mark_failed(target.directory(), &error);

@@ -32,6 +32,9 @@ pub(super) struct Tail {
     pub(super) limit: Position,
     /// The position up to which the open segment last failed to grow.
     pub(super) refused: Option<Position>,
+    /// The ids of the directories that have had no space for a write at `full_at`.
+    pub(super) full_directories: Vec<u64>,
+    pub(super) full_at: Position,
     /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
     /// position of its first byte, and does not extend past a segment.
     pub(super) staged: Vec<(Position, Vec<u8>)>,
@@ -60,6 +63,8 @@ impl Tail {
             open: None,
             limit: end,
             refused: None,
+            full_directories: Vec::new(),
+            full_at: end,
             staged: Vec::new(),
             spare: Vec::new(),
             is_size_checked: false,

@@ -11,7 +11,7 @@ use spanlog::read::KeyQuery;
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::{Replication, ReplicationState};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, fixed_clock, survivors, try_append,
@@ -455,6 +455,25 @@ fn replication_continues_after_a_full_disk_on_either_side() {
     append(&leader, count..count + 30);
     wait_for_copy(&follower, &leader);
     check(&follower, 0..count + 30);
+}
+
+/// A follower cannot end a segment early, so the segment has to move.
+#[test]
+fn a_follower_leaves_a_directory_that_has_no_space() {
+    let [first, mut second] = pair();
+    second.options = second.options.directory("/d0").directory("/d1");
+    let disk = Arc::new(FaultDisk::new(second.disk.clone()));
+    disk.set_sparse(true);
+    let leader = first.open();
+    let follower = second.open_on(disk.clone()).unwrap();
+    append(&leader, 0..5);
+    wait_for_copy(&follower, &leader);
+    let active = follower.segments().unwrap().pop().unwrap().path;
+    let over_quota = vec![active.parent().unwrap().to_owned()];
+    disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    append(&leader, 5..60);
+    wait_for_copy(&follower, &leader);
+    check(&follower, 0..60);
 }
 
 #[test]

@@ -252,13 +252,7 @@ fn check_full(cell: &Cell) {
     cell.append_into(&store, &cell.healthy());
     cell.append_into(&store, &cell.sick());
     let ballast = cell.disk.fill();
-    let outcome = cell.try_append(&store, MANY);
-    if cell.kind == Kind::Btrfs {
-        known_fault("full-btrfs-stops-appends", outcome.is_ok());
-        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Full);
-    } else {
-        outcome.unwrap();
-    }
+    cell.append(&store, MANY);
     store.flush().unwrap();
     cell.check(&store);
 

@@ -104,6 +104,11 @@ impl Directory {
         self.pressure < Pressure::Refuse
     }
 
+    /// Returns false if its disk is known to have less free space than a segment takes.
+    pub(crate) fn fits_segment(&self) -> bool {
+        self.usage.is_none_or(|usage| usage.available_bytes() >= self.segment_len)
+    }
+
     /// Returns true if both directories are online and on one disk. A directory whose usage was set
     /// by the caller is a disk of its own, because its quota does not apply to other directories.
     #[must_use]

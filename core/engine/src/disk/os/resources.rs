@@ -4,7 +4,7 @@ use std::io;
 
 use memmap2::MmapMut;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// More than the signal stack of a thread takes.
 const SIGNAL_STACK_BYTES: usize = 64 << 10;
@@ -20,6 +20,11 @@ const RESOURCE_ERRORS: [i32; 5] =
 #[must_use]
 pub fn is_out_of_resources(error: &Error) -> bool {
     error.raw_os_error().is_some_and(is_resource_error)
+}
+
+/// Returns true if the operation failed for lack of space, and not at a limit of the process.
+pub(crate) fn lacks_space(error: &Error) -> bool {
+    error.kind() == ErrorKind::Full && !is_out_of_resources(error)
 }
 
 /// Returns the value, or `None` if the operation failed.

@@ -232,6 +232,14 @@ impl Appender<'_> {
     /// # Errors
     /// `Invalid` if the log does not end at `position`; otherwise see [`Log::end_segment`].
     pub(crate) fn append_at(mut self, position: Position, records: &[u8]) -> Result<()> {
+        while let Err(error) = self.write_at(position, records) {
+            self = self.leave_full_disk(error)?;
+        }
+        self.publish();
+        Ok(())
+    }
+
+    fn write_at(&mut self, position: Position, records: &[u8]) -> Result<()> {
         let size = records.len() as u64;
         if self.end() != position {
             return Err(not_the_end(position, self.end()));
@@ -241,9 +249,7 @@ impl Appender<'_> {
             self.grow(size)?;
         }
         assert!(self.has_room(size), "the caller has checked that the records fit their segment");
-        self.write(records, false)?;
-        self.publish();
-        Ok(())
+        self.write(records, false)
     }
 }
 

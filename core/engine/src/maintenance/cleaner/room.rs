@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::directory::retention::Directory;
-use crate::disk::is_out_of_resources;
+use crate::disk::lacks_space;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::state::Counts;
@@ -16,10 +16,6 @@ const MAX_SLICES: u32 = 300;
 
 /// Slices that it waits while a directory is offline, on whose disk cleaning may hang.
 const MAX_SLICES_OFFLINE: u32 = 9;
-
-fn lacks_space(error: &Error) -> bool {
-    error.kind() == ErrorKind::Full && !is_out_of_resources(error)
-}
 
 impl Cleaner {
     /// Calls `write`. While it fails for lack of space, lets cleaning free some and calls it again.

@@ -3,16 +3,17 @@
 
 use std::path::{Path, PathBuf};
 
+use indicatif::HumanBytes;
 use serde::{Serialize, Serializer};
 use spanlog::ErrorKind;
 use spanlog::config::Role;
-use spanlog::report::{DirectoryReport, Loss, Replication, ReplicationState};
+use spanlog::report::{DirectoryReport, Loss, Pressure, Replication, ReplicationState};
 use spanlog_args::failure::{Cause, Failure};
 
 use crate::losses;
 use crate::output::counted;
 use crate::status::{Reports, Status};
-use crate::totals::{Totals, deletes_when_full};
+use crate::totals::{Totals, deletes_when_full, root_limit, when_full};
 
 /// How long a forced deletion is reported. A full store frees space at once, so a look would rarely
 /// find it without any.
@@ -37,6 +38,8 @@ pub enum Kind {
     Abandoned,
     /// Segments are deleted before they expire.
     Full,
+    /// The disk of the root is above `clean`, and will be full before those of the log.
+    RootFilling,
     /// Segments should move, but cannot.
     MoveBlocked,
     /// The store neither leads nor follows, or lacks followers or its coordinator.
@@ -51,7 +54,7 @@ pub enum Kind {
 
 impl Kind {
     /// Each kind with its name in JSON and metrics.
-    pub const NAMES: [(Self, &str); 13] = [
+    pub const NAMES: [(Self, &str); 14] = [
         (Self::Unreadable, "unreadable"),
         (Self::Poisoned, "poisoned"),
         (Self::Offline, "offline"),
@@ -60,6 +63,7 @@ impl Kind {
         (Self::Unresponsive, "unresponsive"),
         (Self::Abandoned, "abandoned"),
         (Self::Full, "full"),
+        (Self::RootFilling, "root_filling"),
         (Self::MoveBlocked, "move_blocked"),
         (Self::Replication, "replication"),
         (Self::Index, "index"),
@@ -144,6 +148,7 @@ impl Health {
                 }
                 health.check_losses(reports);
                 health.check_appends(reports, status.time_ms);
+                health.check_root(reports);
                 health.check_features(reports);
                 if let Some(error) = &reports.failure {
                     health.add_failure(Kind::Incomplete, "a report is incomplete", error);
@@ -284,6 +289,23 @@ impl Health {
         }
     }
 
+    fn check_root(&mut self, reports: &Reports) {
+        let root = &reports.inspection.root_disk;
+        let Some(ratio) = root.used_ratio else { return };
+        if !is_root_filling(reports) {
+            return;
+        }
+        let detail = format!(
+            "{:.1} % is used, with {} of indexes; when it is full, {}",
+            100.0 * ratio,
+            HumanBytes(reports.inspection.index_bytes),
+            when_full(reports)
+        );
+        self.add(Kind::RootFilling, "the disk of the root is filling up", detail);
+        self.advise("free space there, or move the root to a larger disk", "");
+        self.advise("keep messages for a shorter time", "config --retention DURATION");
+    }
+
     /// A restart fails while a directory is missing, so the order of the steps matters.
     fn advise_on_poison(&mut self, directories: &[DirectoryReport]) {
         let offline: Vec<_> = directories.iter().filter(|row| row.offline.is_some()).collect();
@@ -298,6 +320,10 @@ impl Health {
     }
 
     fn advise_on_space(&mut self, reports: &Reports) {
+        // Another disk for segments would not help: see `check_root`.
+        if is_root_filling(reports) {
+            return self.advise("see what keeps the oldest segments", "clean");
+        }
         if reports.inspection.capacity_bytes.is_some() {
             self.advise("change the capacity", "config --capacity SIZE");
         }
@@ -330,6 +356,10 @@ impl Health {
             self.advise("show the details", "replication");
         }
     }
+}
+
+fn is_root_filling(reports: &Reports) -> bool {
+    reports.inspection.root_disk.pressure >= Pressure::Clean && root_limit(reports).is_some()
 }
 
 /// Returns the reason why appends are refused, if they are.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use indicatif::HumanBytes;
 use serde::Serialize;
 use spanlog::config::Role;
-use spanlog::report::{DirectoryReport, Usage};
+use spanlog::report::{DirectoryReport, Inspection, Usage};
 
 use crate::status::Reports;
 
@@ -29,7 +29,8 @@ pub struct Totals {
     /// The limit of that space, if the store has one.
     pub capacity_bytes: Option<u64>,
     /// How much the store can grow until it is full: until it deletes segments before they expire,
-    /// or refuses appends if it may not do that. `None` if no disk could be measured.
+    /// or refuses appends if it may not do that. The limit can also be the disk of the root, which
+    /// the indexes fill. `None` if no disk could be measured.
     pub headroom_bytes: Option<u64>,
 }
 
@@ -38,9 +39,7 @@ impl Totals {
     pub fn of(reports: &Reports) -> Self {
         let all = &reports.inspection.directories;
         let online = || all.iter().filter(|row| row.offline.is_none());
-        let writable = online().filter(|row| matches!(row.role, Role::ReadWrite | Role::Cold));
-        let headroom = sum_by_disk(writable, |row| headroom(row, reports.deletes_early()));
-        let headroom = capacity_headroom(reports).map_or(headroom, |bytes| bytes.min(headroom));
+        let headroom = root_limit(reports).unwrap_or_else(|| log_headroom(reports));
         Self {
             store_bytes: reports.inspection.store_bytes,
             capacity_bytes: reports.inspection.capacity_bytes,
@@ -81,8 +80,50 @@ pub fn when_full(reports: &Reports) -> &'static str {
 /// Returns true if the store deletes unexpired segments once its headroom is used up. With a
 /// capacity, it does not if the disks are the limit.
 pub fn deletes_when_full(reports: &Reports) -> bool {
+    if root_limit(reports).is_some() {
+        return deletes_for_root(reports);
+    }
     let is_limit = |bytes| Some(bytes) == Totals::of(reports).headroom_bytes;
     reports.deletes_early() && capacity_headroom(reports).is_none_or(is_limit)
+}
+
+/// Returns the headroom if the disk of the root will be full first: how much the store grows while
+/// its indexes take the space that is left there, in the same proportion as so far.
+pub fn root_limit(reports: &Reports) -> Option<u64> {
+    let Inspection { root_disk, index_bytes, watermarks, .. } = &reports.inspection;
+    // A disk that also takes segments exceeds `force` without a deletion.
+    let has_segments = writable(reports).any(|row| row.device == root_disk.device);
+    let is_forced = deletes_for_root(reports) && !has_segments;
+    let room = headroom(root_disk, is_forced)?;
+    let log_bytes = watermarks.appended.since(watermarks.start);
+    let mut bytes = 0;
+    if room > 0 {
+        let of_log =
+            (u128::from(room) * u128::from(log_bytes)).checked_div((*index_bytes).into())?;
+        bytes = u64::try_from(of_log).ok()?.saturating_add(room);
+    }
+    (bytes < log_headroom(reports)).then_some(bytes)
+}
+
+/// Returns true if deleting segments can keep the disk of the root from filling up. It cannot if
+/// other files take too much of it.
+fn deletes_for_root(reports: &Reports) -> bool {
+    let Inspection { root_disk, index_bytes, capacity_bytes, .. } = &reports.inspection;
+    let used = root_disk.used_bytes.unwrap_or(0);
+    let size = used.saturating_add(root_disk.available_bytes.unwrap_or(0));
+    let most = if capacity_bytes.is_some() { 0.5 } else { root_disk.thresholds.force };
+    reports.deletes_early() && (used.saturating_sub(*index_bytes) as f64) < most * size as f64
+}
+
+/// Returns the headroom of the disks that take segments, or that of the capacity.
+fn log_headroom(reports: &Reports) -> u64 {
+    let of_disks = sum_by_disk(writable(reports), |row| headroom(row, reports.deletes_early()));
+    capacity_headroom(reports).map_or(of_disks, |bytes| bytes.min(of_disks))
+}
+
+fn writable(reports: &Reports) -> impl Iterator<Item = &DirectoryReport> {
+    let online = reports.inspection.directories.iter().filter(|row| row.offline.is_none());
+    online.filter(|row| matches!(row.role, Role::ReadWrite | Role::Cold))
 }
 
 fn capacity_headroom(reports: &Reports) -> Option<u64> {

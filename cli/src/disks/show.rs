@@ -37,6 +37,7 @@ fn to_json(reports: &Reports, health: &Health) -> Value {
         "problems": health.problems,
         "from_owner": reports.is_from_owner,
         "directories": inspection.directories,
+        "root_disk": inspection.root_disk,
         "totals": Totals::of(reports),
         "losses": inspection.losses,
         "refused": inspection.poisoned.as_deref().or(refusal(reports)),

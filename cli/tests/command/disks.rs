@@ -7,7 +7,7 @@ use serde_json::Value;
 use spanlog::report::Usage;
 use spanlog::{Message, Options, Store};
 
-use crate::run::{Cli, CommandOutput};
+use crate::run::{Cli, CommandOutput, SmallDisk};
 
 /// Returns the exit code and the report of `spanlog disks`.
 fn report(cli: &Cli) -> (i32, Value) {
@@ -120,4 +120,24 @@ fn refused_appends_that_only_the_owner_knows_have_their_own_code() {
         (&found["from_owner"], &found["totals"]["headroom_bytes"]),
         (&true.into(), &0.into())
     );
+}
+
+#[test]
+fn a_root_that_will_be_full_first_limits_the_headroom_and_is_a_problem() {
+    let cli = Cli::new();
+    fs::create_dir(cli.path("store")).unwrap();
+    let Some(_disk) = SmallDisk::mount(&cli.path("store"), "4m") else {
+        return println!("skipped: no permission to mount a file system");
+    };
+    let options = Options::new().segment_size(1 << 18).max_body(1 << 16).queue_file_size(20_000);
+    let store = Store::open(cli.path("store"), options.directory(cli.path("log"))).unwrap();
+    let messages = vec![Message::new("web", 0, b"tea").keys(&["a", "b", "c"]); 100];
+    while store.inspect().unwrap().root_disk.used_ratio < Some(0.76) {
+        store.append_many(&messages).unwrap();
+        store.wait_indexed().unwrap();
+    }
+    let (code, found) = report(&cli);
+    let problems = found["problems"].as_array().unwrap();
+    assert!(code == 0 && problems.iter().any(|row| row["kind"] == "root_filling"), "{found}");
+    assert!(found["totals"]["headroom_bytes"].as_u64().unwrap() < 4 << 20, "{found}");
 }

@@ -115,6 +115,10 @@ pub struct Inspection {
     pub store_bytes: u64,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,
+    /// The part of `store_bytes` that the entries of the indexes take. They are in the root.
+    pub index_bytes: u64,
+    /// The disk of the root. It has no segments, unless a directory has the same `device`.
+    pub root_disk: DirectoryReport,
     /// The directories.
     pub directories: Vec<DirectoryReport>,
     /// The segments, ordered by position. Deleted segments that are still in use come first.

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::base::offsets::NextOffsets;
-use spanlog_engine::directory::retention::Usage;
+use spanlog_engine::directory::retention::{Directory, Usage};
+use spanlog_engine::engine::background::index_bytes;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::losses::assigned_end;
 use spanlog_engine::error::Result;
@@ -101,6 +102,7 @@ impl LocalStore {
             refused =
                 Some(self.cleaner.explain(self.engine.directories().full_error()).to_string());
         }
+        let root = self.engine.directories().all().pop().expect("the root comes last");
         Ok(Inspection {
             root: self.engine.root().to_owned(),
             was_clean: self.recovery.was_clean,
@@ -108,6 +110,8 @@ impl LocalStore {
             segment_size: self.engine.directories().segment_len(),
             store_bytes: self.engine.store_bytes(),
             capacity_bytes: self.capacity_bytes(),
+            index_bytes: index_bytes(&self.engine),
+            root_disk: self.directory_report(root),
             directories,
             segments: self.segments()?,
             queues: self.readable_queues(),
@@ -206,28 +210,27 @@ impl LocalStore {
     }
 
     fn directory_reports(&self) -> Vec<DirectoryReport> {
-        let engine = &self.engine;
-        let snapshot = engine.log().snapshot();
-        let mut reports = Vec::new();
-        for directory in engine.directories().registry().directories {
-            let held =
-                snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
-            reports.push(DirectoryReport {
-                takes_segments: directory.takes_segments,
-                is_readable: !directory.is_missing(),
-                thresholds: directory.disk_thresholds(),
-                segments: held.clone().count(),
-                segment_bytes: held.map(|segment| segment.len_bytes()).sum(),
-                path: directory.path,
-                role: directory.role,
-                device: directory.device,
-                used_ratio: directory.usage.map(Usage::used_ratio),
-                used_bytes: directory.usage.map(Usage::used_bytes),
-                available_bytes: directory.usage.map(Usage::available_bytes),
-                pressure: directory.pressure,
-                offline: directory.offline,
-            });
+        let directories = self.engine.directories().registry().directories;
+        directories.into_iter().map(|directory| self.directory_report(directory)).collect()
+    }
+
+    fn directory_report(&self, directory: Directory) -> DirectoryReport {
+        let snapshot = self.engine.log().snapshot();
+        let held = snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
+        DirectoryReport {
+            takes_segments: directory.takes_segments,
+            is_readable: !directory.is_missing(),
+            thresholds: directory.disk_thresholds(),
+            segments: held.clone().count(),
+            segment_bytes: held.map(|segment| segment.len_bytes()).sum(),
+            path: directory.path,
+            role: directory.role,
+            device: directory.device,
+            used_ratio: directory.usage.map(Usage::used_ratio),
+            used_bytes: directory.usage.map(Usage::used_bytes),
+            available_bytes: directory.usage.map(Usage::available_bytes),
+            pressure: directory.pressure,
+            offline: directory.offline,
         }
-        reports
     }
 }

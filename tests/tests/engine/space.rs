@@ -13,6 +13,7 @@ use spanlog::{
     Cursor, CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
     ReadLimits, Store,
 };
+use spanlog_tests::simulation::open_all;
 use spanlog_tests::small_store::{NOW_MS, ROOT, bare_options, files, open};
 
 const SEGMENT: u64 = 128 << 10;
@@ -295,4 +296,69 @@ fn retention_deletes_the_files_of_a_key_index_that_is_switched_off() {
     store.close().unwrap();
     let store = open(&disk, options).unwrap();
     assert_eq!(store.query("orders", "key", &KeyQuery::new()).unwrap().len(), 1);
+}
+
+/// Opens a store whose root has `ROOT_BYTES` on a disk of its own.
+fn with_small_root(options: Options) -> (Arc<MemDisk>, Store) {
+    let disk = disk(1 << 40);
+    disk.set_capacity(Path::new(ROOT), ROOT_BYTES);
+    let store = open(&disk, options.directory("/log")).unwrap();
+    (disk, store)
+}
+
+const ROOT_BYTES: u64 = 2 << 20;
+
+/// Appends short messages, whose indexes take about 10 KB.
+fn put_keyed(store: &Store) -> Result<(), Error> {
+    let message = Message::new("orders", 0, b"tea").keys(&["a", "b", "c"]);
+    store.append_many(&vec![message; 100])?;
+    store.wait_indexed()
+}
+
+#[test]
+fn indexes_that_fill_the_root_have_the_oldest_segments_deleted() {
+    for options in [options(), options().capacity(1 << 30)] {
+        let (disk, store) = with_small_root(options);
+        for _ in 0..400 {
+            put_keyed(&store).unwrap();
+        }
+        assert!(!store.deleted_segments().unwrap().is_empty());
+        let inspection = store.inspect().unwrap();
+        assert!(inspection.index_bytes > ROOT_BYTES / 2, "too much was deleted");
+        assert_eq!(inspection.root_disk.used_bytes, Some(disk.space(ROOT.as_ref()).unwrap().used));
+    }
+}
+
+#[test]
+fn another_program_that_fills_the_root_has_segments_deleted_only_if_that_helps() {
+    for (batches, helps) in [(10, false), (80, true)] {
+        let (disk, store) = with_small_root(options());
+        for _ in 0..batches {
+            put_keyed(&store).unwrap();
+        }
+        store.run(Task::Checkpoint).unwrap();
+        let root = Path::new(ROOT);
+        let _other = disk.create_reserved(root, disk.space(root).unwrap().available).unwrap();
+        store.run(Task::Probe).unwrap();
+        assert_eq!(put_keyed(&store).is_ok(), helps, "{batches}");
+        assert_eq!(store.deleted_segments().unwrap().is_empty(), !helps, "{batches}");
+    }
+}
+
+#[test]
+fn deleting_for_the_root_stops_until_its_space_comes_back() {
+    let (disk, store) = with_small_root(options());
+    while store.inspect().unwrap().root_disk.used_ratio < Some(0.8) {
+        put_keyed(&store).unwrap();
+        store.run(Task::Checkpoint).unwrap();
+    }
+    let before = store.segments().unwrap().len();
+    let root = Path::new(ROOT);
+    let mut snapshot = open_all(&disk, &root.join("index"));
+    snapshot.extend(open_all(&disk, &root.join("consumequeue")));
+    fill(|| put_keyed(&store));
+    let deleted = store.deleted_segments().unwrap().len();
+    assert!(0 < deleted && deleted < before / 3, "{deleted} of {before}");
+    drop(snapshot);
+    put_keyed(&store).unwrap();
 }

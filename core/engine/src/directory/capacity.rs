@@ -4,7 +4,7 @@ use std::sync::Weak;
 
 use crate::directory::Directories;
 use crate::directory::drives::State;
-use crate::directory::retention::{Capacity, Directory};
+use crate::directory::retention::{Capacity, Directory, Pressure, Usage};
 use crate::directory::space::Meter;
 use crate::options::Options;
 
@@ -25,6 +25,20 @@ impl Directories {
             return Some(meter.store_bytes());
         }
         Some(0)
+    }
+
+    /// Returns [`Directory::deletable_index_bytes`] for the root, whose disk has `usage` now. `all`
+    /// are the directories as of the last probe.
+    pub(super) fn measure_indexes(&self, all: &[Directory], usage: Option<Usage>) -> u64 {
+        let root = all.last().expect("the root comes last");
+        let measured = Directory { usage, ..root.clone() };
+        let pressure = measured.pressure_after(0).max(root.pressure);
+        // On a single disk, the rules for the segments suffice.
+        if pressure < Pressure::Force || all.iter().all(|row| row.device == root.device) {
+            return 0;
+        }
+        let Some(meter) = self.meter.get().and_then(Weak::upgrade) else { return 0 };
+        meter.deletable_index_bytes(root.device)
     }
 
     /// Returns the free bytes of all disks that have segments, as of the last probe.

@@ -42,7 +42,10 @@ impl Directories {
             .map(|row| (row.id, self.measure(row, spaces.get(&row.id).copied(), holder)))
             .collect();
         let store_bytes = self.measure_store(&policy);
+        let root_usage = before.last().and_then(|root| usages[&root.id]);
+        let index_bytes = self.measure_indexes(&before, root_usage);
         let mut state = self.drives.state.lock();
+        state.root.set_index_bytes(index_bytes, root_usage);
         let drives = state.drives.clone();
         state.set_store_bytes(store_bytes, &policy);
         for directory in state.all() {
@@ -177,12 +180,13 @@ impl Directories {
         Err(Error::new(ErrorKind::Full, text))
     }
 
-    /// Returns true if the directory `id` is on the disk of the root.
+    /// Returns true if deleting segments of directory `id` frees space on the disk of the root:
+    /// their own, or that of their indexes.
     #[must_use]
-    pub(crate) fn shares_root(&self, id: u64) -> bool {
+    pub(crate) fn relieves_root(&self, id: u64) -> bool {
         let state = self.drives.state.lock();
         let Some(directory) = state.registry.find(id) else { return false };
-        directory.shares_disk(&state.root)
+        directory.shares_disk(&state.root) || state.root.deletable_index_bytes > 0
     }
 
     /// Takes a directory offline from which a segment has to be moved. Returns true if another one

@@ -17,6 +17,9 @@ use crate::error::Result;
 pub(crate) trait Meter: Send + Sync {
     /// Returns the space that the files take, in bytes.
     fn store_bytes(&self) -> u64;
+
+    /// Returns the space on `device` that the indexes give back if their segments are deleted.
+    fn deletable_index_bytes(&self, device: u64) -> u64;
 }
 
 /// Starts cleaning as soon as it may free space that is needed.

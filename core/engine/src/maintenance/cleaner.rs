@@ -537,7 +537,7 @@ impl Cleaner {
             Err(error)
                 if error.kind() == ErrorKind::Full
                     && !is_out_of_resources(&error)
-                    && self.is_on_root_disk(decision.base) =>
+                    && self.relieves_root(decision.base) =>
             {
                 Checkpointer::new(engine).remove_segments(start)?
             }
@@ -574,10 +574,10 @@ impl Cleaner {
         }
     }
 
-    fn is_on_root_disk(&self, base: Position) -> bool {
+    fn relieves_root(&self, base: Position) -> bool {
         let snapshot = self.engine.log.snapshot();
         let segment = snapshot.find(base);
-        segment.is_some_and(|segment| self.engine.directories.shares_root(segment.directory()))
+        segment.is_some_and(|segment| self.engine.directories.relieves_root(segment.directory()))
     }
 }
 

@@ -132,6 +132,7 @@ impl Round<'_> {
             };
             if reason.deletes() {
                 self.count_as_free(segment);
+                self.count_indexes_as_free(segments.len() - 1 - decisions.len());
             }
             forced += u32::from(matches!(reason, Reason::Forced { .. }));
             decisions.push(SegmentDecision::new(segment, reason));
@@ -233,6 +234,18 @@ impl Round<'_> {
     /// Returns the time since `stored_ms`, or 0 if it is in the future.
     fn age_ms(&self, stored_ms: i64) -> u64 {
         self.now_ms.saturating_sub(stored_ms).max(0).unsigned_abs()
+    }
+
+    /// Counts the indexes of a deleted segment as free. Each of the `left` segments that could be
+    /// deleted is assumed to have the same share of them.
+    fn count_indexes_as_free(&mut self, left: usize) {
+        let Some(root) = self.directories.iter_mut().find(|row| row.is_root) else { return };
+        let bytes = root.deletable_index_bytes / left as u64;
+        root.deletable_index_bytes -= bytes;
+        let root = root.clone();
+        for row in self.directories.iter_mut().filter(|row| root.shares_disk(row)) {
+            row.usage = row.usage.map(|usage| usage.freed(bytes));
+        }
     }
 
     /// Counts the space of a deleted segment as free, unless a reader still uses it or its

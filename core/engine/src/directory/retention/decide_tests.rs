@@ -278,12 +278,19 @@ fn expired_segments_are_deleted_when_only_force_is_exceeded() {
     assert_eq!(names(&plan), expected);
 }
 
-/// The root's disk contains consume queues and no segments.
+/// Other files fill it, so deleting segments would not help.
 #[test]
 fn full_root_disk_does_not_force_deletions() {
     let root = Directory { is_root: true, ..disk(9, 95) };
     let plan = plan(&aged(&[80, 1, 0]), &[disk(0, 10), root], at_five());
     assert_eq!(names(&plan), ["expired", "kept_young", "kept_last"]);
+}
+
+#[test]
+fn a_root_full_of_indexes_forces_only_the_deletions_that_it_needs() {
+    let root = Directory { is_root: true, deletable_index_bytes: 8000, ..disk(9, 87) };
+    let plan = plan(&aged(&[4, 3, 2, 1, 0]), &[disk(0, 10), root], at_five());
+    assert_eq!(names(&plan), ["forced", "forced", "kept_young", "kept_not_oldest", "kept_last"]);
 }
 
 #[test]

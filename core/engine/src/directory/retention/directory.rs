@@ -48,6 +48,12 @@ pub struct Directory {
     pub has_capacity: bool,
     /// The use of the store's capacity. Only the root has it, and only if there is a capacity.
     pub capacity: Option<Capacity>,
+    /// The space on its disk that the indexes give back if their segments are deleted, in bytes.
+    /// Only the root has any, and it is only measured above `force`.
+    pub deletable_index_bytes: u64,
+    /// The space of the index files that were deleted above `force` and have not given it back, for
+    /// example because a snapshot has them, in bytes.
+    pub unfreed_index_bytes: u64,
 }
 
 /// With a capacity, a disk keeps this share of its size free in addition to a segment, for indexes
@@ -79,6 +85,8 @@ impl Directory {
             segment_len: 0,
             has_capacity: false,
             capacity: None,
+            deletable_index_bytes: 0,
+            unfreed_index_bytes: 0,
         }
     }
 
@@ -126,6 +134,23 @@ impl Directory {
     /// Returns true if the directory is online and can receive new segments.
     pub(crate) fn is_writer(&self) -> bool {
         self.is_online() && self.has_writing_role()
+    }
+
+    /// Records what a probe has found for the root: `bytes` of deletable indexes, and `usage`.
+    /// Requires: [`Directory::usage`] is still that of the previous probe.
+    pub(crate) fn set_index_bytes(&mut self, bytes: u64, usage: Option<Usage>) {
+        let before = std::mem::replace(&mut self.deletable_index_bytes, bytes);
+        let (Some(old), Some(new)) = (self.usage, usage) else { return };
+        if bytes == 0 {
+            self.unfreed_index_bytes = 0;
+            return;
+        }
+        // Deleted files that keep their space look like files of another program.
+        let old_rest = old.used_bytes().saturating_sub(before);
+        let new_rest = new.used_bytes().saturating_sub(bytes);
+        let kept = new_rest.saturating_sub(old_rest).min(before.saturating_sub(bytes));
+        let freed = old_rest.saturating_sub(new_rest);
+        self.unfreed_index_bytes = (self.unfreed_index_bytes + kept).saturating_sub(freed);
     }
 
     /// Returns the pressure on its disk after `bytes` more were written.

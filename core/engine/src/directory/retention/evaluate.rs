@@ -22,7 +22,7 @@ pub struct Evaluation {
     pub clean: bool,
     /// Whether segments should be deleted before they expire, if the options allow it: enough disks
     /// are above `force`, or appends are refused because disks are full. With a capacity, only the
-    /// capacity counts.
+    /// capacity counts. In both cases, it is also set if the indexes fill the disk of the root.
     pub force: bool,
     /// The error for refused appends, or `None` if they are accepted. With [`Quantifier::Any`] or a
     /// full root disk, appends can be refused although there are writable directories.
@@ -70,10 +70,11 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 ///   `refuse`, if the root's disk is above `refuse`, or if no directory is writable.
 /// * Writable disks of unknown usage are ignored as long as the usage of another one is known. If
 ///   no usage is known, all of them are used and appends are accepted.
-/// * If the root's disk is full, expired segments are deleted, but never others: the consume queues
-///   are small compared to the log, so deleting segments would hardly free space there.
-/// * With a capacity, appends are also refused if it is above `refuse`. Only the capacity causes
-///   unexpired segments to be deleted: a full disk may be the work of another program.
+/// * If the root's disk is above `clean`, expired segments are deleted. Above `force`, others are
+///   too, but only if their indexes are large enough to get the disk below the threshold.
+/// * With a capacity, appends are also refused if it is above `refuse`. A full disk then causes
+///   no unexpired segments to be deleted, because it may be the work of another program, unless it
+///   is that of the root and mostly has indexes.
 #[must_use]
 pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let rows = with_disks(directories);
@@ -98,6 +99,7 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let force = has_known_writer && options.force_on.holds(&writers, above(Pressure::Force));
     let force = (force || is_full) && !awaits_room(&rows, options);
     let force = if capacity.is_some() { capacity_pressure >= Pressure::Force } else { force };
+    let force = force || do_indexes_fill_root(&rows, options);
     let reason = if writers.is_empty() {
         Some("no directory is writable")
     } else if is_full {
@@ -178,6 +180,32 @@ fn awaits_room(rows: &[Directory], options: &Options) -> bool {
         && rows.iter().any(|row| row.has_writing_role() && row.had_room && row.usage.is_none())
 }
 
+/// Deleting for the root stops once this share of its disk has not come back. Less than that may be
+/// the growth of other files between two probes.
+const UNFREED_SHARE: u128 = 8;
+
+/// Returns true if the disk of the root is too full, and deleting segments would change that.
+fn do_indexes_fill_root(rows: &[Directory], options: &Options) -> bool {
+    let Some(root) = rows.iter().find(|row| row.is_root) else { return false };
+    let Some(usage) = root.usage else { return false };
+    let bytes = root.deletable_index_bytes;
+    if bytes == 0 || root.pressure < Pressure::Force {
+        return false;
+    }
+    if u128::from(root.unfreed_index_bytes) > usage.total() / UNFREED_SHARE {
+        return false;
+    }
+    if options.capacity > 0 && bytes < usage.used_bytes() / 2 {
+        return false;
+    }
+    // Segments fill their disk up to `force`, and then go elsewhere. That is no reason to delete.
+    let has_segments = rows.iter().any(|row| row.is_writer() && row.shares_disk(root));
+    if has_segments && (root.pressure < Pressure::Refuse || awaits_room(rows, options)) {
+        return false;
+    }
+    root.pressure_at(Some(usage.freed(bytes))) < root.pressure
+}
+
 /// Returns true if expired segments should be deleted at any hour.
 fn needs_cleaning(rows: &[Directory], options: &Options) -> bool {
     let cleaned: Vec<_> =
@@ -201,6 +229,9 @@ fn way_out(rows: &[Directory]) -> &'static str {
     let mut needed = rows.iter().filter(|row| row.is_root || row.is_writer());
     match needed.find(|row| row.pressure == Pressure::Refuse) {
         None => "add a directory, or make one writable",
+        Some(full) if full.is_root && !full.has_capacity => {
+            "free space on the disk of the root, or move the root to a larger one"
+        }
         Some(full) if full.has_capacity => "free space, add a directory, or lower the capacity",
         Some(_) => {
             "free space or add a directory; on a disk that other programs use too, set the option \

@@ -346,3 +346,24 @@ fn with_a_capacity_only_the_capacity_forces_deletions() {
         assert_eq!(found.writable.is_empty(), refused.is_some(), "{what}");
     }
 }
+
+#[test]
+fn the_root_forces_deletions_if_they_get_it_below_a_threshold() {
+    let root =
+        |percent, deletable_index_bytes| Directory { deletable_index_bytes, ..root(percent) };
+    // The disks have 10,000 bytes.
+    let rows = [(84, 8000, false), (86, 8000, true), (86, 100, false), (91, 300, true)];
+    for (percent, bytes, force) in rows {
+        let found = evaluation(&[disk("a", 20), root(percent, bytes)]);
+        assert_eq!(found.force, force, "{percent} {bytes}");
+    }
+    for (percent, force) in [(86, false), (91, true)] {
+        let root = root(percent, 2000);
+        let beside = Directory { device: root.device, ..disk("b", percent) };
+        assert_eq!(evaluation(&[disk("a", 20), beside, root]).force, force, "{percent}");
+    }
+    for (bytes, force) in [(2000, false), (8000, true)] {
+        let found = evaluate(&[disk("a", 20), root(91, bytes)], &Options::new().capacity(1 << 30));
+        assert_eq!(found.force, force, "{bytes}");
+    }
+}

@@ -11,7 +11,7 @@ use crate::directory::retention::Pressure;
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
-use crate::files::private_dir;
+use crate::files::{KEYS, QUEUES, private_dir};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -37,6 +37,17 @@ const BLOCK_BYTES: u64 = 4096;
 impl Meter for Engine {
     fn store_bytes(&self) -> u64 {
         Self::store_bytes(self)
+    }
+
+    fn deletable_index_bytes(&self, device: u64) -> u64 {
+        // Either directory may be a link to another disk.
+        let is_on_device = |name| match self.disk.stat(&self.root.join(name)) {
+            Ok(Some(stat)) => stat.device == device,
+            _ => false,
+        };
+        let queues = if is_on_device(QUEUES) { self.queues.full_file_bytes() } else { 0 };
+        let keys = if is_on_device(KEYS) { self.keys.full_file_bytes() } else { 0 };
+        queues.saturating_add(keys)
     }
 }
 
@@ -112,4 +123,11 @@ impl Engine {
             None => self.log.appended(),
         }
     }
+}
+
+/// Returns the part of the space of the indexes that grows with the log, in bytes.
+#[must_use]
+pub fn index_bytes(engine: &Engine) -> u64 {
+    let keys = engine.keys.full_file_bytes().saturating_add(engine.keys.last_entry_bytes());
+    engine.queues.file_bytes().saturating_add(keys)
 }

@@ -179,6 +179,23 @@ impl Queues {
         entries * INDEX_ENTRY_BYTES
     }
 
+    /// Returns the space of the files that retention can delete, in bytes: all but the last one of
+    /// each queue.
+    pub(crate) fn full_file_bytes(&self) -> u64 {
+        let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
+        let mut files = 0;
+        for queue in self.all() {
+            let (mut first, mut end) = queue.files.covered();
+            if first == end {
+                // Its files are not open yet.
+                first = queue.entry_bounds().min.get();
+                end = queue.next();
+            }
+            files += end.div_ceil(file_entries).saturating_sub(first / file_entries + 1);
+        }
+        files.saturating_mul(self.storage.file_len)
+    }
+
     /// Returns the queue, and creates it if it does not exist. Files are created when its first
     /// entries are written.
     #[must_use]

@@ -13,7 +13,7 @@ use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible};
 use crate::error::{ErrorKind, Result};
 use crate::index::key_index::active::{Active, ENTRY_CHUNK_BYTES};
 use crate::index::key_index::chain::KeyChain;
-use crate::index::key_index::file::{END, IndexFile, KeyIndexStorage, Shape, Summary};
+use crate::index::key_index::file::{END, ENTRY_BYTES, IndexFile, KeyIndexStorage, Shape, Summary};
 use crate::index::key_index::hash::KeyKind;
 use crate::index::key_index::name::parse_index_name;
 
@@ -188,6 +188,22 @@ impl KeyIndex {
             bytes += (written + ENTRY_CHUNK_BYTES).min(file.shape.file_len());
         }
         bytes
+    }
+
+    /// Returns the space of the files that retention can delete, in bytes: all but the last one. It
+    /// lists them, because a read-only store does not know the files of a running writer.
+    pub(crate) fn full_file_bytes(&self) -> u64 {
+        let KeyIndexStorage { disk, dir, .. } = &self.storage;
+        let mut files = index_files(disk.as_ref(), dir).unwrap_or_default();
+        files.pop();
+        files.iter().map(|&(_, len)| len).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the space of the known entries in the last file, in bytes.
+    pub(crate) fn last_entry_bytes(&self) -> u64 {
+        let files = self.files();
+        let Some(last) = files.last() else { return 0 };
+        ENTRY_BYTES * u64::from(last.count.load(Ordering::Relaxed))
     }
 
     /// Returns true if keys are added to the index.

@@ -141,9 +141,11 @@ impl Hold for Parking {
     }
 
     fn catch_up(&self) {
-        if let Err(error) = self.lock().refresh() {
+        let mut state = self.lock();
+        if let Err(error) = state.refresh() {
             log::debug!("cannot determine the parked messages yet: {error}");
         }
+        state.reserve_space();
     }
 
     fn vacate(&self, request: VacateRequest) -> bool {

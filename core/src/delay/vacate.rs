@@ -3,8 +3,10 @@
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::engine::background::reserve_for_moves;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::IndexEntry;
+use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::record::MessageView;
 
@@ -38,6 +40,29 @@ pub fn vacate(state: &Mutex<ParkingState>, request: VacateRequest) -> Result<boo
 }
 
 impl ParkingState {
+    /// Reserves the space that [`vacate`] needs on a full disk, or releases it if it needs none.
+    pub fn reserve_space(&mut self) {
+        if let Err(error) = self.try_reserve_space() {
+            log::debug!("cannot reserve space for moving parked messages: {error}");
+        }
+    }
+
+    fn try_reserve_space(&mut self) -> Result<()> {
+        if self.engine.options().read_only || lanes(&self.engine).next().is_none() {
+            return Ok(());
+        }
+        if self.engine.log().status().is(LogState::Following) {
+            return reserve_for_moves(&self.engine, None);
+        }
+        // The next opening may deliver, and need what an earlier one has reserved.
+        if !self.delivers {
+            return Ok(());
+        }
+        self.refresh()?;
+        let oldest = self.set.oldest(&self.engine)?;
+        reserve_for_moves(&self.engine, oldest.map(|(position, _)| position))
+    }
+
     /// Returns the position before which messages are moved, if any are.
     fn start_moving(&mut self, request: VacateRequest) -> Result<Option<Position>> {
         if !self.delivers {

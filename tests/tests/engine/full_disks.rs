@@ -211,11 +211,9 @@ fn a_segment_does_not_move_in_circles() {
         faults.fail_nth(Operation::Reserve, nth, Failure::Full);
     }
     let body = vec![7; 5 << 20];
-    let error = store.append(&Message::new("long", 0, &body)).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Full);
-    assert!(faults.fired().len() < 10, "{:?}", faults.fired());
-    faults.heal();
+    // The store tries once more after it has given up, and that call succeeds.
     store.append(&Message::new("long", 0, &body)).unwrap();
+    assert_eq!(faults.fired().len(), 2, "each writable directory is tried once");
 }
 
 #[test]

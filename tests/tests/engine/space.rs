@@ -13,6 +13,7 @@ use spanlog::{
     Cursor, CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
     ReadLimits, Store,
 };
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::simulation::open_all;
 use spanlog_tests::small_store::{NOW_MS, ROOT, bare_options, files, open};
 
@@ -312,7 +313,8 @@ const ROOT_BYTES: u64 = 2 << 20;
 fn put_keyed(store: &Store) -> Result<(), Error> {
     let message = Message::new("orders", 0, b"tea").keys(&["a", "b", "c"]);
     store.append_many(&vec![message; 100])?;
-    store.wait_indexed()
+    while store.run(Task::Index)? == Next::Again {}
+    Ok(())
 }
 
 #[test]
@@ -361,4 +363,74 @@ fn deleting_for_the_root_stops_until_its_space_comes_back() {
     assert!(0 < deleted && deleted < before / 3, "{deleted} of {before}");
     drop(snapshot);
     put_keyed(&store).unwrap();
+}
+
+/// Parks `count` messages in the first segment, and appends until the fourth has no room for one.
+fn park_and_fill(store: &Store, count: usize) {
+    let later = Message::new("jobs", 0, &[7; 2000]).delay(Duration::from_millis(1 << 30));
+    for _ in 0..count {
+        store.append(&later).unwrap();
+    }
+    let message = Message::new("jobs", 0, &[7; 1000]);
+    while store.append(&message).unwrap().end.get() < 4 * SEGMENT - 1500 {}
+}
+
+/// Lets another program take all space of `mounts`. Returns true if the store can then delete its
+/// expired segments.
+fn is_cleaned_when_full(disk: MemDisk, mounts: &[&str], parked: usize) -> bool {
+    let disk = Arc::new(disk);
+    for mount in mounts.iter().map(Path::new) {
+        disk.set_capacity(mount, disk.space(mount).unwrap().used);
+    }
+    let store = open(&disk, options()).unwrap();
+    let deleted = store.clean(Some(Duration::ZERO)).unwrap();
+    assert_eq!(store.delayed(None, usize::MAX).unwrap().len(), parked);
+    deleted.len() >= 3
+}
+
+#[test]
+fn parked_messages_can_move_although_another_program_has_filled_the_disk() {
+    for (parked, closes) in [(1, true), (1, false), (50, true)] {
+        let disk = disk(1 << 30);
+        let store = open(&disk, options()).unwrap();
+        park_and_fill(&store, parked);
+        if closes {
+            store.close().unwrap();
+        } else {
+            store.run(Task::Clean).unwrap();
+        }
+        assert!(is_cleaned_when_full(disk.kill(), &["/"], parked), "{parked} {closes}");
+    }
+}
+
+#[test]
+fn a_parked_message_can_move_on_a_full_disk_without_the_root() {
+    for closes in [true, false] {
+        let disk = disk(1 << 30);
+        disk.set_capacity(Path::new("/log"), 1 << 30);
+        let store = open(&disk, options().directory("/log")).unwrap();
+        park_and_fill(&store, 1);
+        store.run(Task::Clean).unwrap();
+        if closes {
+            store.close().unwrap();
+            assert!(is_cleaned_when_full(disk.kill(), &["/log"], 1));
+        } else {
+            let is_cleaned = is_cleaned_when_full(disk.kill(), &["/log"], 1);
+            known_fault("parked-messages-lock-a-full-disk", is_cleaned);
+        }
+    }
+}
+
+#[test]
+fn a_segment_is_reserved_only_while_a_finished_one_has_parked_messages() {
+    let disk = disk(1 << 30);
+    let is_reserved = || disk.stat(Path::new("/store/.spanlog/reserve-segment")).unwrap().is_some();
+    let store = open(&disk, options()).unwrap();
+    park_and_fill(&store, 1);
+    store.close().unwrap();
+    assert!(is_reserved());
+    let store = open(&disk, options()).unwrap();
+    store.clean(Some(Duration::ZERO)).unwrap();
+    store.close().unwrap();
+    assert!(!is_reserved());
 }

@@ -56,7 +56,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 /// | [`Drives`] | the registry, the health of each directory, and calls to its disk |
 /// | [`SavedOptions`] | the options that are saved, and those in force |
 /// | [`Allocator`] | new segments |
-/// | [`Reserve`] | space for metadata on a full disk |
+/// | [`Reserve`] | space for metadata, and for one segment, on a full disk |
 ///
 /// Locks are taken in this order: `Drives::locks`, `SavedOptions::file`, `probing`,
 /// `Allocator::preallocated`, `Drives::state`. Only changes take `locks`. They may wait for appends

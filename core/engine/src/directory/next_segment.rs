@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::Directories;
 use crate::directory::allocate::Limit;
+use crate::directory::retention::evaluate;
+use crate::directory::{Directories, Reserve};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{Segment, increment_end};
 
@@ -45,6 +46,34 @@ impl Directories {
         if self.allocator.preallocated_directory().is_none() {
             self.probe();
         }
+    }
+
+    /// Reserves the blocks of a segment in the root, unless appends would then be refused. Returns
+    /// false, and reserves nothing, if no directory on that disk takes segments.
+    pub(crate) fn reserve_segment(&self) -> Result<bool> {
+        let all = self.all();
+        let root = all.last().expect("the root comes last");
+        if !all.iter().any(|row| row.has_writing_role() && row.device == root.device) {
+            self.reserve().release_segment()?;
+            return Ok(false);
+        }
+        let len = self.segment_len();
+        if self.reserve().has_segment(len)? {
+            return Ok(true);
+        }
+        self.probe();
+        let bytes = Reserve::segment_bytes(len);
+        let mut after = self.all();
+        for row in after.iter_mut().filter(|row| row.shares_disk(root)) {
+            row.usage = row.usage.map(|usage| usage.taken(bytes));
+            if let Some(used) = &mut row.capacity {
+                used.used_bytes += bytes;
+            }
+        }
+        if evaluate(&after, &self.policy()).refused.is_none() {
+            self.reserve().allocate_segment(len)?;
+        }
+        Ok(true)
     }
 
     /// Preallocates the segment at `base`. Returns false if this was already done.

@@ -1,5 +1,8 @@
 //! A small amount of space reserved on the disk of the root. Opening a store and deleting a segment
 //! have to write metadata first, and the reserve makes that possible on a full disk.
+//!
+//! Parked messages have to move before their segment is deleted, which may take a new one. While
+//! there are any, a further file reserves that segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,6 +58,31 @@ impl Reserve {
         Ok(())
     }
 
+    /// Returns the length of the file that reserves a segment of `len` bytes. The rest is for what
+    /// the file system needs to create one.
+    pub(super) fn segment_bytes(len: u64) -> u64 {
+        len + (len / 16).min(4 * FILE_BYTES)
+    }
+
+    /// Returns true if a segment of `len` bytes is reserved.
+    pub(super) fn has_segment(&self, len: u64) -> Result<bool> {
+        let stat = self.machine.disk.stat(&segment_path(&self.machine.root))?;
+        Ok(stat.is_some_and(|stat| stat.len == Self::segment_bytes(len)))
+    }
+
+    /// Reserves a segment of `len` bytes.
+    pub(super) fn allocate_segment(&self, len: u64) -> Result<()> {
+        self.release_segment()?;
+        let Machine { disk, root, .. } = &*self.machine;
+        let file = disk.create_reserved(&root.join(PRIVATE_DIR), Self::segment_bytes(len))?;
+        file.link(&segment_path(root))
+    }
+
+    /// Gives up the reserved segment. Returns false if there was none.
+    pub(crate) fn release_segment(&self) -> Result<bool> {
+        release(self.machine.disk.as_ref(), &segment_path(&self.machine.root))
+    }
+
     /// Calls `write`, which writes metadata to the disk of the root. While that fails for lack of
     /// space, releases one file of the reserve and tries again.
     ///
@@ -88,20 +116,34 @@ pub fn with_reserve<T>(
     }
 }
 
-/// Removes one file of the reserve. Returns false if there was none.
+/// Removes one file of the reserve for metadata. Returns false if there was none.
 fn release_one(disk: &dyn Disk, root: &Path) -> Result<bool> {
     for path in reserve_paths(root) {
-        if disk.stat(&path)?.is_some() {
-            return match disk.remove(&path) {
-                // Another thread has just released the same file.
-                Err(error) if is_not_found(&error) => Ok(true),
-                outcome => outcome.map(|()| true),
-            };
+        if release(disk, &path)? {
+            return Ok(true);
         }
     }
     Ok(false)
 }
 
+/// Removes a file of the reserve. Returns false if it did not exist.
+fn release(disk: &dyn Disk, path: &Path) -> Result<bool> {
+    if disk.stat(path)?.is_none() {
+        return Ok(false);
+    }
+    match disk.remove(path) {
+        // Another thread has just released the same file.
+        Err(error) if is_not_found(&error) => Ok(true),
+        outcome => outcome.map(|()| true),
+    }
+}
+
 fn reserve_paths(root: &Path) -> [PathBuf; 4] {
-    RESERVE.map(|name| root.join(PRIVATE_DIR).join(name))
+    let [names @ .., _] = RESERVE;
+    names.map(|name| root.join(PRIVATE_DIR).join(name))
+}
+
+fn segment_path(root: &Path) -> PathBuf {
+    let [.., name] = RESERVE;
+    root.join(PRIVATE_DIR).join(name)
 }

@@ -31,9 +31,11 @@ pub(crate) const POLICY: &str = "policy";
 /// The meta page of a record queue, under `.spanlog/`.
 pub const QUEUE_META: &str = "queue";
 
-/// The files that reserve space for metadata, under `.spanlog/`. Each one also keeps an inode:
-/// opening a store takes one, and closing it up to two more.
-pub(crate) const RESERVE: [&str; 4] = ["reserve-1", "reserve-2", "reserve-3", "reserve-4"];
+/// The files that reserve space, under `.spanlog/`. The last one does so for a segment, and the
+/// others for metadata. Each one also keeps an inode: opening a store takes one, and closing it up
+/// to two more.
+pub(crate) const RESERVE: [&str; 5] =
+    ["reserve-1", "reserve-2", "reserve-3", "reserve-4", "reserve-segment"];
 
 /// Exists in the root while a store is open, as in RocketMQ. If it exists at open, the store was
 /// not closed cleanly.

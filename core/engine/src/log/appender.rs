@@ -317,6 +317,11 @@ impl<'a> Appender<'a> {
             Ok(Allowance::BelowRefuse) | Err(_) => return Err(full),
             Ok(allowance) => allowance,
         };
+        if allowance == Allowance::LastSegment
+            && let Err(error) = log.directories.reserve().release_segment()
+        {
+            log::debug!("cannot release the reserved segment: {error}");
+        }
         let segment = log.directories.next_segment(base, used, Limit::Disk)?;
         if allowance == Allowance::LastSegment {
             log.emptied_end.reset(log.oldest_end().unwrap_or_default());

@@ -2485,6 +2485,10 @@ export interface Inspection {
   storeBytes: number;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
+  /** The part of `storeBytes` that the entries of the indexes take. They are in the root. */
+  indexBytes: number;
+  /** The disk of the root. It has no segments, unless a directory has the same `device`. */
+  rootDisk: DirectoryReport;
   /** The directories. */
   directories: DirectoryReport[];
   /** The segments, ordered by position. Deleted segments that are still in use come first. */

@@ -352,6 +352,10 @@ class Inspection:
         store_bytes: Space that the files of the store take, in bytes. Segments count with their
             full length.
         capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
+        index_bytes: The part of `store_bytes` that the entries of the indexes take. They are in the
+            root.
+        root_disk: The disk of the root. It has no segments, unless a directory has the same
+            `device`.
         directories: The directories.
         segments: The segments, ordered by position. Deleted segments that are still in use come
             first.
@@ -369,6 +373,8 @@ class Inspection:
     segment_size: int
     store_bytes: int
     capacity_bytes: int | None
+    index_bytes: int
+    root_disk: DirectoryReport
     directories: list[DirectoryReport]
     segments: list[SegmentReport]
     queues: list[QueueReport]

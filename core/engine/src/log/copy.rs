@@ -5,7 +5,7 @@
 //!
 //! | caller | source | check of the copy |
 //! |---|---|---|
-//! | `failover.rs` | its disk fails or is full, and appends continue | the checksums of its records |
+//! | `failover.rs` | its disk fails or is full; appends continue | the checksums of its records |
 //! | `rescue` in `abandon.rs` | its directory is offline | the same |
 //! | `relocate.rs` | finished and healthy | the device returns the bytes of the source |
 

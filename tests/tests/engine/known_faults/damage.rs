@@ -178,7 +178,8 @@ fn fill_segments(store: &Store, count: usize) {
 #[test]
 fn a_delayed_message_is_delivered_while_another_disk_is_offline() {
     let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, rotating_options()).unwrap();
+    // A store that delivers would write a snapshot when it is closed.
+    let store = open(&disk, rotating_options().deliver(false)).unwrap();
     store.append(&Message::new(TOPIC, 0, b"due").delay(DAY)).unwrap();
     let first = active_directory(&store);
     fill_segments(&store, 2);

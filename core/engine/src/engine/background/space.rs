@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{KEYS, QUEUES, private_dir};
+use crate::index::consume_queue::full_file_bytes;
 use crate::log::Purpose;
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
@@ -49,7 +50,7 @@ impl Meter for Engine {
             Ok(Some(stat)) => stat.device == device,
             _ => false,
         };
-        let queues = if is_on_device(QUEUES) { self.queues.full_file_bytes() } else { 0 };
+        let queues = if is_on_device(QUEUES) { full_file_bytes(&self.queues) } else { 0 };
         let keys = if is_on_device(KEYS) { self.keys.full_file_bytes() } else { 0 };
         queues.saturating_add(keys)
     }

@@ -81,6 +81,23 @@ pub(super) struct Syncing {
     pub(super) durable_dirs: BTreeSet<PathBuf>,
 }
 
+/// Returns the space of the files that retention can delete, in bytes: all but the last one of
+/// each queue.
+pub(crate) fn full_file_bytes(queues: &Queues) -> u64 {
+    let file_entries = queues.storage.file_len / INDEX_ENTRY_BYTES;
+    let mut files = 0;
+    for queue in queues.all() {
+        let (mut first, mut end) = queue.files.covered();
+        if first == end {
+            // Its files are not open yet.
+            first = queue.entry_bounds().min.get();
+            end = queue.next();
+        }
+        files += end.div_ceil(file_entries).saturating_sub(first / file_entries + 1);
+    }
+    files.saturating_mul(queues.storage.file_len)
+}
+
 /// Returns true if a saved queue is valid. Topics are used as directory names.
 #[must_use]
 pub(crate) fn is_valid_queue(topic: &str, id: u32, bounds: Bounds) -> bool {
@@ -177,23 +194,6 @@ impl Queues {
             entries += queue.next().saturating_sub(if first < end { first } else { of_min });
         }
         entries * INDEX_ENTRY_BYTES
-    }
-
-    /// Returns the space of the files that retention can delete, in bytes: all but the last one of
-    /// each queue.
-    pub(crate) fn full_file_bytes(&self) -> u64 {
-        let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
-        let mut files = 0;
-        for queue in self.all() {
-            let (mut first, mut end) = queue.files.covered();
-            if first == end {
-                // Its files are not open yet.
-                first = queue.entry_bounds().min.get();
-                end = queue.next();
-            }
-            files += end.div_ceil(file_entries).saturating_sub(first / file_entries + 1);
-        }
-        files.saturating_mul(self.storage.file_len)
     }
 
     /// Returns the queue, and creates it if it does not exist. Files are created when its first

@@ -10,12 +10,16 @@ use crate::directory::Meter;
 use crate::directory::retention::Pressure;
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
-use crate::error::{Error, ErrorKind};
-use crate::files::private_dir;
-use crate::log::LogState;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::{KEYS, QUEUES, private_dir};
+use crate::index::consume_queue::full_file_bytes;
+use crate::log::{LogState, Purpose};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
+
+/// A closed store has at least this share of its active segment left: see [`reserve_for_moves`].
+const KEPT_SHARE: u64 = 16;
 
 /// Returns the step that checks and measures the disks, and moves the end of the log off a sick
 /// one. It has a timer of its own, so that slow deletions do not delay it.
@@ -47,6 +51,17 @@ impl Meter for Engine {
             bytes = bytes.saturating_sub(excess);
         }
         bytes
+    }
+
+    fn deletable_index_bytes(&self, device: u64) -> u64 {
+        // Either directory may be a link to another disk.
+        let is_on_device = |name| match self.disk.stat(&self.root.join(name)) {
+            Ok(Some(stat)) => stat.device == device,
+            _ => false,
+        };
+        let queues = if is_on_device(QUEUES) { full_file_bytes(&self.queues) } else { 0 };
+        let keys = if is_on_device(KEYS) { self.keys.full_file_bytes() } else { 0 };
+        queues.saturating_add(keys)
     }
 }
 
@@ -124,4 +139,40 @@ impl Engine {
             None => self.log.appended(),
         }
     }
+}
+
+/// Returns the part of the space of the indexes that grows with the log, in bytes.
+#[must_use]
+pub fn index_bytes(engine: &Engine) -> u64 {
+    let keys = engine.keys.full_file_bytes().saturating_add(engine.keys.last_entry_bytes());
+    engine.queues.file_bytes().saturating_add(keys)
+}
+
+/// Keeps real blocks for the records that empty the oldest segments, so that those can be deleted
+/// although another program has filled the disk. `oldest` is the position of the first record that
+/// has to be written again before its segment is deleted, if there is one.
+///
+/// A file in the root reserves a whole segment. A disk without the root must have no other files
+/// than segments. While the store is open, it has the rest of the active segment or the
+/// preallocated one. Only the former outlasts closing, so the log then leaves a nearly full
+/// segment.
+///
+/// # Errors
+/// Those of the disk. The store works without the reserve.
+pub fn reserve_for_moves(engine: &Engine, oldest: Option<Position>) -> Result<()> {
+    let snapshot = engine.log.snapshot();
+    let Some(last) = snapshot.last() else { return Ok(()) };
+    if oldest.is_none_or(|oldest| oldest >= last.base()) {
+        engine.directories.reserve().release_segment()?;
+        return Ok(());
+    }
+    if engine.directories.reserve_segment()? || !engine.is_closed() {
+        return Ok(());
+    }
+    let is_nearly_full = last.end().since(engine.log.appended()) < last.len_bytes() / KEPT_SHARE;
+    // No follower could acknowledge the padding any more.
+    if is_nearly_full && !engine.log.acks.are_required() {
+        engine.log.end_segment(Purpose::Padding)?;
+    }
+    Ok(())
 }

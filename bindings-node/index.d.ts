@@ -66,8 +66,8 @@
  *
  * After a crash the queue is recovered first: see {@link Queue.recovery}.
  *
- * @throws `SPANLOG_INVALID` if an option is out of range, the capacity is less than the number of
- * segments in use, `root` contains a store, or there is no queue and `create` is false.
+ * @throws `SPANLOG_INVALID` if an option is out of range, `root` contains a store, or there is no
+ * queue and `create` is false.
  * @throws `SPANLOG_LOCKED` if the queue is already open, in this or another process.
  * @throws `SPANLOG_OFFLINE` if a directory or a segment file is missing.
  * @throws `SPANLOG_FOREIGN` if a directory belongs to another queue or store.
@@ -165,8 +165,7 @@ export class Queue {
   /**
    * Changes saved options, durably and for all processes. The others stay as they are.
    *
-   * @throws `SPANLOG_INVALID` if a value is invalid, an option is not one that is saved, or the
-   * capacity is less than the segments in use.
+   * @throws `SPANLOG_INVALID` if a value is invalid, or an option is not one that is saved.
    * @throws `SPANLOG_FULL` or `SPANLOG_IO` if the change cannot be saved.
    */
   configure(options: QueueOptions): Promise<OptionChange[]>;
@@ -2483,7 +2482,7 @@ export interface Inspection {
   watermarks: Watermarks;
   /** Length of each segment, in bytes. */
   segmentSize: number;
-  /** Space that the files of the store take, in bytes. Segments count with their full length. */
+  /** Space that the files of the store take, in bytes. The holes of segments do not count. */
   storeBytes: number;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
@@ -2642,7 +2641,7 @@ export interface Metrics {
   isFull: boolean;
   /** True if the store is poisoned. It must then be reopened. */
   isPoisoned: boolean;
-  /** Space that the files of the store take, in bytes. Segments count with their full length. */
+  /** Space that the files of the store take, in bytes. The holes of segments do not count. */
   storeBytes: number;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
@@ -2710,7 +2709,7 @@ export interface MissedRange {
 export interface Move {
   /** Position of the first byte of the segment. */
   base: bigint;
-  /** Length of the segment in bytes. */
+  /** The space that the segment takes, in bytes. */
   lenBytes: number;
   /** The directory that has the segment. */
   from: string;
@@ -2730,7 +2729,7 @@ export interface MoveReport {
   remainingBytes: number;
   /** Number of segments that were moved since the store was opened. */
   movedSegments: number;
-  /** Their total length in bytes. */
+  /** The space that they take, in bytes. */
   movedBytes: number;
   /** Why segments that should move cannot, if that is the case. The store keeps trying. */
   blocked?: string;

@@ -919,8 +919,8 @@ typedef struct spanlog_queue spanlog_queue;
  * queue is recovered first.
  *
  * Errors:
- * - SPANLOG_STATUS_INVALID: an option is out of range, the capacity is less than the number of
- *   segments in use, `root` contains a store, or there is no queue and `create` is off.
+ * - SPANLOG_STATUS_INVALID: an option is out of range, `root` contains a store, or there is no
+ *   queue and `create` is off.
  * - SPANLOG_STATUS_LOCKED: the queue is already open in this or another process.
  * - SPANLOG_STATUS_OFFLINE: a directory or a segment file is missing.
  * - SPANLOG_STATUS_FOREIGN: a directory belongs to another queue or store.
@@ -1999,10 +1999,7 @@ SPANLOG_API spanlog_status spanlog_store_configure(
     spanlog_store *store, const char *const *options, spanlog_report **report,
     spanlog_error **error);
 
-/**
- * Like spanlog_store_configure(), for a record queue. Its capacity cannot be less than the
- * segments in use, and it cannot get a new directory.
- */
+/** Like spanlog_store_configure(), for a record queue. It cannot get a new directory. */
 SPANLOG_API spanlog_status spanlog_queue_configure(
     spanlog_queue *queue, const char *const *options, spanlog_report **report,
     spanlog_error **error);

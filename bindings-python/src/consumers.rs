@@ -36,8 +36,8 @@ impl Store {
     ///         refuses appends rather than delete them. This ends the hold at an age in
     ///         seconds; math.inf removes a saved limit. Default: None (the saved value, or no
     ///         limit).
-    ///     hold_bytes: Ends the hold at this distance from the end of the log, in bytes. With 0,
-    ///         the cursor holds nothing. Default: None (the saved value, or no limit).
+    ///     hold_bytes: Ends the hold for a segment once it is followed by this many bytes of the
+    ///         log. With 0, the cursor holds nothing. Default: None (the saved value, or no limit).
     ///     max_attempts: Maximum number of times that a message is delivered, at least 1. After
     ///         that it is moved to the topic %DLQ%NAME, where NAME is the name of the cursor.
     ///         Default: None (no limit); 2**32 - 1 removes a saved limit.

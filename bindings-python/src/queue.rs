@@ -66,8 +66,8 @@ use crate::reports;
 // End of the generated lines.
 ///
 /// Raises:
-///     InvalidError: An option is out of range, the capacity is less than the number of segments in
-///         use, `root` contains a store, or there is no queue and `create` is False.
+///     InvalidError: An option is out of range, `root` contains a store, or there is no queue
+///         and `create` is False.
 ///     LockedError: The queue is already open in this or another process.
 ///     OfflineError: A directory or a segment file is missing.
 ///     ForeignError: A directory belongs to another queue or store.
@@ -238,8 +238,8 @@ impl Queue {
     ///     A list of OptionChange.
     ///
     /// Raises:
-    ///     InvalidError: A value is invalid, an option is not one that is saved, the capacity is
-    ///         less than the segments in use, or the queue was opened read-only.
+    ///     InvalidError: A value is invalid, an option is not one that is saved, or the
+    ///         queue was opened read-only.
     ///     StorageError, FullError: The change cannot be saved.
     ///     ClosedError: The queue was closed.
     #[pyo3(signature = (*, directories=None, **options))]

@@ -34,8 +34,8 @@ pub fn queue(handle: *const spanlog_queue) -> Result<Held<'static, Box<Queue>>> 
 /// queue is recovered first.
 ///
 /// Errors:
-/// - SPANLOG_STATUS_INVALID: an option is out of range, the capacity is less than the number of
-///   segments in use, `root` contains a store, or there is no queue and `create` is off.
+/// - SPANLOG_STATUS_INVALID: an option is out of range, `root` contains a store, or there is no
+///   queue and `create` is off.
 /// - SPANLOG_STATUS_LOCKED: the queue is already open in this or another process.
 /// - SPANLOG_STATUS_OFFLINE: a directory or a segment file is missing.
 /// - SPANLOG_STATUS_FOREIGN: a directory belongs to another queue or store.

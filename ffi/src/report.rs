@@ -175,8 +175,7 @@ pub extern "C" fn spanlog_store_configure(
     })
 }
 
-/// Like spanlog_store_configure(), for a record queue. Its capacity cannot be less than the
-/// segments in use, and it cannot get a new directory.
+/// Like spanlog_store_configure(), for a record queue. It cannot get a new directory.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_queue_configure(
     queue: *mut spanlog_queue,

@@ -349,8 +349,8 @@ class Inspection:
         was_clean: True if the store had been closed cleanly when it was opened.
         watermarks: The watermarks.
         segment_size: Length of each segment, in bytes.
-        store_bytes: Space that the files of the store take, in bytes. Segments count with their
-            full length.
+        store_bytes: Space that the files of the store take, in bytes. The holes of segments do not
+            count.
         capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
         index_bytes: The part of `store_bytes` that the entries of the indexes take. They are in the
             root.
@@ -522,8 +522,8 @@ class Metrics:
             counts only its own reads.
         is_full: True if appends are refused because the disks or the capacity are full.
         is_poisoned: True if the store is poisoned. It must then be reopened.
-        store_bytes: Space that the files of the store take, in bytes. Segments count with their
-            full length.
+        store_bytes: Space that the files of the store take, in bytes. The holes of segments do not
+            count.
         capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
         appended_messages: Number of messages that were ever appended to queues.
         appended_bytes: Number of bytes that were ever appended to the log, including the padding of
@@ -603,7 +603,7 @@ class Move:
 
     Attributes:
         base: Position of the first byte of the segment.
-        len_bytes: Length of the segment in bytes.
+        len_bytes: The space that the segment takes, in bytes.
         from_: The directory that has the segment.
         to: The directory that receives it.
     """
@@ -624,7 +624,7 @@ class MoveReport:
         remaining_segments: Number of segments that are planned to move, including the current one.
         remaining_bytes: Number of their bytes that are not copied yet.
         moved_segments: Number of segments that were moved since the store was opened.
-        moved_bytes: Their total length in bytes.
+        moved_bytes: The space that they take, in bytes.
         blocked: Why segments that should move cannot, if that is the case. The store keeps trying.
     """
 

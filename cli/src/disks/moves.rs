@@ -114,22 +114,30 @@ pub fn rebalance(apply: Apply, target: Target, output: &mut Output) -> Outcome<(
     apply.report(store.root(), object, format_args!("\n{text}"), output)
 }
 
+/// What a directory receives, less what it gives.
+#[derive(Default)]
+struct Change {
+    segments: i64,
+    bytes: i64,
+}
+
 /// Prints the segments that each directory gives and receives.
 fn print_plan(moves: &[Move], output: &mut Output) -> Outcome<()> {
-    let len_bytes = moves.first().map_or(0, |first| first.len_bytes);
-    let mut changes = BTreeMap::<&Path, i64>::new();
+    let mut changes = BTreeMap::<&Path, Change>::new();
     for planned in moves {
-        *changes.entry(&planned.from).or_default() -= 1;
-        *changes.entry(&planned.to).or_default() += 1;
+        for (path, sign) in [(&planned.from, -1), (&planned.to, 1)] {
+            let change = changes.entry(path).or_default();
+            change.segments += sign;
+            change.bytes += sign * planned.len_bytes.cast_signed();
+        }
     }
     let mut table = Table::new(&["directory", ">segments", ">size"]);
-    for (path, change) in changes {
-        let sign = if change < 0 { "-" } else { "+" };
-        let bytes = HumanBytes(change.unsigned_abs() * len_bytes);
+    for (path, Change { segments, bytes }) in changes {
+        let sign = if bytes < 0 { "-" } else { "+" };
         table.row([
             path.display().to_string().into(),
-            format!("{change:+}").into(),
-            format!("{sign}{bytes}").into(),
+            format!("{segments:+}").into(),
+            format!("{sign}{}", HumanBytes(bytes.unsigned_abs())).into(),
         ]);
     }
     table.write(output)

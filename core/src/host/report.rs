@@ -113,7 +113,7 @@ pub struct Inspection {
     pub watermarks: Watermarks,
     /// Length of each segment, in bytes.
     pub segment_size: u64,
-    /// Space that the files of the store take, in bytes. Segments count with their full length.
+    /// Space that the files of the store take, in bytes. The holes of segments do not count.
     pub store_bytes: u64,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,
@@ -153,7 +153,7 @@ pub struct Metrics {
     pub is_full: bool,
     /// True if the store is poisoned. It must then be reopened.
     pub is_poisoned: bool,
-    /// Space that the files of the store take, in bytes. Segments count with their full length.
+    /// Space that the files of the store take, in bytes. The holes of segments do not count.
     pub store_bytes: u64,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,

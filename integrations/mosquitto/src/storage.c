@@ -254,7 +254,14 @@ bool storage_open(struct storage *storage, const char *root, const char *const *
     if (!inspection) return false;
     const char *segment_size = NEXT_FIELD(spanlog_report_json(inspection), "segment_size");
     storage->segment_size = strtoull(segment_size, NULL, 10);
+    const char *capacity = NEXT_FIELD(spanlog_report_json(inspection), "capacity_bytes");
+    uint64_t capacity_bytes = strtoull(capacity, NULL, 10);
     spanlog_report_free(inspection);
+    // A smaller capacity ends segments early, and the plugin measures the log by its positions.
+    if (capacity_bytes > 0 && capacity_bytes / 8 < storage->segment_size) {
+        notice(MOSQ_LOG_ERR, "the capacity must hold 8 segments: raise it, or lower segment_size");
+        return false;
+    }
     return check_format(storage);
 }
 

@@ -188,6 +188,7 @@ def test_an_abandoned_session_does_not_keep_the_log(broker):
     [
         ("plugin_opt_retention 1h", "remove plugin_opt_retention"),
         ("plugin_opt_segment_size 1", "segment_size"),
+        ("plugin_opt_capacity 32MiB", "8 segments"),
         ("plugin_opt_colour red", "unknown option colour"),
     ],
 )

@@ -58,7 +58,7 @@ impl Directories {
             self.reserve().release_segment()?;
             return Ok(false);
         }
-        let len = self.segment_len();
+        let len = self.segment_limit();
         if self.reserve().has_segment(len)? {
             return Ok(true);
         }

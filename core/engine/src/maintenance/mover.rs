@@ -49,7 +49,7 @@ pub struct MoveReport {
     pub remaining_bytes: u64,
     /// Number of segments that were moved since the store was opened.
     pub moved_segments: u64,
-    /// Their total length in bytes.
+    /// The space that they take, in bytes.
     pub moved_bytes: u64,
     /// Why segments that should move cannot, if that is the case. The store keeps trying.
     pub blocked: Option<String>,
@@ -94,6 +94,7 @@ struct Schedule {
     current: Option<Move>,
     copied_bytes: u64,
     moved_segments: u64,
+    moved_bytes: u64,
     /// The directories have changed since the last plan.
     is_outdated: bool,
     /// The last failure of a move since a rebalancing began.
@@ -125,17 +126,20 @@ impl Mover {
     /// Returns the progress.
     #[must_use]
     pub fn report(&self) -> MoveReport {
-        let segment_len = self.engine.directories.segment_len();
         let schedule = self.schedule.lock();
-        let planned = schedule.required.len() + schedule.rebalancing.len();
-        let remaining_segments = planned + usize::from(schedule.current.is_some());
+        let remaining =
+            schedule.required.iter().chain(&schedule.rebalancing).chain(&schedule.current);
+        let planned_bytes: u64 = remaining.clone().map(|planned| planned.len_bytes).sum();
+        // A segment that its file system has compressed has more bytes than it takes.
+        let current_bytes = schedule.current.as_ref().map_or(0, |current| current.len_bytes);
+        let copied_bytes = schedule.copied_bytes.min(current_bytes);
         MoveReport {
             current: schedule.current.clone(),
-            copied_bytes: schedule.copied_bytes,
-            remaining_segments,
-            remaining_bytes: remaining_segments as u64 * segment_len - schedule.copied_bytes,
+            copied_bytes,
+            remaining_segments: remaining.count(),
+            remaining_bytes: planned_bytes - copied_bytes,
             moved_segments: schedule.moved_segments,
-            moved_bytes: schedule.moved_segments * segment_len,
+            moved_bytes: schedule.moved_bytes,
             blocked: schedule.blocked.as_ref().map(ToString::to_string),
         }
     }
@@ -160,11 +164,12 @@ impl Mover {
         }
         let snapshot = self.engine.log.snapshot();
         let moves = self.planner(directories, snapshot.segments()).by_roles(Position::ZERO);
-        let placed = moves.iter().filter(|planned| planned.from == directory.path).count();
-        match count_in(&snapshot, directory.id) - placed {
-            0 => Ok(()),
-            count => Err(self.no_room(directory, count)),
+        let placed = moves.iter().filter(|planned| planned.from == directory.path);
+        if placed.clone().count() == count_in(&snapshot, directory.id) {
+            return Ok(());
         }
+        let placed_bytes: u64 = placed.map(|planned| planned.len_bytes).sum();
+        Err(self.no_room(directory, bytes_in(&snapshot, directory.id).saturating_sub(placed_bytes)))
     }
 
     /// Returns the moves that would even out the usage of the disks.
@@ -399,7 +404,9 @@ impl Mover {
     }
 
     fn planner(&self, directories: Vec<Directory>, segments: &[Arc<Segment>]) -> MovePlanner {
-        let places = segments.iter().map(|segment| (segment.base(), segment.directory()));
+        let places = segments
+            .iter()
+            .map(|segment| (segment.base(), segment.directory(), segment.allocated_bytes()));
         MovePlanner::new(directories, places, self.engine.directories.segment_len())
     }
 
@@ -493,6 +500,7 @@ impl Mover {
             log::info!("moved segment {from} to {}", planned.to.display());
             let mut schedule = self.schedule.lock();
             schedule.moved_segments += 1;
+            schedule.moved_bytes += planned.len_bytes;
             schedule.blocked = None;
         }
         drop(relocation);
@@ -519,7 +527,7 @@ impl Mover {
         let stuck = draining.find(|directory| count_in(&snapshot, directory.id) > 0);
         let blocked = match &work.failure {
             Some(failure) => Some(failure.duplicate()),
-            None => stuck.map(|stuck| self.no_room(stuck, count_in(&snapshot, stuck.id))),
+            None => stuck.map(|stuck| self.no_room(stuck, bytes_in(&snapshot, stuck.id))),
         };
         let mut schedule = self.schedule.lock();
         if schedule.is_outdated {
@@ -533,12 +541,11 @@ impl Mover {
         schedule.blocked = blocked;
     }
 
-    /// Returns the error for `count` segments of `source` that no directory can take.
-    fn no_room(&self, source: &Directory, count: usize) -> Error {
+    /// Returns the error for `bytes` of segments in `source` that no directory can take.
+    fn no_room(&self, source: &Directory, bytes: u64) -> Error {
         if let Some(offline) = offline_target(&self.engine.directories.all(), source) {
             return offline;
         }
-        let bytes = count as u64 * self.engine.directories.segment_len();
         let text = format!(
             "the other directories have no room below the threshold force for {bytes} bytes of \
              this one: add a directory, or delete segments with clean or trim"
@@ -578,6 +585,11 @@ impl Work {
 /// Returns the number of segments in the directory `id`.
 fn count_in(snapshot: &SegmentList, id: u64) -> usize {
     snapshot.segments().iter().filter(|segment| segment.directory() == id).count()
+}
+
+fn bytes_in(snapshot: &SegmentList, id: u64) -> u64 {
+    let segments = snapshot.segments().iter().filter(|segment| segment.directory() == id);
+    segments.map(|segment| segment.allocated_bytes()).sum()
 }
 
 /// Returns the step that copies a part of a segment, and then pauses to keep to `move_rate`.

@@ -2,6 +2,7 @@
 //!
 //! No move lets a disk exceed `force`, so moving never causes a deletion.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ use crate::options::Role;
 pub struct Move {
     /// Position of the first byte of the segment.
     pub base: Position,
-    /// Length of the segment in bytes.
+    /// The space that the segment takes, in bytes.
     pub len_bytes: u64,
     /// The directory that has the segment.
     #[serde(serialize_with = "path_text")]
@@ -35,6 +36,8 @@ pub(crate) struct MovePlanner {
     directories: Vec<Directory>,
     /// The bases of the segments in each directory before the moves.
     bases: Vec<Vec<Position>>,
+    /// The space that each segment takes, by its base.
+    bytes: BTreeMap<Position, u64>,
     /// The number of segments in each directory after the moves.
     counts: Vec<usize>,
     segment_len: u64,
@@ -42,21 +45,23 @@ pub(crate) struct MovePlanner {
 }
 
 impl MovePlanner {
-    /// Creates a planner. `segments` are the base and the directory id of each segment that may
-    /// move, oldest first.
+    /// Creates a planner. `segments` are the base, the directory id and the allocated bytes of
+    /// each segment that may move, oldest first.
     pub(crate) fn new(
         directories: Vec<Directory>,
-        segments: impl Iterator<Item = (Position, u64)>,
+        segments: impl Iterator<Item = (Position, u64, u64)>,
         segment_len: u64,
     ) -> Self {
         let mut bases = vec![Vec::new(); directories.len()];
-        for (base, id) in segments {
+        let mut bytes = BTreeMap::new();
+        for (base, id, allocated) in segments {
+            bytes.insert(base, allocated);
             if let Some(at) = directories.iter().position(|directory| directory.id == id) {
                 bases[at].push(base);
             }
         }
         let counts = bases.iter().map(Vec::len).collect();
-        Self { directories, bases, counts, segment_len, moves: Vec::new() }
+        Self { directories, bases, bytes, counts, segment_len, moves: Vec::new() }
     }
 
     /// Returns the moves that the roles of the directories demand, as far as there is room:
@@ -72,12 +77,12 @@ impl MovePlanner {
             if is_cold {
                 roles.reverse();
             }
-            if let Some(to) = roles.into_iter().find_map(|role| self.emptiest(role)) {
+            if let Some(to) = roles.into_iter().find_map(|role| self.emptiest(role, base)) {
                 self.add(base, from, to);
             }
         }
         for (base, from) in self.segments_in(Role::ReadWrite) {
-            let Some(to) = self.emptiest(Role::Cold) else { break };
+            let Some(to) = self.emptiest(Role::Cold, base) else { break };
             let source = &self.directories[from];
             let makes_room = source.pressure_after(0) >= Pressure::Clean
                 && !source.shares_disk(&self.directories[to]);
@@ -120,19 +125,23 @@ impl MovePlanner {
     fn improves_balance(&self, from: usize, to: usize) -> bool {
         let source = &self.directories[from];
         let target = &self.directories[to];
-        if !target.has_room(self.segment_len) {
+        let base = self.bases[from].last().expect("the source has a segment");
+        let bytes = self.bytes[base];
+        if !target.has_room(bytes) {
             return false;
         }
         if source.shares_disk(target) {
             return self.counts[from] > self.counts[to] + 1;
         }
         let (Some(source), Some(target)) = (source.usage, target.usage) else { return false };
-        target.taken(self.segment_len).used_ratio() <= source.freed(self.segment_len).used_ratio()
+        target.taken(bytes).used_ratio() <= source.freed(bytes).used_ratio()
     }
 
-    /// Returns the directory with this role that has the lowest usage and room for a segment.
-    fn emptiest(&self, role: Role) -> Option<usize> {
-        self.by_load(role).into_iter().find(|&at| self.directories[at].has_room(self.segment_len))
+    /// Returns the directory with this role that has the lowest usage and room for the segment at
+    /// `base`.
+    fn emptiest(&self, role: Role, base: Position) -> Option<usize> {
+        let bytes = self.bytes[&base];
+        self.by_load(role).into_iter().find(|&at| self.directories[at].has_room(bytes))
     }
 
     /// Returns the directories with this role that can be written, ordered by the usage of their
@@ -167,17 +176,17 @@ impl MovePlanner {
         assert_ne!(from, to, "a segment moves to another directory");
         let source = self.directories[from].clone();
         let target = self.directories[to].clone();
+        let len_bytes = self.bytes[&base];
         for directory in &mut self.directories {
             if target.shares_disk(directory) {
-                directory.usage = directory.usage.map(|usage| usage.taken(self.segment_len));
+                directory.usage = directory.usage.map(|usage| usage.taken(len_bytes));
             }
             if source.shares_disk(directory) {
-                directory.usage = directory.usage.map(|usage| usage.freed(self.segment_len));
+                directory.usage = directory.usage.map(|usage| usage.freed(len_bytes));
             }
         }
         self.counts[from] -= 1;
         self.counts[to] += 1;
-        let len_bytes = self.segment_len;
         self.moves.push(Move { base, len_bytes, from: source.path, to: target.path });
     }
 }

@@ -10,7 +10,7 @@ fn disk(id: u64, role: Role, used: u64) -> Directory {
 
 /// `places` has the directory of each segment.
 fn planner(directories: &[Directory], places: &[u64]) -> MovePlanner {
-    let segments = (0..).map(|number| Position::new(number * LEN)).zip(places.iter().copied());
+    let segments = (0..).zip(places).map(|(number, &id)| (Position::new(number * LEN), id, LEN));
     MovePlanner::new(directories.to_vec(), segments, LEN)
 }
 
@@ -86,4 +86,14 @@ fn balanced_disks_need_no_move() {
 fn directories_on_one_disk_get_the_same_number_of_segments() {
     let second = Directory { device: 0, ..disk(1, Role::ReadWrite, 300) };
     assert_eq!(planner(&[disk(0, Role::ReadWrite, 300), second], &[0; 9]).rebalance().len(), 4);
+}
+
+/// A small capacity ends each segment after a fraction of its length.
+#[test]
+fn sparse_segments_need_room_only_for_their_bytes() {
+    let directories = vec![disk(0, Role::Draining, 100), disk(1, Role::ReadWrite, 500)];
+    let segments = (0..3).map(|number| (Position::new(number << 30), 0, 10));
+    let moves = MovePlanner::new(directories, segments, 1 << 30).by_roles(Position::ZERO);
+    let bytes: Vec<_> = moves.iter().map(|planned| planned.len_bytes).collect();
+    assert_eq!(bytes, [10, 10, 10]);
 }

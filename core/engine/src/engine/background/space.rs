@@ -169,7 +169,8 @@ pub fn reserve_for_moves(engine: &Engine, oldest: Option<Position>) -> Result<()
     if engine.directories.reserve_segment()? || !engine.is_closed() {
         return Ok(());
     }
-    let is_nearly_full = last.end().since(engine.log.appended()) < last.len_bytes() / KEPT_SHARE;
+    let limit = engine.directories.segment_limit();
+    let is_nearly_full = engine.log.appended().since(last.base()) > limit - limit / KEPT_SHARE;
     // No follower could acknowledge the padding any more.
     if is_nearly_full && !engine.log.acks.are_required() {
         engine.log.end_segment(Purpose::Padding)?;

@@ -110,6 +110,12 @@ fill() {
 }
 # reports TEXT OPTION...: succeeds if the JSON report of the disks contains TEXT.
 reports() { [[ $("$spanlog" disks "${store[@]}" --json "${@:2}" 2>/dev/null) = *"$1"* ]]; }
+# has_pressure LEVEL: succeeds if a directory has this pressure. The root is on a disk of the host.
+has_pressure() {
+    local report
+    report=$("$spanlog" disks "${store[@]}" --json 2>/dev/null)
+    [[ ${report%%'"root_disk"'*} = *"\"pressure\":\"$1\""* ]]
+}
 segments_on() { find "$1" -name '[0-9]*' | wc -l; }
 
 say 'Threshold clean, 75 %: above it, expired segments are deleted at once'
@@ -119,7 +125,7 @@ sleep 1
 reports '"reason":"kept_no_pressure"' || fail 'an expired segment is not kept'
 well "with ${expiry[*]}, expired segments are kept while the disks have space"
 "$spanlog" config "${store[@]}" --retention 72h >/dev/null
-until reports '"pressure":"clean"'; do fill || fail "$(cat errors)"; done
+until has_pressure clean; do fill || fail "$(cat errors)"; done
 "$spanlog" config "${store[@]}" --retention 1s --clean-interval 100ms >/dev/null
 show disks "${store[@]}"
 : >cleaning
@@ -127,7 +133,7 @@ show disks "${store[@]}"
 "$spanlog" append "${store[@]}" --topic packages --lines -v <>feed 2>cleaning &
 running=$!
 deadline=$((SECONDS + 300))
-while reports '"pressure":"clean"' || ! grep -q 'deleted: expired' cleaning; do
+while has_pressure clean || ! grep -q 'deleted: expired' cleaning; do
     kill -0 "$running" && [ $SECONDS -lt $deadline ] || fail "no segment was deleted: $(cat cleaning)"
     sleep 0.1
 done
@@ -137,7 +143,7 @@ grep -m 2 'deleted: expired' cleaning | indent
 well 'a running writer deleted the oldest segments, and all disks are below 75 % again'
 
 say 'Threshold force, 85 %: a disk above it gets no new segments'
-until reports '"pressure":"force"'; do fill || fail "$(cat errors)"; done
+until has_pressure force; do fill || fail "$(cat errors)"; done
 on_small=$(segments_on small)
 on_large=$(segments_on large)
 while [ "$(segments_on large)" -lt $((on_large + 5)) ]; do fill || fail "$(cat errors)"; done

@@ -52,6 +52,10 @@ impl ParkingState {
             return Ok(());
         }
         if self.engine.log().status().is(LogState::Following) {
+            // A leader steps down before it closes, and may lead again after the next opening.
+            if self.engine.is_closed() {
+                return Ok(());
+            }
             return reserve_for_moves(&self.engine, None);
         }
         // The next opening may deliver, and need what an earlier one has reserved.

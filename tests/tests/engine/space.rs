@@ -342,6 +342,26 @@ fn another_program_that_fills_the_root_has_segments_deleted_only_if_that_helps()
     }
 }
 
+/// Regression test: the whole history was deleted for a file that the last segment still needed.
+#[test]
+fn no_segment_is_deleted_for_an_index_file_that_would_stay() {
+    let (disk, store) = with_small_root(options().queue_file_size(80_000).key_index(false));
+    for _ in 0..41 {
+        put_keyed(&store).unwrap();
+    }
+    store.run(Task::Checkpoint).unwrap();
+    let last_of_file = store.read("orders", 0, QueueOffset::new(3999), ReadLimits::new()).unwrap();
+    let segments = store.segments().unwrap();
+    assert!(segments.len() > 2);
+    assert!(last_of_file.iter().next().unwrap().position() >= segments.last().unwrap().base);
+    let root = Path::new(ROOT);
+    let rest = disk.space(root).unwrap().available - ROOT_BYTES * 9 / 100;
+    let _other = disk.create_reserved(root, rest).unwrap();
+    store.run(Task::Probe).unwrap();
+    store.clean(None).unwrap();
+    assert!(store.deleted_segments().unwrap().is_empty());
+}
+
 #[test]
 fn deleting_for_the_root_stops_until_its_space_comes_back() {
     let (disk, store) = with_small_root(options());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::allocate::Limit;
-use crate::directory::retention::evaluate;
+use crate::directory::retention::{Pressure, evaluate};
 use crate::directory::{Directories, Reserve};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Segment, increment_end};
@@ -50,20 +50,29 @@ impl Directories {
     }
 
     /// Reserves the blocks of a segment in the root, unless appends would then be refused. Returns
-    /// false, and reserves nothing, if no directory on that disk takes segments.
+    /// false, and reserves nothing, if no directory on that disk takes segments, or if the disk
+    /// would be above `force` while another one has room.
     pub(crate) fn reserve_segment(&self) -> Result<bool> {
         let all = self.all();
         let root = all.last().expect("the root comes last");
-        if !all.iter().any(|row| row.has_writing_role() && row.device == root.device) {
+        let len = self.segment_limit();
+        let bytes = Reserve::segment_bytes(len);
+        let exists = self.reserve().has_segment(len)?;
+        let has_segments =
+            all.iter().any(|row| row.has_writing_role() && row.device == root.device);
+        // The indexes need the space above `force`.
+        let is_in_the_way = root.pressure_after(if exists { 0 } else { bytes }) >= Pressure::Force
+            && all
+                .iter()
+                .any(|row| row.device != root.device && row.is_writer() && row.has_room(len));
+        if !has_segments || is_in_the_way {
             self.reserve().release_segment()?;
             return Ok(false);
         }
-        let len = self.segment_limit();
-        if self.reserve().has_segment(len)? {
+        if exists {
             return Ok(true);
         }
         self.probe();
-        let bytes = Reserve::segment_bytes(len);
         let mut after = self.all();
         for row in after.iter_mut().filter(|row| row.shares_disk(root)) {
             row.usage = row.usage.map(|usage| usage.taken(bytes));

@@ -71,7 +71,8 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 /// * Writable disks of unknown usage are ignored as long as the usage of another one is known. If
 ///   no usage is known, all of them are used and appends are accepted.
 /// * If the root's disk is above `clean`, expired segments are deleted. Above `force`, others are
-///   too, but only if their indexes are large enough to get the disk below the threshold.
+///   too, but only if their indexes are large enough to get the disk below the threshold. If they
+///   take less than half of the used space, that begins at `refuse`.
 /// * With a capacity, appends are also refused if it is above `refuse`. A full disk then causes
 ///   no unexpired segments to be deleted, because it may be the work of another program, unless it
 ///   is that of the root and mostly has indexes.
@@ -195,7 +196,9 @@ fn do_indexes_fill_root(rows: &[Directory], options: &Options) -> bool {
     if u128::from(root.unfreed_index_bytes) > usage.total() / UNFREED_SHARE {
         return false;
     }
-    if options.capacity > 0 && bytes < usage.used_bytes() / 2 {
+    // If other files fill the disk, the whole log may have to go for a few percent of it.
+    let is_minor = bytes < usage.used_bytes() / 2;
+    if is_minor && (options.capacity > 0 || root.pressure < Pressure::Refuse) {
         return false;
     }
     // Segments fill their disk up to `force`, and then go elsewhere. That is no reason to delete.

@@ -352,7 +352,8 @@ fn the_root_forces_deletions_if_they_get_it_below_a_threshold() {
     let root =
         |percent, deletable_index_bytes| Directory { deletable_index_bytes, ..root(percent) };
     // The disks have 10,000 bytes.
-    let rows = [(84, 8000, false), (86, 8000, true), (86, 100, false), (91, 300, true)];
+    let rows =
+        [(84, 8000, false), (86, 8000, true), (86, 300, false), (91, 50, false), (91, 300, true)];
     for (percent, bytes, force) in rows {
         let found = evaluation(&[disk("a", 20), root(percent, bytes)]);
         assert_eq!(found.force, force, "{percent} {bytes}");

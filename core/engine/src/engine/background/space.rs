@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{KEYS, QUEUES, private_dir};
-use crate::index::consume_queue::full_file_bytes;
+use crate::index::consume_queue::file_bytes_before;
 use crate::log::{LogState, Purpose};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
@@ -54,13 +54,15 @@ impl Meter for Engine {
     }
 
     fn deletable_index_bytes(&self, device: u64) -> u64 {
+        // The last segment is never deleted, and so is no file that refers to it.
+        let Some(start) = self.log.snapshot().last().map(|last| last.base()) else { return 0 };
         // Either directory may be a link to another disk.
         let is_on_device = |name| match self.disk.stat(&self.root.join(name)) {
             Ok(Some(stat)) => stat.device == device,
             _ => false,
         };
-        let queues = if is_on_device(QUEUES) { full_file_bytes(&self.queues) } else { 0 };
-        let keys = if is_on_device(KEYS) { self.keys.full_file_bytes() } else { 0 };
+        let queues = if is_on_device(QUEUES) { file_bytes_before(&self.queues, start) } else { 0 };
+        let keys = if is_on_device(KEYS) { self.keys.file_bytes_before(start) } else { 0 };
         queues.saturating_add(keys)
     }
 }

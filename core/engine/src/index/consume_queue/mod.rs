@@ -24,7 +24,7 @@ pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
 pub use queue::{Bounds, ConsumeQueue};
 pub use queues::{Queues, needs_rebuild};
-pub(crate) use queues::{full_file_bytes, is_valid_queue};
+pub(crate) use queues::{file_bytes_before, is_valid_queue};
 pub use tags::TagFilter;
 pub(crate) use times::TimeRun;
 pub use times::Times;

@@ -81,9 +81,9 @@ pub(super) struct Syncing {
     pub(super) durable_dirs: BTreeSet<PathBuf>,
 }
 
-/// Returns the space of the files that retention can delete, in bytes: all but the last one of
-/// each queue.
-pub(crate) fn full_file_bytes(queues: &Queues) -> u64 {
+/// Returns the space of the files that are deleted with the log before `start`, in bytes. The last
+/// file of a queue never is.
+pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
     let file_entries = queues.storage.file_len / INDEX_ENTRY_BYTES;
     let mut files = 0;
     for queue in queues.all() {
@@ -93,7 +93,17 @@ pub(crate) fn full_file_bytes(queues: &Queues) -> u64 {
             first = queue.entry_bounds().min.get();
             end = queue.next();
         }
-        files += end.div_ceil(file_entries).saturating_sub(first / file_entries + 1);
+        let first_file = first / file_entries;
+        for file in (first_file + 1..end.div_ceil(file_entries)).rev() {
+            // The last entry of the file before this one.
+            let found = queue.next_entry(file * file_entries - 1, queue.next());
+            if let Ok(Some((_, entry))) = found
+                && entry.position < start
+            {
+                files += file - first_file;
+                break;
+            }
+        }
     }
     files.saturating_mul(queues.storage.file_len)
 }

@@ -195,8 +195,18 @@ impl KeyIndex {
         bytes
     }
 
-    /// Returns the space of the files that retention can delete, in bytes: all but the last one. It
-    /// lists them, because a read-only store does not know the files of a running writer.
+    /// Returns the space of the files that are deleted with the log before `start`, in bytes.
+    pub(crate) fn file_bytes_before(&self, start: Position) -> u64 {
+        let files = self.files();
+        let mut bytes = self.full_file_bytes();
+        for file in files.iter().rev().skip(1).take_while(|file| file.end() >= start) {
+            bytes = bytes.saturating_sub(file.shape.file_len());
+        }
+        bytes
+    }
+
+    /// Returns the space of all files but the last one, in bytes. It lists them, because a
+    /// read-only store does not know the files of a running writer.
     pub(crate) fn full_file_bytes(&self) -> u64 {
         let KeyIndexStorage { disk, dir, .. } = &self.storage;
         let mut files = index_files(disk.as_ref(), dir).unwrap_or_default();

@@ -1,6 +1,7 @@
 //! Loading the cursors from the journal.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
@@ -118,7 +119,7 @@ pub fn decode_cursors(values: &Values) -> Result<BTreeMap<(String, String), Curs
     let corrupt = |text| Error::new(ErrorKind::Corrupt, text);
     let mut cursors = BTreeMap::new();
     let mut pending = 0;
-    for (key, value) in values.range(CURSORS.to_owned()..) {
+    for (key, value) in values.entries_from(Included(CURSORS)) {
         let count = decode_value(&mut cursors, key, value);
         pending += count.ok_or_else(|| corrupt(format!("invalid progress of cursor {key:?}")))?;
         if pending > MAX_PENDING_OF_ALL {

@@ -250,7 +250,7 @@ fn journal(mut element: Element, disk: &dyn Disk, path: &Path) -> Result<Element
         }
         values => values?,
     };
-    for (key, value) in &values {
+    for (key, value) in values.entries() {
         if add_entry(&mut element, key, value).is_none() {
             element.add("invalid", format!("{key}: {}", hex(value)));
             let text = format!("invalid entry {key:?}");

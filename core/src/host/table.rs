@@ -9,7 +9,7 @@
 //! The index is saved with the entries, so nothing is rebuilt after a restart or a promotion.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::Bound::{self, Excluded, Included};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::bytes::read_i64;
@@ -209,8 +209,8 @@ fn section<'a>(
 ) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
     let prefix = format!("{TABLE}{kind}");
     let first = first.map(|key| format!("{prefix}{key}"));
-    let rest = values.range((first, Unbounded));
-    rest.map_while(move |(key, value)| Some((key.strip_prefix(&prefix)?, value.as_slice())))
+    let rest = values.entries_from(first.as_ref().map(String::as_str));
+    rest.map_while(move |(key, value)| Some((key.strip_prefix(&prefix)?, value)))
 }
 
 #[cfg(test)]

@@ -6,10 +6,7 @@ const NOW_MS: i64 = 1_700_000_000_000;
 
 fn write(values: &mut Values, changes: Vec<Change>) {
     for (key, value) in changes {
-        match value {
-            Some(value) => values.insert(key, value),
-            None => values.remove(&key),
-        };
+        values.set(&key, value);
     }
 }
 
@@ -24,7 +21,7 @@ fn expiring(key: &str, ttl_ms: u64) -> StateUpdate<'_> {
 
 #[test]
 fn entry_expires_at_the_time_of_its_last_change() {
-    let mut values = Values::new();
+    let mut values = Values::default();
     for key in ["early", "renewed", "kept"] {
         run(&mut values, &expiring(key, 10), None);
     }
@@ -46,7 +43,7 @@ fn entry_expires_at_the_time_of_its_last_change() {
 fn work_on_expired_entries_is_bounded() {
     let keys: Vec<_> = (0..PAGE_ENTRIES).map(|number| number.to_string()).collect();
     let update = keys.iter().fold(expiring("0", 1), |update, key| update.set(key, Some(b"")));
-    let mut values = Values::new();
+    let mut values = Values::default();
     run(&mut values, &update, None);
     run(&mut values, &expiring("last", 2), None);
 
@@ -59,7 +56,7 @@ fn work_on_expired_entries_is_bounded() {
 
 #[test]
 fn repeated_call_gets_its_first_answer_and_changes_nothing() {
-    let mut values = Values::new();
+    let mut values = Values::default();
     let lock = StateUpdate::new().expect("lock", None).set("lock", Some(b"mine"));
     let call = Call { caller: 7, number: 1, sent_ms: NOW_MS, is_repeated: true };
     assert!(run(&mut values, &lock, Some(call)), "the first owner did not execute it");

@@ -4,17 +4,20 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use spanlog_engine::base::bytes::read_i64;
-use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::journal::format::{
-    Change, EVERYTHING, Frame, HEADER_BYTES, Half, Moment, Values, change_bytes, decode_changes,
-    frames, halves, header, put_change, put_frame,
+    Change, EVERYTHING, FRAME_HEADER_BYTES, HEADER_BYTES, Moment, change_bytes,
 };
+use crate::journal::source::{Frame, Half, Source};
+use crate::journal::values::Values;
 
 /// The number of removed keys that are remembered for the log even if the map is empty.
 const MIN_REMEMBERED_KEYS: usize = 1024;
+
+/// If more keys have changed, the log gets the whole map. So many take about 20 MB of memory.
+const MAX_REMEMBERED_KEYS: usize = 250_000;
 
 /// A log that ends after every frame.
 pub(super) const ENDLESS: Moment = Moment { position: Position::new(u64::MAX), next: u64::MAX };
@@ -27,6 +30,8 @@ pub struct Content {
     bytes: usize,
     /// The keys whose last change the log lacks. With `EVERYTHING`, it needs the whole map.
     unlogged: BTreeSet<String>,
+    /// Length of the removals among them in a frame.
+    removal_bytes: usize,
     /// A former member of `unlogged`, whose memory the next one uses.
     spare_key: String,
     /// The moment of the last change.
@@ -49,28 +54,23 @@ pub(super) struct Loaded {
 }
 
 impl Content {
-    /// Returns a map of which the log has nothing.
-    pub(super) fn of(values: Values, moment: Moment) -> Self {
-        let bytes = values.iter().map(|(key, value)| change_bytes(key, value)).sum();
-        let mut content = Self { values, bytes, moment, ..Self::default() };
-        content.set_all_unlogged();
-        content
-    }
-
     /// Returns the map as it was when the log ended at `end`. If both halves are later, because the
     /// log has lost durable records, returns the last one.
     ///
     /// # Errors
-    /// `Corrupt` if no half is valid, `Version` if another release wrote the file.
-    pub(super) fn load(bytes: &[u8], end: Moment) -> Result<Loaded> {
-        let halves = halves(bytes)?;
+    /// `Corrupt` if no half is valid, `Version` if another release wrote the file, or any error of
+    /// the disk.
+    pub(super) fn load(source: &mut Source<'_>, end: Moment) -> Result<Loaded> {
+        let halves = source.halves()?;
         let corrupt = || Error::new(ErrorKind::Corrupt, "neither half of the journal is valid");
         let newest = halves.last().ok_or_else(|| corrupt().with_offset(0))?;
         let fitting = halves.iter().rfind(|half| half.first.moment.position <= end.position);
         let half = fitting.unwrap_or(newest);
         let limit = if fitting.is_some() { end.position } else { ENDLESS.position };
-        let loaded = Loaded::of(half, limit, end.next);
-        let mut loaded = loaded.ok_or_else(|| corrupt().with_offset(0))?;
+        let mut loaded = Loaded::of(source, half, limit, end.next)?;
+        if source.is_reused(&half.area)? {
+            return Err(corrupt().with_offset(half.area.start));
+        }
         loaded.number = newest.number;
         loaded.is_ahead |= half.number != newest.number;
         let content = &mut loaded.content;
@@ -86,16 +86,23 @@ impl Content {
     /// Returns the values of a corrupt file. If neither half is valid, they come from the intact
     /// frames, and some may be old or missing. The records of the log are then applied again.
     pub(super) fn salvage(bytes: &[u8]) -> Self {
-        if let Ok(loaded) = Self::load(bytes, ENDLESS) {
+        let mut source = Source::of_bytes(bytes);
+        if let Ok(loaded) = Self::load(&mut source, ENDLESS) {
             return loaded.content;
         }
-        let (low, high) = bytes.split_at(bytes.len() / 2);
-        let mut halves = [low, high];
-        halves.sort_by_key(|half| read_i64(half, 8));
+        // Bytes in memory cause no errors of the disk.
+        let mut areas = source.areas().unwrap_or_default();
+        areas.sort_by_key(|area| read_i64(&area.head, 8));
         let mut content = Self::default();
-        for frame in halves.into_iter().flat_map(frames).flatten() {
-            for change in &mut decode_changes(frame.changes).unwrap_or_default() {
-                content.apply(change);
+        for area in areas {
+            let mut at = area.first_frame();
+            while let Ok(Some(end)) = source.frame_end(&area, at) {
+                if let Ok(Some(frame)) = source.frame(&area, at)
+                    && source.visit_changes(&frame, drop).is_ok()
+                {
+                    drop(source.visit_changes(&frame, |mut change| content.apply(&mut change)));
+                }
+                at = end;
             }
         }
         content.set_all_unlogged();
@@ -115,23 +122,23 @@ impl Content {
         self.bytes
     }
 
+    /// Returns the length of the map at the start of a half, without visiting any key. It is only
+    /// an estimate after [`Content::apply`] has changed a key that the log lacks.
+    pub(super) fn image_bytes(&self) -> usize {
+        HEADER_BYTES + FRAME_HEADER_BYTES + self.bytes + self.removal_bytes
+    }
+
     /// Applies a change that the log has. It gets the old value, so applying it again undoes it.
     pub(super) fn apply(&mut self, (key, value): &mut Change) {
         if key == EVERYTHING {
-            self.values.clear();
+            self.values = Values::default();
             self.bytes = 0;
             return;
         }
         if let Some(new) = value {
             self.bytes += change_bytes(key, new);
         }
-        *value = match value.take() {
-            Some(new) => match self.values.get_mut(key) {
-                Some(old) => Some(mem::replace(old, new)),
-                None => self.values.insert(key.clone(), new),
-            },
-            None => self.values.remove(key),
-        };
+        *value = self.values.set(key, value.take());
         if let Some(old) = value {
             self.bytes -= change_bytes(key, old);
         }
@@ -140,28 +147,39 @@ impl Content {
     /// Like [`Content::apply`], for a change that the log lacks.
     pub(super) fn apply_unlogged(&mut self, change: &mut Change) {
         // Otherwise a store without appends would remember every key that it ever had.
-        let is_too_long = self.unlogged.len() > 2 * self.values.len() + MIN_REMEMBERED_KEYS;
-        if is_too_long || change.0 == EVERYTHING {
+        let most = MAX_REMEMBERED_KEYS.min(2 * self.values.len() + MIN_REMEMBERED_KEYS);
+        if self.unlogged.len() > most || change.0 == EVERYTHING {
             self.set_all_unlogged();
         }
-        if !self.unlogged.contains(&change.0) && !self.is_all_unlogged() {
+        let was_unlogged = self.unlogged.contains(&change.0);
+        if !was_unlogged && self.is_all_unlogged() {
+            return self.apply(change);
+        }
+        if !was_unlogged {
             self.spare_key.clone_from(&change.0);
             self.unlogged.insert(mem::take(&mut self.spare_key));
         }
+        if change.1.is_none() {
+            self.removal_bytes += change_bytes(&change.0, &[]);
+        }
         self.apply(change);
+        if was_unlogged && change.1.is_none() {
+            self.removal_bytes = self.removal_bytes.saturating_sub(change_bytes(&change.0, &[]));
+        }
     }
 
     pub(super) fn has_unlogged(&self) -> bool {
         !self.unlogged.is_empty()
     }
 
-    fn is_all_unlogged(&self) -> bool {
+    pub(super) fn is_all_unlogged(&self) -> bool {
         self.unlogged.first().is_some_and(|key| key == EVERYTHING)
     }
 
     /// Records that the log needs the whole map.
     pub(super) fn set_all_unlogged(&mut self) {
         self.unlogged = BTreeSet::from([EVERYTHING.to_owned()]);
+        self.removal_bytes = change_bytes(EVERYTHING, &[]);
     }
 
     /// Records that the records before the offset `next` contain all changes.
@@ -169,74 +187,91 @@ impl Content {
         while let Some(key) = self.unlogged.pop_first() {
             self.spare_key = key;
         }
+        self.removal_bytes = 0;
         self.moment.next = next;
     }
 
-    /// Appends the changes that the log lacks.
-    pub(super) fn put_unlogged(&self, out: &mut Vec<u8>) {
-        for key in &self.unlogged {
-            put_change(out, key, self.values.get(key).map(Vec::as_slice));
-        }
-        if self.is_all_unlogged() {
-            for (key, value) in &self.values {
-                put_change(out, key, Some(value));
-            }
-        }
+    /// Returns the keys whose last change the log lacks, or [`EVERYTHING`].
+    pub(super) fn unlogged_keys(&self) -> impl Iterator<Item = &str> {
+        self.unlogged.iter().map(String::as_str)
     }
 
-    /// Returns the start of the half with this number: its header, and the whole map.
-    pub(super) fn image(&self, number: i64) -> Vec<u8> {
-        let header = header(number);
-        let mut out = Vec::with_capacity(self.bytes + 1024);
-        out.extend(header);
-        put_frame(&mut out, crc(&header), self.moment, |out| {
-            let mut logged = 0;
-            for (key, value) in &self.values {
-                if !self.is_all_unlogged() && !self.unlogged.contains(key) {
-                    put_change(out, key, Some(value));
-                    logged += 1;
-                }
+    /// Calls `visit` with each entry that the log has, until it fails.
+    pub(super) fn visit_logged(
+        &self,
+        mut visit: impl FnMut(&str, Option<&[u8]>) -> Result<()>,
+    ) -> Result<()> {
+        if self.is_all_unlogged() {
+            return Ok(());
+        }
+        for (key, value) in self.values.entries() {
+            if !self.unlogged.contains(key) {
+                visit(key, Some(value))?;
             }
-            self.put_unlogged(out);
-            logged
-        });
-        out
+        }
+        Ok(())
+    }
+
+    /// Calls `visit` with each change that the log lacks, until it fails.
+    #[inline]
+    pub(super) fn visit_unlogged(
+        &self,
+        mut visit: impl FnMut(&str, Option<&[u8]>) -> Result<()>,
+    ) -> Result<()> {
+        for key in &self.unlogged {
+            visit(key, self.values.get(key))?;
+        }
+        if self.is_all_unlogged() {
+            for (key, value) in self.values.entries() {
+                visit(key, Some(value))?;
+            }
+        }
+        Ok(())
     }
 }
 
 impl Loaded {
     /// Applies the frames of a half up to the position `limit`. The log has the records of changes
-    /// before the offset `next`. Returns `None` if the first frame cannot be decoded.
-    pub fn of(half: &Half<'_>, limit: Position, next: u64) -> Option<Self> {
-        let Half { start, number, first, bytes } = *half;
-        let content = Content::default();
-        let end = start + (HEADER_BYTES + first.len()) as u64;
-        let mut loaded = Self { content, start, first: first.moment, number, end, is_ahead: false };
-        loaded.apply_frame(first, decode_changes(first.changes)?, next);
-        for frame in frames(bytes).skip(1).map_while(|frame| frame) {
+    /// before the offset `next`.
+    ///
+    /// # Errors
+    /// As [`Source::visit_changes`].
+    pub fn of(source: &mut Source<'_>, half: &Half, limit: Position, next: u64) -> Result<Self> {
+        let Half { area, number, first } = *half;
+        let mut loaded = Self {
+            content: Content::default(),
+            start: area.start,
+            first: first.moment,
+            number,
+            end: first.end,
+            is_ahead: false,
+        };
+        loaded.apply_frame(source, &first, next)?;
+        while let Some(frame) = source.frame(&area, loaded.end)? {
             if limit < frame.moment.position {
                 loaded.is_ahead = true;
                 break;
             }
-            let Some(changes) = decode_changes(frame.changes) else { break };
-            loaded.apply_frame(frame, changes, next);
-            loaded.end += frame.len() as u64;
+            loaded.apply_frame(source, &frame, next)?;
+            loaded.end = frame.end;
         }
-        Some(loaded)
+        Ok(loaded)
     }
 
-    fn apply_frame(&mut self, frame: Frame<'_>, mut changes: Vec<Change>, next: u64) {
+    fn apply_frame(&mut self, source: &mut Source<'_>, frame: &Frame, next: u64) -> Result<()> {
         let content = &mut self.content;
         if content.moment.next < frame.moment.next && frame.moment.next <= next {
             content.set_logged(frame.moment.next);
         }
         content.moment = frame.moment;
-        for (number, change) in changes.iter_mut().enumerate() {
-            if number < frame.logged {
-                content.apply(change);
+        let mut count = 0;
+        source.visit_changes(frame, |mut change| {
+            if count < frame.logged {
+                content.apply(&mut change);
             } else {
-                content.apply_unlogged(change);
+                content.apply_unlogged(&mut change);
             }
-        }
+            count += 1;
+        })
     }
 }

@@ -2,12 +2,14 @@
 //! needs without the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Included;
 
 use spanlog_engine::Engine;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
-use crate::journal::format::{Change, Values};
+use crate::journal::format::Change;
+use crate::journal::values::Values;
 
 /// The prefix of the keys of deleted topics.
 pub const DELETED: &str = "!";
@@ -24,7 +26,7 @@ pub fn decode_deletion(key: &str, value: &[u8]) -> Option<((String, u32), u64)> 
 
 /// Returns the deletions among the values of the journal.
 pub(super) fn decode_deletions(values: &Values) -> Deletions {
-    let entries = values.range(DELETED.to_owned()..);
+    let entries = values.entries_from(Included(DELETED));
     let entries = entries.take_while(|(key, _)| key.starts_with(DELETED));
     entries.filter_map(|(key, value)| decode_deletion(key, value)).collect()
 }

@@ -4,6 +4,7 @@
 //! advance, so that changes which do not enlarge the map are possible on a full disk. A journal
 //! that is closed starts a new half, so both contain the last state.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,16 +13,15 @@ use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Access, Disk, File, Limits, MapWriter, WriteGauge, open_or_take_over};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::JOURNAL_SUCCESSOR;
 
 use crate::journal::content::{Content, Loaded};
-use crate::journal::format::{
-    Change, MAX_HALF_BYTES, Moment, Values, header, put_change, put_frame,
-};
-use crate::journal::reading::{halves_agree, is_intact, read_bytes};
+use crate::journal::format::{Change, MAX_HALF_BYTES, Moment, header, put_change, put_frame};
+use crate::journal::image::Image;
+use crate::journal::reading::{digest, older_digest};
+use crate::journal::sizing::Sizing;
+use crate::journal::source::Source;
 use crate::journal::successor::Successor;
-
-/// The name of a new file until it replaces the old one. [`Disk::replace`] uses it too.
-const TEMPORARY: &str = ".journal.new";
 
 /// Makes the log durable up to a position, as far as that is possible.
 pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
@@ -31,6 +31,7 @@ pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
 pub(super) struct JournalFile {
     disk: Arc<dyn Disk>,
     limits: Limits,
+    pub sizing: Sizing,
     path: PathBuf,
     /// `None` if the file has to be created or replaced, for example after a failed flush.
     file: Option<Arc<dyn File>>,
@@ -55,10 +56,8 @@ pub(super) struct JournalFile {
     flushed: u64,
     /// The number of the write that began the current half.
     begun: u64,
-    /// The file was much too long for the map when the current half began.
-    is_too_long: bool,
-    /// There was an attempt to replace the file in the background during the current half.
-    has_tried_successor: bool,
+    /// There was a recent attempt to replace the file in the background.
+    pub has_tried_successor: bool,
     /// Both halves contain the last state, and the current one has a single frame.
     is_compact: bool,
     /// The map has changes that the file lacks.
@@ -77,6 +76,7 @@ impl JournalFile {
         let mut this = Self {
             disk: Arc::clone(disk),
             limits: disk.limits(),
+            sizing: Sizing::new(disk.limits()),
             path: path.to_owned(),
             file: None,
             map: None,
@@ -91,28 +91,28 @@ impl JournalFile {
             written: 0,
             flushed: 0,
             begun: 0,
-            is_too_long: false,
             has_tried_successor: false,
             is_compact: true,
             is_stale: false,
             frame: Vec::new(),
         };
-        let Some(bytes) = read_bytes(disk.as_ref(), path)? else {
+        let Some(mut source) = Source::open(disk.as_ref(), path)? else {
             return Ok((this, Content::default()));
         };
+        let older = older_digest(&mut source, this.limits).map_err(|error| error.at(path))?;
         let Loaded { content, start, first, number, is_ahead, .. } =
-            Content::load(&bytes, end).map_err(|error| error.at(path))?;
+            Content::load(&mut source, end).map_err(|error| error.at(path))?;
         // After a power failure, there may be valid frames after the end of this half, and after a
         // lost start of the other one. They must not become valid again. Therefore the next change
         // starts a new half, whose number was not used before. This one may not be durable yet.
-        this.number = number + 1 + i64::from(crc(&bytes));
+        this.number = number + 1 + i64::from(source.crc(0, 0..source.len_bytes())?);
         this.start = start;
-        this.end = start + bytes.len() as u64 / 2;
+        this.end = start + source.len_bytes() / 2;
         this.first = first;
         this.next = content.moment.next;
         this.written = 1;
         this.begun = 1;
-        this.is_compact = is_intact(&bytes, this.limits) && halves_agree(&bytes, content.values());
+        this.is_compact = older.is_some_and(|older| older == digest(content.values()));
         this.is_stale = is_ahead;
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
         Ok((this, content))
@@ -134,9 +134,14 @@ impl JournalFile {
         self.is_compact = false;
     }
 
-    /// Returns true if the file is long enough for a map of this length, and for many changes.
-    pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.file.as_ref().is_some_and(|file| is_long_enough(file.as_ref(), bytes))
+    /// Returns the length of a half, or 0 if there is no file.
+    pub fn half_bytes(&self) -> usize {
+        self.file.as_ref().map_or(0, |file| half_of(file.as_ref()))
+    }
+
+    /// Returns true if the file is long enough for an image of this length, and for many changes.
+    pub fn has_room_for(&self, image_bytes: usize) -> bool {
+        self.file.is_some() && self.sizing.has_room(self.half_bytes(), image_bytes)
     }
 
     /// Appends changes to the current half, of which the log has the first `logged`. Returns false
@@ -177,12 +182,12 @@ impl JournalFile {
     /// for the disk only then, or if there was no flush since the current half began.
     pub fn start_half(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
         let Some(file) = self.file.clone() else { return self.replace(content, flush_log) };
-        let image = content.image(self.number + 1);
-        let half = file.len_bytes() / 2;
-        if !self.has_room_for(image.len()) {
+        let image = Image::of(content);
+        let half = half_of(file.as_ref());
+        if self.sizing.is_cramped(half, image.len_bytes) {
             let outcome = self.replace(content, flush_log);
             // On a full disk, the file is used as long as the map fits.
-            if outcome.is_ok() || self.file.is_none() || image.len() as u64 > half {
+            if outcome.is_ok() || self.file.is_none() || image.len_bytes > half {
                 return outcome;
             }
         }
@@ -195,70 +200,69 @@ impl JournalFile {
             }
             self.flushed = self.written;
         }
-        let start = half - self.start;
-        if let Err(error) = file.write_at(start, &image) {
+        let start = half as u64 - self.start;
+        if let Err(error) = image.write(self.number + 1, file.as_ref(), start, self.limits) {
             // The half may be valid nevertheless, and would then count as the newer one.
             self.is_stale = true;
             return Err(error);
         }
-        self.begin(start..start + image.len() as u64, content.moment);
-        self.is_too_long = 4 * (half_bytes(image.len(), self.limits) as u64) < half;
+        self.sizing.is_busy |= !self.is_stale && self.written > self.begun;
+        self.begin(start..start + image.len_bytes as u64, content.moment);
         Ok(())
     }
 
-    /// Returns true if a map of this length should get another file. It still has room when this
-    /// becomes true.
-    pub fn wants_successor(&self, bytes: usize) -> bool {
-        if self.has_tried_successor {
-            return false;
-        }
+    /// Returns true if the map should get a longer file. It still has room when this becomes true.
+    #[inline]
+    pub fn wants_to_grow(&self, content: &Content) -> bool {
         let Some(file) = &self.file else { return false };
-        let len = file.len_bytes();
-        self.is_too_long || len < 4 * bytes.min(MAX_HALF_BYTES / 2) as u64
+        !self.has_tried_successor
+            && self.sizing.is_short(half_of(file.as_ref()), content.image_bytes())
     }
 
-    /// The first part of a replacement in the background. Requires: no flush runs until the
+    fn is_too_long(&self, content: &Content) -> bool {
+        self.sizing.is_too_long(self.half_bytes(), content.image_bytes())
+    }
+
+    /// Returns true if the map should get a file of another length.
+    pub fn wants_successor(&self, content: &Content) -> bool {
+        self.wants_to_grow(content) || !self.has_tried_successor && self.is_too_long(content)
+    }
+
+    /// The first part of a replacement in the background: writes the map to the first half of
+    /// `successor`. Returns false if that has become useless. Requires: no flush runs until the
     /// replacement is durable or has failed.
-    pub fn plan_successor(&mut self, content: &Content) -> Option<Successor> {
-        if !self.wants_successor(content.bytes()) {
-            return None;
-        }
-        self.has_tried_successor = true;
-        // Further halves of the current file get other numbers.
-        self.number += 1;
-        let image = content.image(self.number);
-        let half = half_bytes(image.len() * 4 / 3, self.limits);
-        if image.len() > half {
-            return None;
-        }
-        let predecessor = self.file.clone()?;
-        let position = content.moment.position;
-        Some(Successor { predecessor, image, position, len_bytes: 2 * half as u64 })
-    }
-
-    /// Continues in the second half of `file`, which `successor` has created. Returns false if it
-    /// has become useless. Otherwise the caller has to flush the directory.
-    pub fn switch_to(
+    pub fn begin_successor(
         &mut self,
-        successor: &Successor,
-        file: Arc<dyn File>,
+        successor: &mut Successor,
         content: &Content,
     ) -> Result<bool> {
-        let image = content.image(self.number + 1);
-        let half = successor.len_bytes / 2;
-        if !is_long_enough(file.as_ref(), image.len()) {
+        let image = Image::of(content);
+        if image.len_bytes > half_of(successor.file.as_ref()) {
             return Ok(false);
         }
-        let Some(current) = &self.file else { return Ok(false) };
-        if !Arc::ptr_eq(current, &successor.predecessor) {
+        // Further halves of the current file get other numbers.
+        self.number += 1;
+        image.write(self.number, successor.file.as_ref(), 0, self.limits)?;
+        successor.image_bytes = image.len_bytes;
+        successor.predecessor.clone_from(&self.file);
+        Ok(true)
+    }
+
+    /// Continues in the second half of `successor`, which is durable. Returns false if it has
+    /// become useless. Otherwise the caller has to flush the directory.
+    pub fn switch_to(&mut self, successor: &Successor, content: &Content) -> Result<bool> {
+        let Successor { file, predecessor: Some(predecessor), .. } = successor else {
+            return Ok(false);
+        };
+        let image = Image::of(content);
+        let half = half_of(file.as_ref());
+        let is_current = self.file.as_ref().is_some_and(|file| Arc::ptr_eq(file, predecessor));
+        if !is_current || !self.sizing.has_room(half, image.len_bytes) {
             return Ok(false);
         }
-        file.write_at(half, &image)?;
-        let temporary = self.path.with_file_name(TEMPORARY);
-        if self.disk.stat(&temporary)?.is_some() {
-            self.disk.remove(&temporary)?;
-        }
-        file.link(&temporary)?;
+        let start = half as u64;
+        image.write(self.number + 1, file.as_ref(), start, self.limits)?;
+        let temporary = self.link_temporary(file.as_ref())?;
         let renamed = self.disk.rename_over(&temporary, &self.path);
         // The file may have been renamed in spite of an error.
         if renamed.is_ok() || self.disk.remove(&temporary).is_err() {
@@ -266,9 +270,21 @@ impl JournalFile {
         }
         renamed?;
         // Opened again only so that errors have its name.
-        self.file = Some(self.disk.open(&self.path, Access::Write).unwrap_or(file));
-        self.begin(half..half + image.len() as u64, content.moment);
+        let reopened = self.disk.open(&self.path, Access::Write);
+        self.file = Some(reopened.unwrap_or_else(|_| Arc::clone(file)));
+        self.sizing.is_busy = false;
+        self.begin(start..start + image.len_bytes as u64, content.moment);
         Ok(true)
+    }
+
+    /// Gives a new file the name that it has until it replaces the old one.
+    fn link_temporary(&self, file: &dyn File) -> Result<PathBuf> {
+        let temporary = self.path.with_file_name(JOURNAL_SUCCESSOR);
+        if self.disk.stat(&temporary)?.is_some() {
+            self.disk.remove(&temporary)?;
+        }
+        file.link(&temporary)?;
+        Ok(temporary)
     }
 
     /// Has the next write or flush replace the file. It may not have its name, or may have a change
@@ -280,14 +296,13 @@ impl JournalFile {
 
     /// Replaces the file durably, with enough space for further changes.
     pub fn replace(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
-        let image = content.image(self.number + 1);
-        let end = image.len() as u64;
-        let bytes = whole_file(image, &self.path, self.limits)?;
+        let image = Image::of(content);
+        let half = half_for(image, self.sizing, &self.path)?;
         // There will be no older half to which recovery could return.
         flush_log(content.moment.position);
         let old_inode = self.inode()?;
         let old = self.file.take();
-        if let Err(error) = self.disk.replace(&self.path, &bytes) {
+        if let Err(error) = self.install(image, half) {
             // The file may have been replaced nevertheless.
             match self.inode() {
                 Ok(None) if old_inode.is_none() => {}
@@ -303,9 +318,28 @@ impl JournalFile {
                 return Err(error);
             }
         }
-        self.begin(0..end, content.moment);
+        self.sizing.is_busy = false;
+        self.begin(0..image.len_bytes as u64, content.moment);
         self.flushed = self.written;
         Ok(())
+    }
+
+    /// Like [`Disk::replace`], for a file that starts with `image`. A long one is written in parts.
+    fn install(&self, image: Image<'_>, half_bytes: usize) -> Result<()> {
+        let disk = self.disk.as_ref();
+        let number = self.number + 1;
+        if half_bytes == self.limits.journal_half_bytes {
+            return disk.replace(&self.path, &image.whole_file(number, half_bytes)?);
+        }
+        let dir = self.path.parent().expect("the journal is in the private directory");
+        let root = dir.parent().expect("the private directory is in the root");
+        let mut successor = Successor::create(disk, root, half_bytes)?;
+        image.write(number, successor.file.as_ref(), 0, self.limits)?;
+        successor.image_bytes = image.len_bytes;
+        successor.finish(self.limits)?;
+        let temporary = self.link_temporary(successor.file.as_ref())?;
+        disk.rename_over(&temporary, &self.path).inspect_err(|_| drop(disk.remove(&temporary)))?;
+        disk.sync_dir(dir)
     }
 
     /// Returns what identifies the file that has the name, if there is one. Needs no descriptor.
@@ -327,7 +361,6 @@ impl JournalFile {
         self.header_crc = crc(&header(self.number));
         self.written += 1;
         self.begun = self.written;
-        self.is_too_long = false;
         self.has_tried_successor = false;
     }
 
@@ -373,7 +406,7 @@ impl JournalFile {
             self.start_half(content, flush_log)?;
             self.is_compact = true;
         }
-        if self.is_too_long && self.replace(content, flush_log).is_ok() {
+        if self.is_too_long(content) && self.replace(content, flush_log).is_ok() {
             self.start_half(content, flush_log)?;
             self.is_compact = true;
         }
@@ -381,25 +414,25 @@ impl JournalFile {
     }
 }
 
-fn is_long_enough(file: &dyn File, image_bytes: usize) -> bool {
-    3 * image_bytes as u64 <= file.len_bytes()
+fn half_of(file: &dyn File) -> usize {
+    (file.len_bytes() / 2) as usize
 }
 
-/// Returns the length of the halves of a new file, whose first half starts with `image_bytes`.
-fn half_bytes(image_bytes: usize, limits: Limits) -> usize {
-    (3 * image_bytes).next_multiple_of(4096).clamp(limits.journal_half_bytes, MAX_HALF_BYTES)
-}
-
-/// Returns the content of a new file that starts with `image`.
-fn whole_file(mut image: Vec<u8>, path: &Path, limits: Limits) -> Result<Vec<u8>> {
-    let len = image.len();
+/// Returns the length of the halves of a new file at `path` that starts with `image`.
+fn half_for(image: Image<'_>, sizing: Sizing, path: &Path) -> Result<usize> {
+    let len = image.len_bytes;
     if len > MAX_HALF_BYTES {
         let error = Error::new(ErrorKind::TooLarge, "the journal would be too large").at(path);
         return Err(error.with_offset(len as u64).with_limit(MAX_HALF_BYTES as u64));
     }
-    // Not zeros, because a file system may not allocate blocks for them.
-    image.resize(2 * half_bytes(len, limits), 0xFF);
-    Ok(image)
+    Ok(sizing.half_for(len))
+}
+
+/// Replaces the file of a journal that is not open.
+fn replace_file(disk: &dyn Disk, path: &Path, content: &Content) -> Result<()> {
+    let image = Image::of(content);
+    let half = half_for(image, Sizing::new(disk.limits()), path)?;
+    disk.replace(path, &image.whole_file(1, half)?)
 }
 
 /// Returns a writer for a part of the file, if it cannot fail.
@@ -416,9 +449,13 @@ fn writer(file: &dyn File, part: Range<u64>) -> Option<MapWriter> {
 ///
 /// # Errors
 /// Any error of the disk.
-pub fn write_file(disk: &dyn Disk, path: &Path, values: Values) -> Result<()> {
-    let image = Content::of(values, Moment::default()).image(1);
-    disk.replace(path, &whole_file(image, path, disk.limits())?)
+pub fn write_file(disk: &dyn Disk, path: &Path, values: BTreeMap<String, Vec<u8>>) -> Result<()> {
+    let mut content = Content::default();
+    content.set_all_unlogged();
+    for (key, value) in values {
+        content.apply(&mut (key, Some(value)));
+    }
+    replace_file(disk, path, &content)
 }
 
 /// Replaces the corrupt file at `path`, whose content is `bytes`, durably by one with the values
@@ -433,10 +470,10 @@ pub fn repair_file(
     is_valid: impl Fn(&str, &[u8]) -> bool,
 ) -> Result<()> {
     let mut content = Content::salvage(bytes);
-    let invalid = content.values().iter().filter(|(key, value)| !is_valid(key, value));
-    let removals: Vec<_> = invalid.map(|(key, _)| (key.clone(), None)).collect();
+    let invalid = content.values().entries().filter(|(key, value)| !is_valid(key, value));
+    let removals: Vec<_> = invalid.map(|(key, _)| (key.to_owned(), None)).collect();
     for mut removal in removals {
         content.apply_unlogged(&mut removal);
     }
-    disk.replace(path, &whole_file(content.image(1), path, disk.limits())?)
+    replace_file(disk, path, &content)
 }

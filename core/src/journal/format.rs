@@ -19,19 +19,23 @@
 //!
 //! The first invalid frame ends a half.
 
-use std::collections::BTreeMap;
-
 use spanlog_engine::base::bytes::{array, put, read_i16, read_i32, read_i64};
-use spanlog_engine::base::crc::{crc, extend_checksum};
+use spanlog_engine::base::crc::extend_checksum;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 const MAGIC: [u8; 4] = *b"SPLJ";
 const VERSION: i32 = 2;
 pub(super) const HEADER_BYTES: usize = 16;
-const FRAME_HEADER_BYTES: usize = 28;
+pub(super) const FRAME_HEADER_BYTES: usize = 28;
 
-/// Maximum length of a half. The file is read into memory as a whole.
+/// Offset of the checksum in a frame.
+pub(super) const CHECKSUM_OFFSET: usize = 4;
+
+/// The bytes of a new file after its image. A file system may not allocate blocks for zeros.
+pub(super) const UNWRITTEN: u8 = 0xFF;
+
+/// Maximum length of a half. A repair reads the whole file into memory.
 pub(super) const MAX_HALF_BYTES: usize = 768 << 20;
 
 /// Length of the part of a frame that neither its length nor its checksum covers.
@@ -43,8 +47,8 @@ const MAX_NUMBER: i64 = 1 << 62;
 /// A key that no entry has. Removing it removes all entries.
 pub(super) const EVERYTHING: &str = "";
 
-/// The values by key.
-pub type Values = BTreeMap<String, Vec<u8>>;
+/// The prefix of the keys of the host's table.
+pub const TABLE: &str = "#";
 
 /// A new value for a key, or `None` to remove it.
 pub type Change = (String, Option<Vec<u8>>);
@@ -56,32 +60,6 @@ pub struct Moment {
     pub position: Position,
     /// The offset of the first record of changes that the map does not reflect.
     pub next: u64,
-}
-
-/// A frame whose checksum is valid.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Frame<'a> {
-    pub moment: Moment,
-    /// Number of the leading changes that the log has too.
-    pub logged: usize,
-    pub changes: &'a [u8],
-}
-
-impl Frame<'_> {
-    /// Returns its length in the file.
-    pub(super) fn len(&self) -> usize {
-        FRAME_HEADER_BYTES + self.changes.len()
-    }
-}
-
-/// A half of a file whose first frame is valid.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Half<'a> {
-    /// Offset in the file.
-    pub start: u64,
-    pub number: i64,
-    pub first: Frame<'a>,
-    pub bytes: &'a [u8],
 }
 
 /// Returns the length of a change in a frame.
@@ -99,19 +77,23 @@ pub(super) fn put_change(out: &mut Vec<u8>, key: &str, value: Option<&[u8]>) {
     out.extend(value.unwrap_or_default());
 }
 
-/// Decodes the changes of a frame, or those of a group of records.
+/// Removes the first change from `rest`, and returns its key and its value.
+#[inline]
+pub(super) fn split_change<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+    let len = usize::try_from(read_i16(rest.split_off(..2)?, 0)?).ok()?;
+    let key = rest.split_off(..len)?;
+    match read_i32(rest.split_off(..4)?, 0)? {
+        -1 => Some((key, None)),
+        len => Some((key, Some(rest.split_off(..usize::try_from(len).ok()?)?))),
+    }
+}
+
+/// Decodes the changes of a group of records.
 pub(super) fn decode_changes(mut rest: &[u8]) -> Option<Vec<Change>> {
     let mut changes = Vec::new();
     while !rest.is_empty() {
-        let len = usize::try_from(read_i16(rest, 0)?).ok()?;
-        let key = str::from_utf8(rest.get(2..2 + len)?).ok()?.to_owned();
-        rest = &rest[2 + len..];
-        let value = match read_i32(rest, 0)? {
-            -1 => None,
-            len => Some(rest.get(4..4 + usize::try_from(len).ok()?)?.to_vec()),
-        };
-        rest = &rest[4 + value.as_ref().map_or(0, Vec::len)..];
-        changes.push((key, value));
+        let (key, value) = split_change(&mut rest)?;
+        changes.push((str::from_utf8(key).ok()?.to_owned(), value.map(Vec::from)));
     }
     Some(changes)
 }
@@ -135,62 +117,41 @@ pub(super) fn put_frame(
 ) {
     let start = out.len();
     out.extend([0; FRAME_HEADER_BYTES]);
-    let logged = put_changes(out) as u32;
+    let logged = put_changes(out);
     let frame = &mut out[start..];
+    put_frame_header(frame, frame.len(), moment, logged);
+    let checksum = extend_checksum(header_crc, &frame[PREFIX_BYTES..]);
+    put(frame, CHECKSUM_OFFSET, &checksum.to_be_bytes());
+}
+
+/// Fills in the header of a frame of `len_bytes`, except for the checksum.
+#[inline]
+pub(super) fn put_frame_header(frame: &mut [u8], len_bytes: usize, moment: Moment, logged: usize) {
+    put(frame, 0, &((len_bytes - PREFIX_BYTES) as u32).to_be_bytes());
     put(frame, 8, &moment.position.get().to_be_bytes());
     put(frame, 16, &moment.next.to_be_bytes());
-    put(frame, 24, &logged.to_be_bytes());
-    let len = (frame.len() - PREFIX_BYTES) as u32;
-    let checksum = extend_checksum(header_crc, &frame[PREFIX_BYTES..]);
-    put(frame, 0, &len.to_be_bytes());
-    put(frame, 4, &checksum.to_be_bytes());
+    put(frame, 24, &(logged as u32).to_be_bytes());
 }
 
-/// Returns each frame of a half, or `None` for a corrupt one. Ends at the first frame whose length
-/// is invalid.
-pub(super) fn frames(half: &[u8]) -> impl Iterator<Item = Option<Frame<'_>>> {
-    let (header, mut rest) = half.split_at(half.len().min(HEADER_BYTES));
-    let before = crc(header);
-    std::iter::from_fn(move || {
-        let len = usize::try_from(read_i32(rest, 0)?).ok()?;
-        let checksum = array(rest, 4).map(u32::from_be_bytes)?;
-        let (payload, after) = rest.get(PREFIX_BYTES..)?.split_at_checked(len)?;
-        rest = after;
-        if extend_checksum(before, payload) != checksum {
-            return Some(None);
-        }
-        Some(decode_frame(payload))
-    })
+/// Returns the checksum and the moment of a frame, and the number of its changes that the log has.
+pub(super) fn decode_frame_header(header: &[u8; FRAME_HEADER_BYTES]) -> (u32, Moment, usize) {
+    let short = |at| u32::from_be_bytes(array(header, at).expect("it is within the header"));
+    let long = |at| u64::from_be_bytes(array(header, at).expect("it is within the header"));
+    let moment = Moment { position: Position::new(long(8)), next: long(16) };
+    (short(CHECKSUM_OFFSET), moment, short(24) as usize)
 }
 
-fn decode_frame(payload: &[u8]) -> Option<Frame<'_>> {
-    let position = Position::new(u64::from_be_bytes(array(payload, 0)?));
-    let next = u64::from_be_bytes(array(payload, 8)?);
-    let logged = u32::from_be_bytes(array(payload, 16)?) as usize;
-    let changes = &payload[FRAME_HEADER_BYTES - PREFIX_BYTES..];
-    Some(Frame { moment: Moment { position, next }, logged, changes })
-}
-
-/// Returns the valid halves of a file, the older one first. A crash may have interrupted the write
-/// of the other one.
+/// Returns the number of a half whose first frame is valid, unless its header is invalid.
 ///
 /// # Errors
-/// `Version` if another release wrote the file.
-pub(super) fn halves(bytes: &[u8]) -> Result<Vec<Half<'_>>> {
-    let (low, high) = bytes.split_at(bytes.len() / 2);
-    let mut halves = Vec::new();
-    for (start, bytes) in [(0, low), (low.len() as u64, high)] {
-        let Some(first) = frames(bytes).next().flatten() else { continue };
-        if !bytes.starts_with(&MAGIC) {
-            continue;
-        }
-        if let Some(version) = read_i32(bytes, 4).filter(|version| *version != VERSION) {
-            let text = format!("unsupported journal version {version}, written by another release");
-            return Err(Error::new(ErrorKind::Version, text).with_limit(VERSION as u64));
-        }
-        let number = read_i64(bytes, 8).filter(|number| (1..MAX_NUMBER).contains(number));
-        halves.extend(number.map(|number| Half { start, number, first, bytes }));
+/// `Version` if another release wrote it.
+pub(super) fn decode_header(header: &[u8]) -> Result<Option<i64>> {
+    if !header.starts_with(&MAGIC) {
+        return Ok(None);
     }
-    halves.sort_by_key(|half| half.number);
-    Ok(halves)
+    if let Some(version) = read_i32(header, 4).filter(|version| *version != VERSION) {
+        let text = format!("unsupported journal version {version}, written by another release");
+        return Err(Error::new(ErrorKind::Version, text).with_limit(VERSION as u64));
+    }
+    Ok(read_i64(header, 8).filter(|number| (1..MAX_NUMBER).contains(number)))
 }

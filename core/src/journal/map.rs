@@ -22,7 +22,7 @@ use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::Deletions;
-use crate::journal::format::{Change, Moment, Values, change_bytes};
+use crate::journal::format::{Change, Moment, change_bytes};
 use crate::journal::policy::{
     POLICY, apply_policy, encode_options, encode_policy, has_group_options,
 };
@@ -31,10 +31,9 @@ use crate::journal::reading::load_file;
 use crate::journal::records::INCOMPLETE;
 use crate::journal::records::{Incoming, next_offset};
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
+use crate::journal::successor::Successor;
+use crate::journal::values::Values;
 use crate::options::Options;
-
-/// The prefix of the keys of the host's table.
-pub const TABLE: &str = "#";
 
 /// The key of the id of the store from which this one was last copied.
 const SOURCE: &str = "$source";
@@ -50,6 +49,18 @@ pub const CURSORS: &str = "%";
 
 /// Maximum total length of the entries up to which the table may grow.
 const MAX_BYTES: usize = 256 << 20;
+
+/// If a group has more records, the file notes at once that it reflects them. Recovery would
+/// otherwise read the group, which takes several times its length in memory.
+const MAX_REPLAYED_PARTS: u64 = 4;
+
+/// Whether a change needs room in the capacity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Charge {
+    Required,
+    /// It is made in order to free space.
+    Waived,
+}
 
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
@@ -79,7 +90,7 @@ pub fn source_of(values: &Values) -> Option<u64> {
 }
 
 fn store_id(values: &Values, key: &str) -> Option<u64> {
-    Some(u64::from_be_bytes(values.get(key)?.as_slice().try_into().ok()?))
+    Some(u64::from_be_bytes(values.get(key)?.try_into().ok()?))
 }
 
 impl Journal {
@@ -262,7 +273,7 @@ impl Journal {
         let policy = encode_policy(engine)?;
         // An earlier call may have failed to make it durable. Otherwise a client that only repeats
         // the options must not wait for followers.
-        let is_saved = self.read(|values| values.get(POLICY) == Some(&policy))?;
+        let is_saved = self.read(|values| values.get(POLICY) == Some(policy.as_slice()))?;
         if !is_saved || self.is_changing_policy.load(Ordering::Relaxed) {
             self.is_changing_policy.store(true, Ordering::Relaxed);
             self.write(&mut [(POLICY.to_owned(), Some(policy))])?;
@@ -279,7 +290,7 @@ impl Journal {
         if self.check_leading().is_ok() || !self.adopts_policy.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let policy = self.with(|state| Ok(state.content.values().get(POLICY).cloned()))?;
+        let policy = self.with(|state| Ok(state.content.values().get(POLICY).map(Vec::from)))?;
         if let Some(policy) = policy.filter(|policy| *policy != *applied) {
             apply_policy(&self.engine, &policy)?;
             *applied = policy;
@@ -303,15 +314,25 @@ impl Journal {
     /// These may not use the room in the file that acknowledgements need on a full disk.
     ///
     /// # Errors
-    /// Also `TooLarge` if the map would grow beyond its limit, and the errors of `change`.
+    /// Also `TooLarge` if the map would grow beyond its limit, `Full` if its file would grow
+    /// beyond the capacity, and the errors of `change`.
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.log().acks().wait_for_followers()?;
-        self.update_now(change)
+        self.update_with(Charge::Required, change)
     }
 
-    /// Like [`Journal::update`], but does not wait for followers, which may be waiting for room.
+    /// Like [`Journal::update`], for changes that a deletion needs. It does not wait for followers,
+    /// which may be waiting for room, and may exceed the capacity.
     pub fn update_now(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
+        self.update_with(Charge::Waived, change)
+    }
+
+    fn update_with(
+        &self,
+        charge: Charge,
+        change: impl FnOnce(&Values) -> Result<Vec<Change>>,
+    ) -> Result<()> {
         self.with(|state| {
             self.check_leading()?;
             let mut changes = change(state.content.values())?;
@@ -322,7 +343,11 @@ impl Journal {
                 let error = error.at(&journal_path(self.engine.root())).with_offset(after as u64);
                 return Err(error.with_limit(MAX_BYTES as u64));
             }
-            let has_room = after <= before || state.file().has_room_for(after);
+            let image_bytes = state.content.image_bytes() - before + after;
+            let has_room = after <= before || state.file().has_room_for(image_bytes);
+            if !has_room && charge == Charge::Required {
+                state.charge(&self.engine, image_bytes)?;
+            }
             state.write(&self.engine, &mut changes, has_room)
         })
     }
@@ -443,11 +468,12 @@ impl Journal {
         } else if self.term() != 0 && self.engine.unlogged().is_set() {
             outcome = self.publish().map(drop);
         }
+        let capacity = self.engine.policy().capacity;
         // Only now, because following may have brought changes that the file lacks.
         let needs_flush = self.with(|state| {
             state.file().gauge.tick(now_ms);
-            let bytes = state.content.bytes();
-            Ok(state.needs_flush || state.file().is_stale() || state.file().wants_successor(bytes))
+            state.file().sizing.capacity = capacity;
+            Ok(state.needs_flush || state.file().is_stale() || state.wants_successor())
         });
         if needs_flush.unwrap_or(false) {
             outcome = outcome.and(self.resize()).and(self.flush_in_background());
@@ -461,18 +487,26 @@ impl Journal {
     fn resize(&self) -> Result<()> {
         let engine = &self.engine;
         let _one_at_a_time = self.flushing.lock();
-        let planned = self.with(|state| {
+        let planned = self.with(|state| state.plan_successor(engine))?;
+        let Some(half_bytes) = planned else { return Ok(()) };
+        let mut successor = Successor::create(engine.disk().as_ref(), engine.root(), half_bytes)?;
+        let begun = self.with(|state| {
             let Some((file, content)) = state.file_and_map() else { return Ok(None) };
-            Ok(file.plan_successor(content))
+            Ok(file.begin_successor(&mut successor, content)?.then_some(content.moment.position))
         })?;
-        let Some(successor) = planned else { return Ok(()) };
-        let created = successor.create(engine.disk().as_ref(), engine.root())?;
+        let Some(position) = begun else { return Ok(()) };
+        successor.finish(engine.disk().limits())?;
         // There will be no older half to which recovery could return.
-        flush_log(engine, successor.position)?;
+        flush_log(engine, position)?;
         let has_switched = self.with(|state| {
             let Some((file, content)) = state.file_and_map() else { return Ok(false) };
-            file.switch_to(&successor, created, content)
+            file.switch_to(&successor, content)
         })?;
+        if has_switched {
+            engine.notifiers().probe.notify_always();
+            // The map may have shrunk further meanwhile.
+            engine.notifiers().flush.keep_active();
+        }
         if has_switched && let Err(error) = engine.disk().sync_dir(&private_dir(engine.root())) {
             return self.with(|state| {
                 state.file().abandon();
@@ -562,7 +596,7 @@ impl Journal {
         let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine)?));
         self.with(|state| {
             let mut changes = vec![origin, policy, (INCOMPLETE.to_owned(), None)];
-            changes.retain(|(key, value)| state.content.values().get(key) != value.as_ref());
+            changes.retain(|(key, value)| state.content.values().get(key) != value.as_deref());
             state.write(&self.engine, &mut changes, true)
         })?;
         if is_new_leader {
@@ -692,9 +726,13 @@ impl Changes for Journal {
             && state.content.has_unlogged()
         {
             let next = state.outgoing.write(&self.engine, &state.content, purpose)?;
+            let parts = next.saturating_sub(state.content.moment.next);
             state.content.set_logged(next);
             state.incoming = Incoming::at(next);
             state.file().set_changed();
+            if parts > MAX_REPLAYED_PARTS {
+                state.save_next();
+            }
         }
         self.engine.unlogged().set(false);
         Ok(())
@@ -704,6 +742,20 @@ impl Changes for Journal {
 impl Hold for Journal {
     fn check_leading(&self) -> Result<()> {
         Self::check_leading(self)
+    }
+
+    /// Has the file replaced if an earlier attempt has failed, for example on a full disk. The map
+    /// may never change again.
+    fn catch_up(&self) {
+        let is_wanted = self.with(|state| {
+            if let Some(file) = &mut state.file {
+                file.has_tried_successor = false;
+            }
+            Ok(state.wants_successor())
+        });
+        if is_wanted.unwrap_or(false) {
+            self.engine.notifiers().flush.notify_always();
+        }
     }
 
     /// Keeps the records of changes that the map reflects, unless the file has them durably.

@@ -12,6 +12,7 @@
 //! So a change needs no room in the log, and the file is the snapshot that lets retention delete
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
 //! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
+//! `sizing` decides how long the file is. `image` writes it and `source` reads it in parts.
 //!
 //! # Lock order
 //!
@@ -23,21 +24,26 @@ mod content;
 mod deletions;
 mod file;
 mod format;
+mod image;
 mod map;
 mod policy;
 mod reading;
 mod records;
+mod sizing;
+mod source;
 mod state;
 mod successor;
 #[cfg(test)]
 mod tests;
+mod values;
 
 pub(crate) use content::Content;
 pub(crate) use deletions::{DELETED, decode_deletion};
 pub(crate) use file::repair_file;
 pub use file::write_file;
-pub(crate) use format::{Change, Values};
-pub(crate) use map::{CURSORS, IDS, Journal, TABLE, source_of};
+pub(crate) use format::{Change, TABLE};
+pub(crate) use map::{CURSORS, IDS, Journal, source_of};
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use state::journal_path;
+pub(crate) use values::Values;

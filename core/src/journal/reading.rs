@@ -2,18 +2,20 @@
 
 use std::path::Path;
 
-use spanlog_engine::base::bytes::{read_i32, read_i64};
+use spanlog_engine::base::bytes::read_i64;
+use spanlog_engine::base::crc::extend_crc;
 use spanlog_engine::disk::{Access, Disk, EntryKind, Limits, MAX_WHOLE_FILE_BYTES};
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::journal::content::{Content, ENDLESS, Loaded};
 use crate::journal::format::{
-    HEADER_BYTES, Half, MAX_HALF_BYTES, Moment, PREFIX_BYTES, Values, decode_changes, frames,
-    halves, header,
+    FRAME_HEADER_BYTES, MAX_HALF_BYTES, Moment, UNWRITTEN, header, put_change,
 };
+use crate::journal::source::{Half, Source};
+use crate::journal::values::Values;
 
-/// The first bytes of a half that was never written.
-const UNWRITTEN: [u8; 4] = [0xFF; 4];
+/// Length of the reads that look for a further frame.
+const PEEK_BYTES: usize = 16 * FRAME_HEADER_BYTES;
 
 /// How far a file was read. With it, a reader need not read an unchanged file again.
 #[derive(Debug)]
@@ -37,30 +39,16 @@ impl Seen {
 
     /// Returns true if the file has a later half or a further frame.
     fn has_more(&self, disk: &dyn Disk, path: &Path) -> Result<bool> {
-        let file = disk.open(path, Access::Read)?;
-        let half = file.len_bytes() / 2;
-        let mut current = vec![0; HEADER_BYTES];
-        file.read_at(self.start, &mut current)?;
-        let mut other = [0; HEADER_BYTES];
-        file.read_at(if self.start == 0 { half } else { 0 }, &mut other)?;
-        if current != header(self.number) {
+        let mut source = Source::of_file(disk.open(path, Access::Read)?, PEEK_BYTES);
+        let areas = source.areas()?;
+        let Some(current) = areas.iter().find(|area| area.start == self.start) else {
             return Ok(true);
-        }
-        if let Some(number) = read_i64(&other, 8)
-            && number > self.number
-        {
-            return Ok(true);
-        }
-        let mut prefix = [0; PREFIX_BYTES];
-        file.read_at(self.end, &mut prefix)?;
-        let len = match u64::try_from(read_i32(&prefix, 0).unwrap_or(-1)) {
-            Ok(len) if len < half => len,
-            _ => return Ok(false),
         };
-        // The checksum of a frame also covers the header of its half.
-        current.resize(HEADER_BYTES + PREFIX_BYTES + len as usize, 0);
-        file.read_at(self.end, &mut current[HEADER_BYTES..])?;
-        Ok(frames(&current).next().flatten().is_some())
+        let has_later_half = areas.iter().any(|area| read_i64(&area.head, 8) > Some(self.number));
+        if has_later_half || !current.head.starts_with(&header(self.number)) {
+            return Ok(true);
+        }
+        Ok(source.frame(current, self.end)?.is_some())
     }
 }
 
@@ -88,17 +76,16 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Values> {
 
 /// Like [`Content::load`], for the file at `path`, which may be open or missing.
 pub(super) fn load_file(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
-    if let Ok(loaded) = load_once(disk, path, end) {
+    let load = |source: Option<Source<'_>>| {
+        let Some(mut source) = source else { return Ok(None) };
+        Content::load(&mut source, end).map(Some).map_err(|error| error.at(path))
+    };
+    if let Ok(loaded) = Source::open(disk, path).and_then(load) {
         return Ok(loaded);
     }
-    // Another process may have changed both halves during the read.
-    load_once(disk, path, end)
-}
-
-fn load_once(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
-    let Some(bytes) = read_bytes(disk, path)? else { return Ok(None) };
-    let loaded = Content::load(&bytes, end).map_err(|error| error.at(path))?;
-    Ok(Some(loaded))
+    // Another process may have changed both halves during the read. That is far less likely if the
+    // file is read at once.
+    load(read_bytes(disk, path)?.map(Source::of_bytes))
 }
 
 /// Returns the values of a corrupt file. If neither half is valid, they come from the intact
@@ -111,22 +98,49 @@ pub fn salvage(bytes: &[u8]) -> Values {
 /// Returns true if the content of a file that was closed is not corrupt.
 #[must_use]
 pub fn is_intact(bytes: &[u8], limits: Limits) -> bool {
-    let halves = halves(bytes).unwrap_or_default();
-    let Some(current) = halves.last() else { return false };
-    let half_len = bytes.len() / 2;
-    let other = &bytes[half_len - current.start as usize..];
-    let is_decodable = |half: &Half<'_>| decode_changes(half.first.changes).is_some();
-    half_len >= limits.journal_half_bytes
-        && (halves.len() == 2 || other.starts_with(&UNWRITTEN))
-        && halves.iter().all(is_decodable)
-        && frames(current.bytes).map_while(|frame| frame).count() == 1
+    let mut source = Source::of_bytes(bytes);
+    let mut check = || -> Result<bool> {
+        let halves = source.halves()?;
+        for half in &halves {
+            source.visit_changes(&half.first, drop)?;
+        }
+        is_closed(&mut source, &halves, limits)
+    };
+    check().unwrap_or(false)
 }
 
-/// Returns false if the older half is missing, or has other values than the current one: a process
-/// was killed after a change that started a file or a half.
-pub(super) fn halves_agree(bytes: &[u8], current: &Values) -> bool {
-    let halves = halves(bytes).unwrap_or_default();
-    let [older, _] = halves.as_slice() else { return false };
-    let Some(older) = Loaded::of(older, ENDLESS.position, ENDLESS.next) else { return false };
-    older.content.values() == current
+/// Returns true if no half is invalid, and the current one has a single frame.
+fn is_closed(source: &mut Source<'_>, halves: &[Half], limits: Limits) -> Result<bool> {
+    let Some(current) = halves.last() else { return Ok(false) };
+    let has_unwritten = source.areas()?.iter().any(|area| area.head.starts_with(&[UNWRITTEN; 4]));
+    Ok(source.len_bytes() / 2 >= limits.journal_half_bytes as u64
+        && (halves.len() == 2 || has_unwritten)
+        && source.frame(&current.area, current.first.end)?.is_none())
+}
+
+/// Returns the [`digest`] of the older half of a file that was closed. It differs from that of the
+/// current one if a process was killed after a change that started a half.
+pub(super) fn older_digest(source: &mut Source<'_>, limits: Limits) -> Result<Option<u32>> {
+    let halves = source.halves()?;
+    if !is_closed(source, &halves, limits)? {
+        return Ok(None);
+    }
+    let [older, _] = halves[..] else { return Ok(None) };
+    match Loaded::of(source, &older, ENDLESS.position, ENDLESS.next) {
+        Ok(older) => Ok(Some(digest(older.content.values()))),
+        Err(error) if error.kind() == ErrorKind::Corrupt => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a CRC of all entries, by which two maps are compared without being in memory together.
+pub(super) fn digest(values: &Values) -> u32 {
+    let mut digest = 0;
+    let mut entry = Vec::new();
+    for (key, value) in values.entries() {
+        entry.clear();
+        put_change(&mut entry, key, Some(value));
+        digest = extend_crc(digest, &entry);
+    }
+    digest
 }

@@ -3,6 +3,8 @@
 //! Changes that are written together form a *group*, which is applied as a whole or not at all. It
 //! is cut into parts that fit into a record. The body of each is a byte with flags and the part.
 
+use std::ops::Range;
+
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::engine::append::write_changes;
@@ -12,7 +14,7 @@ use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
 use crate::journal::content::Content;
-use crate::journal::format::{Change, decode_changes};
+use crate::journal::format::{Change, decode_changes, put_change};
 
 /// The key of an entry that marks a map which lacks changes. The next copy of a whole map removes
 /// it.
@@ -30,10 +32,10 @@ pub(super) fn next_offset(engine: &Engine) -> u64 {
     queue.next().max(queue.bounds().max.get())
 }
 
-/// A group that is being written.
+/// A group that is being written. It is encoded part by part, because it may be the whole map.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
-    /// A byte for the flags, and the encoded changes. Empty if there is no group.
+    /// A byte for the flags, and the encoded changes that come next.
     bytes: Vec<u8>,
     /// Length of the parts that the log has.
     written: usize,
@@ -42,26 +44,46 @@ pub(super) struct Outgoing {
 impl Outgoing {
     /// Writes the changes of `content` that the log lacks, and returns the offset after their last
     /// part. After an error, for example while cleaning makes room, the next call continues.
+    /// Requires: [`Outgoing::clear`] was called if `content` has changed since.
     pub fn write(&mut self, engine: &Engine, content: &Content, purpose: Purpose) -> Result<u64> {
-        if self.bytes.is_empty() {
-            self.bytes.push(0);
-            content.put_unlogged(&mut self.bytes);
-        }
         let part_bytes = MAX_PART_BYTES.min(engine.options().segment_size / 4) as usize;
-        let len = self.bytes.len() - 1;
-        loop {
-            let end = len.min(self.written + part_bytes);
-            let first = if self.written == 0 { FIRST } else { 0 };
-            let last = if end == len { LAST } else { 0 };
-            // The flags replace the last byte of the previous part, so that nothing is copied.
-            self.bytes[self.written] = first | last;
-            let receipt = write_changes(engine, &self.bytes[self.written..=end], purpose)?;
-            self.written = end;
-            if last != 0 {
-                self.clear();
-                return Ok(receipt.queue_offset.get() + 1);
+        let mut skipped = self.written;
+        self.bytes.clear();
+        self.bytes.push(0);
+        content.visit_unlogged(|key, value| {
+            put_change(&mut self.bytes, key, value);
+            let len = self.bytes.len() - 1;
+            if skipped == 0 && len <= part_bytes {
+                return Ok(());
             }
-        }
+            let mut done = skipped.min(len);
+            skipped -= done;
+            while len - done > part_bytes {
+                self.write_part(engine, done..done + part_bytes, 0, purpose)?;
+                done += part_bytes;
+            }
+            self.bytes.drain(..done);
+            Ok(())
+        })?;
+        let next = self.write_part(engine, 0..self.bytes.len() - 1, LAST, purpose)?;
+        self.clear();
+        Ok(next)
+    }
+
+    /// Writes a range of the encoded changes, and returns the offset after its record.
+    #[inline]
+    fn write_part(
+        &mut self,
+        engine: &Engine,
+        part: Range<usize>,
+        flags: u8,
+        purpose: Purpose,
+    ) -> Result<u64> {
+        // The flags replace the last byte of the previous part, so that nothing is copied.
+        self.bytes[part.start] = if self.written == 0 { flags | FIRST } else { flags };
+        let receipt = write_changes(engine, &self.bytes[part.start..=part.end], purpose)?;
+        self.written += part.len();
+        Ok(receipt.queue_offset.get() + 1)
     }
 
     /// Returns true if the log has some parts of the group, and lacks others.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
 use spanlog_engine::log::LogState;
 
@@ -47,8 +47,9 @@ impl State {
         if engine.options().read_only {
             return Ok(Self::default());
         }
-        let (file, content) =
+        let (mut file, content) =
             JournalFile::open(engine.disk(), &journal_path(engine.root()), end_of_log(engine))?;
+        file.sizing.capacity = engine.policy().capacity;
         let incoming = Incoming::at(content.moment.next);
         Ok(Self { content, file: Some(file), incoming, ..Self::default() })
     }
@@ -64,7 +65,7 @@ impl State {
 
     /// Returns true if the map in memory lacks changes.
     pub fn is_incomplete(&self) -> bool {
-        self.content.values().contains_key(INCOMPLETE)
+        self.content.values().get(INCOMPLETE).is_some()
     }
 
     /// Continues at `moment` with a map that neither the file nor the log has.
@@ -108,16 +109,68 @@ impl State {
             let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
             // Also after a failure, which may have left the changes in the file.
             *needs_flush = true;
+            let half_bytes = file.half_bytes();
             if let Err(error) = save(file, content, &|position| try_flush_log(engine, position)) {
-                changes.iter_mut().rev().for_each(|change| content.apply(change));
+                changes.iter_mut().rev().for_each(|change| content.apply_unlogged(change));
                 return Err(error);
             }
+            if file.half_bytes() != half_bytes {
+                engine.notifiers().probe.notify_always();
+            }
         }
-        if !is_saved || file.wants_successor(content.bytes()) {
+        if !is_saved || file.wants_to_grow(content) {
             // The step does what a later change would otherwise have to wait for.
             engine.notifiers().flush.notify_always();
         }
         Ok(())
+    }
+
+    /// Returns true if the map should get a file of another length.
+    pub fn wants_successor(&mut self) -> bool {
+        self.file_and_map().is_some_and(|(file, content)| file.wants_successor(content))
+    }
+
+    /// Returns the length of the halves of that file, and records the attempt to create it.
+    pub fn plan_successor(&mut self, engine: &Engine) -> Result<Option<usize>> {
+        let Some((file, content)) = self.file_and_map() else { return Ok(None) };
+        if !file.wants_successor(content) {
+            return Ok(None);
+        }
+        let image_bytes = content.image_bytes();
+        let charged = self.charge(engine, image_bytes);
+        // A capacity that is nearly used up leaves the file with the spare room that it has.
+        let is_wanted = self.wants_successor();
+        self.file().has_tried_successor = true;
+        Ok(is_wanted.then_some(charged?))
+    }
+
+    /// Returns the length of the halves of a new file for an image. Fails with `Full` if even the
+    /// shortest one would take the store beyond its capacity.
+    pub fn charge(&mut self, engine: &Engine, image_bytes: usize) -> Result<usize> {
+        let capacity = engine.policy().capacity;
+        let file = self.file();
+        file.sizing.capacity = capacity;
+        // Every capacity has room for the shortest file.
+        let granted = file.half_bytes().max(engine.disk().limits().journal_half_bytes);
+        let mut half = file.sizing.half_for(image_bytes);
+        if capacity == 0 || half <= granted {
+            return Ok(half);
+        }
+        let others = engine.store_bytes().saturating_sub(2 * file.half_bytes() as u64);
+        if others + 2 * half as u64 > capacity {
+            file.sizing.is_busy = false;
+            half = file.sizing.half_for(image_bytes);
+        }
+        let needed = others + 2 * half as u64;
+        if needed > capacity && half > granted {
+            let text = format!(
+                "the state cannot grow: the store would take {needed} bytes, and its capacity is \
+                 {capacity}"
+            );
+            let error = Error::new(ErrorKind::Full, text);
+            return Err(error.with_advice("remove entries, or raise the option capacity"));
+        }
+        Ok(half)
     }
 
     /// Writes to the file which records of changes the map reflects. Otherwise a node would find
@@ -162,7 +215,7 @@ impl State {
 
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
-        let Self { content, before_gap, file, incoming, has_new_deletions, .. } = self;
+        let Self { content, before_gap, file, outgoing, incoming, has_new_deletions, .. } = self;
         let is_end_missing = engine.log().status().is(LogState::EndMissing);
         let mut has_gap = false;
         incoming.read(engine, |group, next| {
@@ -186,6 +239,7 @@ impl State {
                 file.set_stale();
                 engine.notifiers().flush.keep_active();
             }
+            outgoing.clear();
             changes.iter_mut().for_each(|change| content.apply(change));
             content.moment.position = position;
             content.set_logged(next);
@@ -202,6 +256,8 @@ impl State {
         {
             return Ok(());
         }
+        // Otherwise the map would be in memory twice.
+        *self = Self::default();
         let loaded = load_file(disk, &path, end)?;
         let seen = loaded.as_ref().map(|loaded| Seen::of(loaded, end));
         let content = loaded.map(|loaded| loaded.content).unwrap_or_default();

@@ -1,35 +1,40 @@
-//! [`Successor`]: a file of another length for the journal. It is made durable in the background,
-//! while changes still go to the current file, so that no change has to wait for the disk.
+//! [`Successor`]: a file of another length for the journal. It is usually made durable in the
+//! background, while changes still go to the current file, so that no change has to wait for the
+//! disk.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{Disk, File};
+use spanlog_engine::disk::{Disk, File, Limits};
 use spanlog_engine::error::Result;
 
-/// What a successor is made of.
+use crate::journal::format::UNWRITTEN;
+
+/// A new file, which has no name yet.
 #[derive(Debug)]
 pub(super) struct Successor {
+    pub file: Arc<dyn File>,
     /// The file that it replaces. That is closed last, because freeing its blocks takes long.
-    pub predecessor: Arc<dyn File>,
-    /// The start of the first half: the map as it was when the log ended at `position`.
-    pub image: Vec<u8>,
-    pub position: Position,
-    pub len_bytes: u64,
+    pub predecessor: Option<Arc<dyn File>>,
+    /// Length of the image in its first half, once that is written.
+    pub image_bytes: usize,
 }
 
 impl Successor {
-    /// Creates the durable file in the store at `root`. It has no name yet.
-    pub fn create(&self, disk: &dyn Disk, root: &Path) -> Result<Arc<dyn File>> {
-        let file = disk.create_reserved(root, self.len_bytes)?;
-        file.write_at(0, &self.image)?;
-        let unwritten = vec![0xFF; disk.limits().journal_half_bytes];
-        for at in (self.image.len() as u64..self.len_bytes).step_by(unwritten.len()) {
-            let len = unwritten.len().min((self.len_bytes - at) as usize);
-            file.write_at(at, &unwritten[..len])?;
+    /// Creates the file in the store at `root`.
+    pub fn create(disk: &dyn Disk, root: &Path, half_bytes: usize) -> Result<Self> {
+        let file = disk.create_reserved(root, 2 * half_bytes as u64)?;
+        Ok(Self { file, predecessor: None, image_bytes: 0 })
+    }
+
+    /// Writes the rest of the file after the image, and makes all of it durable.
+    pub fn finish(&self, limits: Limits) -> Result<()> {
+        let len_bytes = self.file.len_bytes();
+        let unwritten = vec![UNWRITTEN; limits.journal_half_bytes];
+        for at in (self.image_bytes as u64..len_bytes).step_by(unwritten.len()) {
+            let len = unwritten.len().min((len_bytes - at) as usize);
+            self.file.write_at(at, &unwritten[..len])?;
         }
-        file.sync()?;
-        Ok(file)
+        self.file.sync()
     }
 }

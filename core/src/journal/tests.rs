@@ -1,21 +1,30 @@
 //! The file of the journal: changes, halves, crashes and corruption.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use spanlog_engine::base::crc::crc;
-use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
 use spanlog_engine::error::{ErrorKind, Result};
 
 use super::content::ENDLESS;
 use super::format::{HEADER_BYTES, Moment, put_frame};
+use super::image::Image;
 use super::reading::load_file;
+use super::source::Source;
 use super::{Values, read_file, salvage};
 use crate::options::Options;
 use crate::store::LocalStore;
 
-const MIN_HALF_BYTES: usize = spanlog_engine::disk::Limits::DEFAULT.journal_half_bytes;
+const MIN_HALF_BYTES: usize = Limits::DEFAULT.journal_half_bytes;
 const PATH: &str = "/store/.spanlog/journal";
+
+type Map = BTreeMap<String, Vec<u8>>;
+
+fn to_map(values: &Values) -> Map {
+    values.entries().map(|(key, value)| (key.to_owned(), value.to_vec())).collect()
+}
 
 fn open(disk: &Arc<MemDisk>) -> LocalStore {
     let disk: Arc<dyn Disk> = disk.clone();
@@ -35,12 +44,12 @@ fn set(store: &LocalStore, key: &str, value: &[u8]) -> Result<()> {
     store.journal.write(&mut [(format!("#{key}"), Some(value.to_vec()))])
 }
 
-fn values(store: &LocalStore) -> Values {
-    store.journal.read(Values::clone).unwrap()
+fn values(store: &LocalStore) -> Map {
+    store.journal.read(to_map).unwrap()
 }
 
-fn read(disk: &MemDisk) -> Result<Values> {
-    read_file(disk, Path::new(PATH))
+fn read(disk: &MemDisk) -> Result<Map> {
+    Ok(to_map(&read_file(disk, Path::new(PATH))?))
 }
 
 /// Returns the start of the current half, and the end of its last frame.
@@ -59,9 +68,9 @@ fn changes_survive_a_kill_and_flushed_ones_a_power_failure() {
     set(&store, "two", b"2").unwrap();
     store.journal.write(&mut [("#two".to_owned(), None)]).unwrap();
     assert_eq!(read(&disk.kill()).unwrap(), values(&store));
-    assert_eq!(values(&store), Values::from([("#one".to_owned(), b"2".to_vec())]));
+    assert_eq!(values(&store), Map::from([("#one".to_owned(), b"2".to_vec())]));
     let after = read(&disk.crash(&mut || false)).unwrap();
-    assert_eq!(after, Values::from([("#one".to_owned(), b"1".to_vec())]));
+    assert_eq!(after, Map::from([("#one".to_owned(), b"1".to_vec())]));
 }
 
 #[test]
@@ -182,14 +191,12 @@ fn the_step_resizes_the_file_and_survives_any_crash() {
             assert_eq!(read(&disk.crash(&mut || false)).unwrap(), values(&store));
         }
     }
-    assert!(file_len() >= 4 * 40 * 50_000);
+    assert!((2 * 40 * 50_000..=3 * 40 * 50_000).contains(&file_len()));
     for number in 0..40 {
         set(&store, &format!("{number}"), b"short").unwrap();
     }
-    while file_len() > 2 * MIN_HALF_BYTES as u64 {
-        set(&store, "0", &[0; 50_000]).unwrap();
-        store.journal.step(0);
-    }
+    store.journal.step(0);
+    assert_eq!(file_len(), 2 * MIN_HALF_BYTES as u64);
     assert_eq!(read(&disk.crash(&mut || false)).unwrap(), values(&store));
 }
 
@@ -222,7 +229,7 @@ fn a_corrupt_file_is_an_error_and_can_be_salvaged() {
     disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
     assert_eq!(read(&disk).unwrap_err().kind(), ErrorKind::Corrupt);
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
-    assert_eq!(salvaged, Values::from([("#kept".to_owned(), b"1".to_vec())]));
+    assert_eq!(to_map(&salvaged), Map::from([("#kept".to_owned(), b"1".to_vec())]));
     let later = b"SPLJ\0\0\0\x03\0\0\0\0\0\0\0\x01";
     let mut halves = later.to_vec();
     put_frame(&mut halves, crc(later), Moment::default(), |_| 0);
@@ -247,5 +254,64 @@ fn a_large_map_can_be_changed_on_a_full_disk_after_opening() {
         let store = open(&disk);
         set(&store, "key", &[number]).unwrap();
         assert_eq!(read(&disk).unwrap()["#key"], [number]);
+    }
+}
+
+/// A long image is written in several parts, and its checksum last.
+#[test]
+fn long_halves_survive_any_crash() {
+    let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+    let disk = Arc::new(MemDisk::with_limits(limits));
+    let store = open(&disk);
+    set(&store, "first", b"").unwrap();
+    let mut moments = vec![values(&store)];
+    let mut bits = 1_u32;
+    for round in 0..400_u32 {
+        let len = if round < 250 { round * 37 % 1500 } else { 0 };
+        set(&store, &format!("{}", round % 50), &vec![round as u8; len as usize]).unwrap();
+        if round % 9 == 0 {
+            store.journal.flush().unwrap();
+            store.journal.step(0);
+            moments.clear();
+        }
+        moments.push(values(&store));
+        assert_eq!(read(&disk.kill()).unwrap(), values(&store));
+        let crashed = disk.crash(&mut || {
+            bits = bits.wrapping_mul(0x2545_F491).wrapping_add(1);
+            bits >> 27 != 0
+        });
+        assert!(moments.contains(&read(&crashed).unwrap()), "round {round}");
+    }
+    store.journal.step(0);
+    assert_eq!(disk.stat(Path::new(PATH)).unwrap().unwrap().len, 2 * 4096);
+}
+
+/// It checks a long frame in one pass, and decodes it in another one.
+#[test]
+fn a_reader_notices_that_the_writer_has_overtaken_it() {
+    let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+    let disk = Arc::new(MemDisk::with_limits(limits));
+    let store = open(&disk);
+    set(&store, "key", &[0; 20_000]).unwrap();
+    let mut source = Source::open(disk.as_ref(), Path::new(PATH)).unwrap().unwrap();
+    let half = source.halves().unwrap()[0];
+    set(&store, "key", &[1; 20_000]).unwrap();
+    assert!(!source.is_reused(&half.area).unwrap());
+    set(&store, "key", &[2; 20_000]).unwrap();
+    assert!(source.is_reused(&half.area).unwrap());
+}
+
+#[test]
+fn the_length_of_the_image_includes_the_removals_that_the_log_lacks() {
+    let mut content = super::Content::default();
+    for round in 0..200_usize {
+        let value = (round % 3 == 0).then(|| vec![0; round]);
+        content.apply_unlogged(&mut (format!("#{}", round % 7), value));
+        match round {
+            50 | 150 => content.set_logged(round as u64),
+            100 => content.set_all_unlogged(),
+            _ => {}
+        }
+        assert_eq!(content.image_bytes(), Image::of(&content).len_bytes, "round {round}");
     }
 }

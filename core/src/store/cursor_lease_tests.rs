@@ -289,7 +289,7 @@ fn pages_are_removed_with_their_messages_and_their_cursor() {
     let keys = |world: &World| {
         let journal = &world.store.local().unwrap().journal;
         journal
-            .read(|values| values.keys().filter(|key| key.contains("billing/0")).count())
+            .read(|values| values.entries().filter(|(key, _)| key.contains("billing/0")).count())
             .unwrap()
     };
     let cursor = world.cursor(quick());

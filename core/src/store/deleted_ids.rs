@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::ops::Bound::Included;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -28,7 +29,7 @@ use crate::store::id_records::{Entry, Key, Written, is_deleted, read_ids};
 /// Maximum number of ids. They take about 20 MB of the journal, and 60 MB of memory.
 const MAX_IDS: u64 = 500_000;
 
-/// Bytes of the capacity for each id. With its spare room, the journal takes a quarter of them.
+/// Bytes of the capacity for each id. With its spare room, the journal takes an eighth of them.
 const CAPACITY_PER_ID: u64 = 1024;
 
 /// Maximum number of ids in a block.
@@ -264,7 +265,7 @@ struct Block {
 impl Blocks {
     fn load(values: &Values, known_ms: i64) -> Self {
         let mut blocks = Self::default();
-        for (name, value) in values.range(IDS.to_owned()..) {
+        for (name, value) in values.entries_from(Included(IDS)) {
             let Some(number) = name.strip_prefix(IDS) else { break };
             let Ok(number) = u64::from_str_radix(number, 16) else { continue };
             for saved in decode::<Vec<SavedId>>(value).unwrap_or_default() {

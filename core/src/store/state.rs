@@ -18,7 +18,14 @@ impl LocalStore {
         self.engine.check_writable()?;
         update.validate()?;
         let term = self.journal.term();
-        let is_applied = self.apply_to_state(update, call).or_else(|error| {
+        let mut outcome = self.apply_to_state(update, call);
+        // Old messages make room for the state, as they do for new ones.
+        while outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full)
+            && self.frees_capacity()
+        {
+            outcome = self.apply_to_state(update, call);
+        }
+        let is_applied = outcome.or_else(|error| {
             let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
             // A client has to be able to make room, even if there is none to record its call.
             let is_exempt = lacks_room && call.is_some() && update.only_removes();
@@ -28,6 +35,15 @@ impl LocalStore {
             self.journal.check_term(term, self.journal.complete(update.is_durable))?;
         }
         Ok(is_applied)
+    }
+
+    /// Returns true if the store has a capacity, and a step of cleaning has made progress.
+    fn frees_capacity(&self) -> bool {
+        if self.engine.policy().capacity == 0 {
+            return false;
+        }
+        self.engine.probe();
+        self.cleaner.clean_once()
     }
 
     fn apply_to_state(&self, update: &StateUpdate<'_>, call: Option<Call>) -> Result<bool> {

@@ -113,10 +113,7 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     }
     // It was the last file at the time of the deletion.
     ensure!(Space, expired.len() <= 1, "files of the key index are left: {expired:?}");
-    // A journal shrinks when it is four times as long as a new one for its content.
-    let most = 8 * world.mem.limits().journal_half_bytes as u64;
-    let journal = world.mem.stat(&root.join(".spanlog/journal"))?.map_or(0, |stat| stat.len);
-    ensure!(Space, journal <= most, "the journal has {journal} bytes, expected at most {most}");
+    check_journal_length(world)?;
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
         let mut used = 0;
@@ -129,6 +126,22 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
             world.excuse("deleted-topics-keep-files");
         }
     }
+    Ok(())
+}
+
+/// Checks that the journal of a closed store has its first length, or at most three times that of
+/// its content.
+fn check_journal_length(world: &World) -> Checked {
+    let journal = world.mem.read(&world.root.join(".spanlog/journal"))?.unwrap_or_default();
+    let (low, high) = journal.split_at(journal.len() / 2);
+    // The number of a half, and the length of its first frame (`FORMAT.md`, the journal).
+    let current = if bytes::read_i64(low, 8) > bytes::read_i64(high, 8) { low } else { high };
+    let content = 24 + bytes::read_i32(current, 16).unwrap_or(0).unsigned_abs() as usize;
+    let most = (content * 3 / 2).next_multiple_of(4096).max(world.mem.limits().journal_half_bytes);
+    let len = low.len();
+    ensure!(Space, len <= most, "a half of the journal has {len} bytes for {content} of content");
+    // Everything was deleted, so only a few entries about that are left.
+    ensure!(Space, content <= 4096, "the journal still has {content} bytes of content");
     Ok(())
 }
 

@@ -11,6 +11,7 @@ mod full_disks;
 mod golden;
 mod handles;
 mod ids;
+mod journal_size;
 mod known_faults;
 mod looking;
 mod lookup;

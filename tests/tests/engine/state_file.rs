@@ -9,10 +9,10 @@ use spanlog::internal::disk::MemDisk;
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::small_store::{bare_options, open};
 
-const VALUE_BYTES: usize = 50_000;
+const VALUE_BYTES: usize = 25_000;
 
 /// Number of values with which the first file should be replaced, but still has room.
-const CROWDED: usize = 11;
+const CROWDED: usize = 36;
 
 fn set(store: &Store, number: usize) {
     store.set_state(&number.to_string(), Some(&[number as u8; VALUE_BYTES])).unwrap();
@@ -37,7 +37,7 @@ fn count_values(disk: MemDisk) -> usize {
 fn changes_cause_no_flush_while_the_step_keeps_up() {
     let (store, disk) = crowded(&Arc::new(MemDisk::new()));
     let waits = || [Operation::Sync, Operation::Replace].map(|operation| disk.count(operation));
-    for number in (CROWDED..100).chain([0; 400]) {
+    for number in (CROWDED..200).chain([0; 800]) {
         store.run(Task::Flush).unwrap();
         let before = waits();
         set(&store, number);

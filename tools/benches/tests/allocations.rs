@@ -1,20 +1,31 @@
-//! Appends and acknowledgements do not allocate memory after a warm-up.
+//! Appends and acknowledgements do not allocate memory after a warm-up, and a large state takes
+//! little more than its length.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::time::Duration;
 
 use spanlog::embedding::Next;
+use spanlog::state::StateUpdate;
 use spanlog::{
     CursorOptions, Message, Options, Queue, QueueBatch, QueueOptions, ReadLimits, Store,
 };
 use tempfile::TempDir;
 
-/// The system allocator with a counter of calls per thread.
+/// The system allocator with counters of calls and bytes per thread.
 struct Counting;
 
 thread_local! {
     static CALLS: Cell<u64> = const { Cell::new(0) };
+    /// The bytes that the thread has allocated and not freed, and their maximum.
+    static BYTES: Cell<i64> = const { Cell::new(0) };
+    static PEAK_BYTES: Cell<i64> = const { Cell::new(0) };
+}
+
+/// Adds a block, or removes it if `sign` is -1. It is rounded as by the GNU C library.
+fn count_block(len: usize, sign: i64) {
+    BYTES.set(BYTES.get() + sign * (len + 8).next_multiple_of(16).max(32) as i64);
+    PEAK_BYTES.set(PEAK_BYTES.get().max(BYTES.get()));
 }
 
 fn count() {
@@ -25,18 +36,22 @@ fn count() {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
+        count_block(layout.size(), 1);
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count();
+        count_block(layout.size(), -1);
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, len: usize) -> *mut u8 {
         count();
+        count_block(layout.size(), -1);
+        count_block(len, 1);
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.realloc(block, layout, len) }
     }
@@ -120,6 +135,35 @@ fn jobs_are_put_and_acknowledged_without_allocating() {
     let calls: u64 = (0..3200).map(process).sum();
     assert!(calls < 1600, "{calls} calls");
     store.close().expect("close failed");
+}
+
+/// They expire, so each has a second entry. The log lacks them all, and gets them with the append.
+#[test]
+fn a_million_entries_of_the_state_take_less_than_300_mib() {
+    let dir = tempfile::tempdir().unwrap();
+    // Without threads, this one makes all allocations.
+    let options = Options::new().segment_size(64 << 20).background(false);
+    let store = Store::open(dir.path(), options.clone()).unwrap();
+    for batch in 0..10 {
+        let keys: Vec<_> = (0..100_000).map(|at| format!("result/{batch}{at:05}")).collect();
+        let mut update = StateUpdate::new().ttl(Duration::from_secs(86_400));
+        for key in &keys {
+            update = update.set(key, Some(&[7; 150]));
+        }
+        store.update_state(&update).unwrap();
+    }
+    store.close().unwrap();
+    drop(store);
+    let before = BYTES.get();
+    PEAK_BYTES.set(before);
+    let store = Store::open(dir.path(), options).unwrap();
+    assert_eq!(store.state("result/999999").unwrap().unwrap(), [7; 150]);
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.append(&message(0, b"job")).unwrap();
+    store.close().unwrap();
+    let mebibytes = (PEAK_BYTES.get() - before) >> 20;
+    // The rest is left for the program and the allocator.
+    assert!(mebibytes < 270, "{mebibytes} MiB");
 }
 
 /// Covers many segments. They are preallocated before, which a background thread does otherwise.

@@ -63,8 +63,10 @@ pub fn checksum_around(bytes: &[u8], part: Range<usize>, part_crc: u32) -> u32 {
     extend_checksum(before ^ part_crc, &bytes[part.end..])
 }
 
+/// Returns the [`crc`] of a prefix, whose own is `before`, followed by `bytes`.
+#[must_use]
 #[inline]
-fn extend_crc(before: u32, bytes: &[u8]) -> u32 {
+pub fn extend_crc(before: u32, bytes: &[u8]) -> u32 {
     let mut hasher = Hasher::new_with_initial(before);
     hasher.update(bytes);
     hasher.finalize()

@@ -68,6 +68,9 @@ pub(crate) const LOSSES: &str = "losses";
 /// The journal of cursors, state and deleted topics, under `.spanlog/`.
 pub const JOURNAL: &str = "journal";
 
+/// The name of a new journal until it replaces the old one. `Disk::replace` uses it too.
+pub const JOURNAL_SUCCESSOR: &str = ".journal.new";
+
 /// The snapshot of the parked messages, under `.spanlog/`.
 pub const PARKED: &str = "parked";
 

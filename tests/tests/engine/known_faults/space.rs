@@ -138,26 +138,6 @@ fn jobs_that_fail_on_a_full_disk_keep_their_reasons() {
     known_fault("full-disk-loses-reasons", has_reasons);
 }
 
-/// The journal counts towards the capacity, so messages are deleted for its unused part.
-#[test]
-fn the_journal_takes_at_most_three_times_its_content() {
-    const KEYS: u64 = 300;
-    const VALUE: &[u8] = &[7; 10_000];
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, bare_options().segment_size(1 << 20)).unwrap();
-    for number in 0..KEYS {
-        store.set_state(&format!("result/{number}"), Some(VALUE)).unwrap();
-        if number % 10 == 9 {
-            store.run(Task::Flush).unwrap();
-        }
-    }
-    let private = files(disk.as_ref(), &Path::new(ROOT).join(".spanlog"));
-    let (_, len) = private.iter().find(|(path, _)| path.ends_with("journal")).unwrap();
-    // With a generous allowance for each key.
-    let content = KEYS * (VALUE.len() as u64 + 100);
-    known_fault("journal-outgrows-its-content", *len <= 3 * content);
-}
-
 /// An idle reader or a backup program may keep the files open.
 #[test]
 fn deleting_stops_if_it_frees_nothing() {

@@ -11,7 +11,7 @@ use crate::directory::retention::Pressure;
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
-use crate::files::private_dir;
+use crate::files::{JOURNAL_SUCCESSOR, private_dir};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -48,7 +48,9 @@ impl Engine {
         let segments = self.log.snapshot().segments().len() as u64 * self.options.segment_size;
         // A queue has a directory, and so may its topic.
         let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * self.queues.count() as u64;
-        let files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
+        let mut files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
+        // Otherwise messages would be deleted because the journal has two files for a moment.
+        files.retain(|file| file.name != JOURNAL_SUCCESSOR);
         let metadata = files.iter().map(|file| file.len.saturating_add(BLOCK_BYTES));
         metadata.fold(segments + queues + self.keys.file_bytes(), u64::saturating_add)
     }

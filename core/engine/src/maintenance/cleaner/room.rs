@@ -61,8 +61,10 @@ impl Cleaner {
         })
     }
 
-    /// Has cleaning do one step. Returns false if it can free nothing.
-    fn clean_once(&self) -> bool {
+    /// Has cleaning do one step. Returns false if it can free nothing. Requires: the caller
+    /// holds no lock of the engine or of a [`Hold`](crate::maintenance::cleaner::Hold).
+    #[must_use]
+    pub fn clean_once(&self) -> bool {
         let shortage = self.engine.directories.shortage();
         if !shortage.is_short() {
             return false;

@@ -1,0 +1,227 @@
+//! [`Source`]: finds the halves, frames and changes in the file of a journal. A long file is read
+//! in parts, so that opening it takes little more memory than its map.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog_engine::base::bytes::{array, read_i16, read_i32};
+use spanlog_engine::base::crc::{CHECKSUM_MASK, crc, extend_crc};
+use spanlog_engine::disk::{Access, Disk, EntryKind, File};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
+use crate::journal::format::{
+    Change, FRAME_HEADER_BYTES, HEADER_BYTES, MAX_HALF_BYTES, Moment, PREFIX_BYTES,
+    decode_frame_header, decode_header,
+};
+
+/// Length of the header of a half, and of the length and the checksum of its first frame.
+const HEAD_BYTES: usize = HEADER_BYTES + PREFIX_BYTES;
+
+/// One of the two parts of a file, whatever it contains.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Area {
+    /// Its offsets in the file.
+    pub start: u64,
+    end: u64,
+    /// Its first bytes, which are written first when it is reused.
+    pub head: [u8; HEAD_BYTES],
+    header_crc: u32,
+}
+
+impl Area {
+    /// Returns the offset of the first frame.
+    pub fn first_frame(&self) -> u64 {
+        self.start + HEADER_BYTES as u64
+    }
+}
+
+/// A frame whose checksum is valid.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Frame {
+    pub moment: Moment,
+    /// Number of the leading changes that the log has too.
+    pub logged: usize,
+    /// The offsets of its changes, and after them.
+    changes: u64,
+    pub end: u64,
+}
+
+/// A half of a file whose first frame is valid.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Half {
+    pub area: Area,
+    pub number: i64,
+    pub first: Frame,
+}
+
+/// The bytes of a file.
+#[derive(Debug)]
+pub(super) struct Source<'a> {
+    /// `None` if the window has all bytes.
+    file: Option<Arc<dyn File>>,
+    len_bytes: u64,
+    /// The bytes from `window_start` on.
+    window: Cow<'a, [u8]>,
+    window_start: u64,
+    /// Minimum length of a read.
+    part_bytes: usize,
+}
+
+impl<'a> Source<'a> {
+    /// Returns `None` if the file does not exist.
+    pub fn open(disk: &dyn Disk, path: &Path) -> Result<Option<Self>> {
+        let part_bytes = disk.limits().journal_half_bytes;
+        let lengths = 2 * part_bytes as u64 + 1..=2 * MAX_HALF_BYTES as u64;
+        match disk.stat(path) {
+            Ok(Some(stat)) if stat.kind == EntryKind::File && lengths.contains(&stat.len) => {
+                Ok(Some(Self::of_file(disk.open(path, Access::Read)?, part_bytes)))
+            }
+            _ => Ok(disk.read(path)?.map(Self::of_bytes)),
+        }
+    }
+
+    pub fn of_file(file: Arc<dyn File>, part_bytes: usize) -> Self {
+        let len_bytes = file.len_bytes();
+        Self { file: Some(file), len_bytes, window: Cow::default(), window_start: 0, part_bytes }
+    }
+
+    pub fn of_bytes(bytes: impl Into<Cow<'a, [u8]>>) -> Self {
+        let window = bytes.into();
+        let len = window.len();
+        Self { file: None, len_bytes: len as u64, window, window_start: 0, part_bytes: len.max(1) }
+    }
+
+    pub fn len_bytes(&self) -> u64 {
+        self.len_bytes
+    }
+
+    /// Requires: the bytes are within the file.
+    fn get(&mut self, at: u64, len: usize) -> Result<&[u8]> {
+        let window_end = self.window_start + self.window.len() as u64;
+        if at < self.window_start || window_end < at + len as u64 {
+            let file = self.file.as_ref().expect("the bytes are within the file");
+            let window = self.window.to_mut();
+            window.resize((self.len_bytes - at).min(len.max(self.part_bytes) as u64) as usize, 0);
+            self.window_start = at;
+            file.read_at(at, window).inspect_err(|_| self.window = Cow::default())?;
+        }
+        Ok(&self.window[(at - self.window_start) as usize..][..len])
+    }
+
+    /// Returns the CRC of a range that follows bytes with the CRC `before`.
+    pub fn crc(&mut self, mut before: u32, range: Range<u64>) -> Result<u32> {
+        for at in range.clone().step_by(self.part_bytes) {
+            let len = (range.end - at).min(self.part_bytes as u64);
+            before = extend_crc(before, self.get(at, len as usize)?);
+        }
+        Ok(before)
+    }
+
+    /// Returns the two areas, or fewer if the file is too short for any frame.
+    pub fn areas(&mut self) -> Result<Vec<Area>> {
+        let middle = self.len_bytes / 2;
+        let mut areas = Vec::new();
+        for Range { start, end } in [0..middle, middle..self.len_bytes] {
+            if end - start >= HEAD_BYTES as u64 {
+                let head: [u8; HEAD_BYTES] =
+                    array(self.get(start, HEAD_BYTES)?, 0).expect("it has that length");
+                areas.push(Area { start, end, head, header_crc: crc(&head[..HEADER_BYTES]) });
+            }
+        }
+        Ok(areas)
+    }
+
+    /// Returns the valid halves, the older one first. A crash may have interrupted the write of the
+    /// other one.
+    ///
+    /// # Errors
+    /// `Version` if another release wrote the file, or any error of the disk.
+    pub fn halves(&mut self) -> Result<Vec<Half>> {
+        let mut halves = Vec::new();
+        for area in self.areas()? {
+            if let Some(first) = self.frame(&area, area.first_frame())?
+                && let Some(number) = decode_header(&area.head)?
+            {
+                halves.push(Half { area, number, first });
+            }
+        }
+        halves.sort_by_key(|half| half.number);
+        Ok(halves)
+    }
+
+    /// Returns true if another process has begun to overwrite an area since it was found.
+    pub fn is_reused(&self, area: &Area) -> Result<bool> {
+        let Some(file) = &self.file else { return Ok(false) };
+        let mut head = [0; HEAD_BYTES];
+        file.read_at(area.start, &mut head)?;
+        Ok(head != area.head)
+    }
+
+    /// Returns the end of the frame at an offset, unless its length is invalid.
+    pub fn frame_end(&mut self, area: &Area, at: u64) -> Result<Option<u64>> {
+        let payload = at + PREFIX_BYTES as u64;
+        if payload > area.end {
+            return Ok(None);
+        }
+        let len = read_i32(self.get(at, PREFIX_BYTES)?, 0).and_then(|len| u64::try_from(len).ok());
+        Ok(len.map(|len| payload + len).filter(|end| *end <= area.end))
+    }
+
+    /// Returns the frame at an offset, if it is valid.
+    pub fn frame(&mut self, area: &Area, at: u64) -> Result<Option<Frame>> {
+        let changes = at + FRAME_HEADER_BYTES as u64;
+        let Some(end) = self.frame_end(area, at)?.filter(|end| *end >= changes) else {
+            return Ok(None);
+        };
+        let header = array(self.get(at, FRAME_HEADER_BYTES)?, 0).expect("it has that length");
+        let (checksum, moment, logged) = decode_frame_header(&header);
+        // The header is not read again: another process may be writing it.
+        let before = extend_crc(area.header_crc, &header[PREFIX_BYTES..]);
+        let is_valid = self.crc(before, changes..end)? & CHECKSUM_MASK == checksum;
+        Ok(is_valid.then_some(Frame { moment, logged, changes, end }))
+    }
+
+    /// Calls `visit` with each change of a frame.
+    ///
+    /// # Errors
+    /// `Corrupt` if a change cannot be decoded, or any error of the disk.
+    pub fn visit_changes(&mut self, frame: &Frame, mut visit: impl FnMut(Change)) -> Result<()> {
+        let mut rest = frame.changes..frame.end;
+        while !rest.is_empty() {
+            let start = rest.start;
+            let Some(change) = self.take_change(&mut rest)? else {
+                let error = Error::new(ErrorKind::Corrupt, "invalid change in the journal");
+                return Err(error.with_offset(start));
+            };
+            visit(change);
+        }
+        Ok(())
+    }
+
+    fn take_change(&mut self, rest: &mut Range<u64>) -> Result<Option<Change>> {
+        let Some(len) = read_i16(self.take(rest, 2)?.unwrap_or_default(), 0) else {
+            return Ok(None);
+        };
+        let Some(Ok(key)) = self.take(rest, len.into())?.map(str::from_utf8) else {
+            return Ok(None);
+        };
+        let key = key.to_owned();
+        Ok(match read_i32(self.take(rest, 4)?.unwrap_or_default(), 0) {
+            None => None,
+            Some(-1) => Some((key, None)),
+            Some(len) => self.take(rest, len)?.map(|value| (key, Some(value.to_vec()))),
+        })
+    }
+
+    /// Removes `len` bytes from the start of `rest`, and returns them if it has so many.
+    fn take(&mut self, rest: &mut Range<u64>, len: i32) -> Result<Option<&[u8]>> {
+        let at = rest.start;
+        let Some(len) = u64::try_from(len).ok().filter(|len| at + len <= rest.end) else {
+            return Ok(None);
+        };
+        rest.start += len;
+        self.get(at, len as usize).map(Some)
+    }
+}

@@ -1,0 +1,152 @@
+//! The space that the journal takes, and its share of a capacity.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog::embedding::{Next, Task};
+use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::{ErrorKind, Message, Options, Result, Store};
+use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
+
+const MIB: u64 = 1 << 20;
+const VALUE: &[u8] = &[7; 10_000];
+
+/// An entry with its key, and with the one by which it expires.
+const ENTRY_BYTES: u64 = VALUE.len() as u64 + 100;
+
+const HALF_BYTES: usize = 64 << 10;
+const MIN_BYTES: u64 = 2 * HALF_BYTES as u64;
+
+struct World {
+    disk: Arc<MemDisk>,
+    clock: Arc<Clock>,
+    store: Store,
+}
+
+impl World {
+    /// The shortest journal is shorter than usual, so that little state outgrows it.
+    fn new(options: Options) -> Self {
+        let limits = Limits { journal_half_bytes: HALF_BYTES, ..Limits::DEFAULT };
+        let disk = Arc::new(MemDisk::with_limits(limits));
+        let clock = fixed_clock();
+        let options = options.segment_size(256 << 10).queue_file_size(20_000).key_index(false);
+        let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options).unwrap();
+        Self { disk, clock, store }
+    }
+
+    fn journal_bytes(&self) -> u64 {
+        self.disk.stat(&Path::new(ROOT).join(".spanlog/journal")).unwrap().unwrap().len
+    }
+
+    fn set(&self, number: u64, value: Option<&[u8]>) -> Result<()> {
+        self.store.set_state(&format!("result/{number}"), value)
+    }
+
+    fn append(&self) -> Result<()> {
+        self.store.append(&Message::new(TOPIC, 0, VALUE)).map(drop)
+    }
+
+    /// Runs what the threads of an idle store would run within a minute.
+    fn idle(&self) {
+        self.clock.advance(60_000);
+        self.store.run(Task::Probe).unwrap();
+        while self.store.run(Task::Clean).unwrap() == Next::Again {}
+        self.store.run(Task::Flush).unwrap();
+    }
+}
+
+#[test]
+fn the_journal_takes_at_most_three_times_its_content() {
+    let world = World::new(bare_options());
+    let check = |count: u64| {
+        let len = world.journal_bytes();
+        assert!(len <= MIN_BYTES.max(3 * count * ENTRY_BYTES), "{len} bytes for {count} entries");
+    };
+    for number in 0..100 {
+        world.set(number, Some(VALUE)).unwrap();
+        if number % 10 == 9 {
+            world.store.run(Task::Flush).unwrap();
+        }
+        check(number + 1);
+    }
+    for number in (0..100).rev() {
+        world.set(number, None).unwrap();
+        world.store.run(Task::Flush).unwrap();
+        check(number);
+    }
+}
+
+#[test]
+fn an_idle_journal_shrinks_once_its_disk_has_room_for_the_new_file() {
+    let world = World::new(bare_options());
+    (0..50).for_each(|number| world.set(number, Some(VALUE)).unwrap());
+    world.disk.set_capacity(Path::new("/"), 0);
+    (0..50).for_each(|number| world.set(number, None).unwrap());
+    drop(world.store.run(Task::Flush));
+    assert!(world.journal_bytes() > MIB);
+    world.disk.set_capacity(Path::new("/"), 1 << 40);
+    world.idle();
+    assert_eq!(world.journal_bytes(), MIN_BYTES);
+}
+
+/// The state is in the store three times: in each half, and in the log.
+#[test]
+fn no_message_is_deleted_for_spare_room_that_is_not_used() {
+    let world = World::new(bare_options().capacity(8 * MIB));
+    (0..62).for_each(|_| world.append().unwrap());
+    (0..175).for_each(|number| world.set(number, Some(VALUE)).unwrap());
+    world.idle();
+    world.append().unwrap();
+    world.idle();
+    assert_eq!(world.store.watermarks().unwrap().start.get(), 0);
+}
+
+/// Otherwise a large map would be written again after a few changes.
+#[test]
+fn frequent_changes_get_ample_spare_room_within_a_capacity() {
+    let world = World::new(bare_options().capacity(8 * MIB));
+    (0..150).for_each(|number| world.set(number, Some(VALUE)).unwrap());
+    assert!(world.journal_bytes() < 150 * ENTRY_BYTES * 9 / 4);
+    for byte in 0..30 {
+        world.set(0, Some(&[byte; VALUE.len()])).unwrap();
+        world.store.run(Task::Flush).unwrap();
+    }
+    assert!(world.journal_bytes() > 150 * ENTRY_BYTES * 5 / 2);
+}
+
+#[test]
+fn the_state_stays_within_the_capacity_and_gives_it_back() {
+    let world = World::new(bare_options().capacity(4 * MIB));
+    // The state takes their place.
+    (0..400).for_each(|_| world.append().unwrap());
+    let mut count = 0;
+    let error = loop {
+        if let Err(error) = world.set(count, Some(VALUE)) {
+            break error;
+        }
+        count += 1;
+        assert!(world.store.metrics().unwrap().store_bytes <= 4 * MIB, "{count} entries");
+    };
+    assert_eq!(error.kind(), ErrorKind::Full, "{error}");
+    assert!(count > 130, "only {count} entries fit");
+    assert_eq!(world.append().unwrap_err().kind(), ErrorKind::Full);
+    (0..count).for_each(|number| world.set(number, None).unwrap());
+    world.idle();
+    world.append().unwrap();
+}
+
+/// Otherwise the next opening would read the whole group into memory.
+#[test]
+fn a_long_group_of_changes_is_not_applied_again_after_a_kill() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options()).unwrap();
+    store.set_state("long", Some(VALUE)).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    let killed = Arc::new(disk.kill());
+    let journal = || killed.read(&Path::new(ROOT).join(".spanlog/journal")).unwrap();
+    let before = journal();
+    let store = open(&killed, bare_options()).unwrap();
+    assert_eq!(store.state("long").unwrap().unwrap(), VALUE);
+    assert!(journal() == before, "recovery has changed the journal");
+}

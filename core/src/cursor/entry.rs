@@ -232,9 +232,10 @@ impl Entry {
             return Err(error);
         }
         // The journal cannot grow, and this change would make all later ones fail as well.
-        state.queues.values_mut().for_each(set_terse);
+        let now_ms = state.time.last_ms();
+        state.queues.values_mut().for_each(|progress| set_terse(progress, now_ms));
         let outcome = self.save_changes(state);
-        state.queues.values_mut().for_each(|progress| progress.pages.is_terse = false);
+        state.queues.values_mut().for_each(|progress| progress.pages.terse_ms = None);
         outcome
     }
 

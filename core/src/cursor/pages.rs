@@ -2,13 +2,23 @@
 //!
 //! The queue's own value, the *head*, has the next offset and the pending messages of its page.
 //! Each other page with pending messages has a value of its own.
+//!
+//! A page consists of *runs* of consecutive messages with the same state. Retries have random
+//! delays, so each takes a run of about 20 bytes. If the journal cannot grow, pages become *terse*:
+//! the messages that wait form *sets*, which take 10 bytes however many messages they have.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use crate::cursor::progress::{PAGE_LEN, Pending, Progress, Stage, UNCLAIMED};
 
-/// Terse pages round the times of retries up to a multiple of this, in milliseconds.
-const TERSE_STEP_MS: u64 = 60_000;
+/// The unit of the time of a set, in milliseconds.
+const MINUTE_MS: u64 = 60_000;
+
+/// A set begins with this number plus that of its stage. No run begins so far into its page.
+const SET: u64 = PAGE_LEN;
+
+const _: () = assert!(PAGE_LEN == u32::BITS as u64, "a set has a bit for each offset of its page");
 
 /// The stages as they are loaded, by their number in the journal.
 const STAGES: [Stage; 4] =
@@ -72,11 +82,11 @@ pub fn set_unsaved(progress: &mut Progress) {
     progress.lost.is_changed = progress.has_lost();
 }
 
-/// Has all pages saved again, in as few bytes as possible, until `is_terse` is reset.
-pub fn set_terse(progress: &mut Progress) {
+/// Has all pages saved again, in as few bytes as possible, until `terse_ms` is reset.
+pub fn set_terse(progress: &mut Progress, now_ms: i64) {
     progress.pages.changed.extend(&progress.pages.saved);
     progress.pages.is_head_changed = true;
-    progress.pages.is_terse = true;
+    progress.pages.terse_ms = Some(now_ms);
 }
 
 /// Returns the values that the journal may have.
@@ -101,24 +111,36 @@ fn encode_head(progress: &Progress, pages: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends the runs of pending messages in a page.
+/// Appends the pending messages in a page.
 fn encode_page(progress: &Progress, page: u64, out: &mut Vec<u8>) {
-    let is_terse = progress.pages.is_terse;
-    let has_reasons = progress.saves_reasons() && !is_terse;
+    let messages = progress.pending().range(offsets(page));
+    let start = offsets(page).start;
+    if let Some(now_ms) = progress.pages.terse_ms {
+        return encode_terse(messages, start, now_ms, out);
+    }
+    let has_reasons = progress.saves_reasons();
     let saved = |(&offset, pending)| {
-        let pending = if is_terse { as_terse(pending) } else { as_saved(pending) };
         let reason = if has_reasons { progress.reason(offset) } else { None };
-        (offset, (pending, reason))
+        (offset, (as_saved(pending), reason))
     };
-    let mut end = offsets(page).start;
-    let mut messages = progress.pending().range(offsets(page)).map(saved).peekable();
+    encode_runs(messages.map(saved), start, out);
+}
+
+/// Appends the runs of messages with their reasons, in a page that begins at `start`.
+fn encode_runs<'a>(
+    messages: impl Iterator<Item = (u64, (Pending, Option<&'a str>))>,
+    start: u64,
+    out: &mut Vec<u8>,
+) {
+    let mut end = start;
+    let mut messages = messages.peekable();
     while let Some((first, state)) = messages.next() {
         let mut count = 1;
         while messages.next_if_eq(&(first + count, state)).is_some() {
             count += 1;
         }
         let (pending, reason) = state;
-        let stage = STAGES.iter().position(|&stage| stage == pending.stage).expect("it is saved");
+        let stage = stage_number(pending.stage);
         let stage = if pending.is_alone && pending.stage.is_open() { stage | ALONE } else { stage };
         let reason = reason.unwrap_or_default();
         let due_ms = pending.due_ms.max(0).unsigned_abs();
@@ -144,13 +166,47 @@ fn as_saved(&pending: &Pending) -> Pending {
     }
 }
 
-/// Like [`as_saved`], but makes the messages that wait for a retry alike, so that they form runs.
-fn as_terse(pending: &Pending) -> Pending {
-    if pending.stage.is_open() {
-        return as_saved(pending);
+fn stage_number(stage: Stage) -> usize {
+    STAGES.iter().position(|&other| other == stage).expect("it is saved")
+}
+
+/// Appends the runs of the messages that are in process, and the sets of the others. A set is due
+/// with its last message. So none is retried early, and none waits more than twice as long.
+#[cold]
+fn encode_terse<'a>(
+    messages: impl Iterator<Item = (&'a u64, &'a Pending)>,
+    start: u64,
+    now_ms: i64,
+    out: &mut Vec<u8>,
+) {
+    let mut open = Vec::new();
+    let mut waiting = Vec::new();
+    for (&offset, pending) in messages {
+        if pending.stage.is_open() {
+            open.push((offset, (as_saved(pending), None)));
+        } else {
+            let due_ms = if pending.due_ms > now_ms.max(0) { pending.due_ms } else { 0 };
+            let kind = (stage_number(pending.stage), pending.attempts);
+            waiting.push((kind, Reverse(due_ms), offset - start));
+        }
     }
-    let due_ms = pending.due_ms.max(0).unsigned_abs().next_multiple_of(TERSE_STEP_MS);
-    Pending::new(pending.attempts, i64::try_from(due_ms).unwrap_or(i64::MAX), 0, pending.stage)
+    encode_runs(open.into_iter(), start, out);
+    waiting.sort_unstable();
+    let mut waiting = waiting.into_iter().peekable();
+    while let Some((kind, Reverse(last_ms), at)) = waiting.next() {
+        let is_alike = |&(other, Reverse(due_ms), _): &(_, Reverse<i64>, _)| {
+            other == kind && last_ms - due_ms <= due_ms.saturating_sub(now_ms).max(0)
+        };
+        let mut members = 1_u32 << at;
+        while let Some((_, _, at)) = waiting.next_if(is_alike) {
+            members |= 1 << at;
+        }
+        let (stage, attempts) = kind;
+        put_number(out, SET + stage as u64);
+        put_number(out, attempts.into());
+        put_number(out, last_ms.unsigned_abs().div_ceil(MINUTE_MS));
+        out.extend(members.to_be_bytes());
+    }
 }
 
 /// Decodes the head of a queue.
@@ -189,7 +245,11 @@ pub fn check_pages(progress: &mut Progress) {
 
 fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> Option<()> {
     let mut end = within.start;
-    while !from.is_empty() {
+    while let Some(&first) = from.first() {
+        if u64::from(first) >= SET {
+            take_set(&mut from, progress, &within)?;
+            continue;
+        }
         let (run, attempts, due_ms) = take_run(&mut from, end..within.end)?;
         let number = usize::try_from(take_number(&mut from)?).ok()?;
         let is_alone = number & ALONE != 0;
@@ -202,6 +262,20 @@ fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> 
             let reason = (!reason.is_empty()).then(|| reason.to_owned());
             progress.set(offset, Pending { attempts, due_ms, delivery, stage, is_alone }, reason);
         }
+    }
+    Some(())
+}
+
+/// Decodes a set whose messages have to be `within` a range, which starts with their page.
+fn take_set(from: &mut &[u8], progress: &mut Progress, within: &Range<u64>) -> Option<()> {
+    let number = usize::try_from(take_number(from)?.checked_sub(SET)?).ok()?;
+    let stage = *STAGES.get(number).filter(|stage| !stage.is_open())?;
+    let attempts = u32::try_from(take_number(from)?).ok()?;
+    let due_ms = i64::try_from(take_number(from)?.saturating_mul(MINUTE_MS)).unwrap_or(i64::MAX);
+    let members = u32::from_be_bytes(from.split_off(..4)?.try_into().ok()?);
+    for at in (0..PAGE_LEN).filter(|at| members & (1 << at) != 0) {
+        let offset = within.start.checked_add(at).filter(|offset| within.contains(offset))?;
+        progress.set(offset, Pending::new(attempts, due_ms, 0, stage), None);
     }
     Some(())
 }

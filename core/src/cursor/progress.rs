@@ -69,8 +69,8 @@ pub struct Pages {
     pub saved: BTreeSet<u64>,
     /// How many those were according to the queue's value, when it was loaded.
     pub expected: u64,
-    /// The current save omits what it can, because the journal has no room.
-    pub is_terse: bool,
+    /// The time of the current save, if that omits what it can because the journal has no room.
+    pub terse_ms: Option<i64>,
 }
 
 /// The lost messages that a cursor has skipped. It delivers them if they are restored.

@@ -48,6 +48,11 @@ impl CursorTime {
         self.now_ms
     }
 
+    /// Returns the time of the last update, or the saved one if there was none.
+    pub fn last_ms(&self) -> i64 {
+        self.now_ms
+    }
+
     /// Returns the end of a time span that starts now. Requires: the time was updated.
     pub fn after(&self, clock: &Clock, span_ms: u64) -> i64 {
         let base_ms = self.base_ms.expect("the time was updated");

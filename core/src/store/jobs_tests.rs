@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
 use spanlog_engine::error::ErrorKind;
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;
@@ -259,6 +259,43 @@ fn waiting_jobs_do_not_fill_the_journal_of_a_full_disk() {
     world.cursor.flush().unwrap();
     world.disk.set_capacity(Path::new("/"), 1 << 40);
     assert_eq!(world.after_power_failure().counts(), [0, 0, 0, 1199]);
+}
+
+/// Regression: each retry with a delay of its own took 20 bytes of a journal that could not grow.
+#[test]
+fn retries_on_a_full_disk_are_neither_lost_nor_early_nor_much_later() {
+    const MINUTE_MS: i64 = 60_000;
+    let disk = MemDisk::with_limits(Limits { journal_half_bytes: 4096, ..Limits::DEFAULT });
+    let world = World::open(disk, Arc::new(Clock::manual(1_700_000_000_000)), Options::new());
+    world.append(1000, 1);
+    world.store.flush().unwrap();
+    world.store.wait_indexed().unwrap();
+    world.disk.set_capacity(Path::new("/"), 0);
+    // In minutes, by offset. One job in three succeeds.
+    let delay = |offset: u64| [0, 5 + offset % 4, 300 + offset % 250][offset as usize % 3];
+    for _ in 0..100 {
+        for job in world.poll(10).iter() {
+            match delay(job.queue_offset().get()) {
+                0 => world.cursor.ack(job.lease()),
+                minutes => world.cursor.nack(job.lease(), HOUR / 60 * minutes as u32, None),
+            }
+            .unwrap();
+        }
+    }
+    world.cursor.flush().unwrap();
+    world.disk.set_capacity(Path::new("/"), 1 << 40);
+    let world = world.after_power_failure();
+    assert_eq!(world.counts(), [0, 0, 666, 0]);
+    for minutes in 1..1200 {
+        world.clock.advance(MINUTE_MS);
+        for job in world.poll(1000).iter() {
+            let delay = delay(job.queue_offset().get());
+            assert!((delay..=2 * delay + 1).contains(&minutes), "{minutes} instead of {delay}");
+            assert_eq!(job.attempt(), 2);
+            world.cursor.ack(job.lease()).unwrap();
+        }
+    }
+    assert_eq!(world.counts(), [0; 4]);
 }
 
 /// Regression: the letter had no origin, so it belonged to no cursor.

@@ -9,7 +9,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::JobState;
-use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::simulation::open_all;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, files, open, options};
@@ -87,21 +87,29 @@ fn work_with_retries(cursor: &Cursor) -> Result<usize> {
     }
 }
 
-/// Only workers can free the disk. The journal is smaller than usual, so that few jobs fill it.
-#[test]
-fn retries_do_not_stop_the_workers_of_a_full_disk() {
-    const JOBS: usize = 3000;
+/// Returns a cursor with a backlog on a full disk. The journal is smaller than usual, so that few
+/// jobs fill it.
+fn backlog_on_a_full_disk(jobs: usize) -> (Store, Cursor) {
     let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
     let disk = Arc::new(MemDisk::with_limits(limits));
     let options = bare_options().segment_size(1 << 20).queue_file_size(100_000).key_index(false);
     let store = open(&disk, options).unwrap();
     let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    store.append_many(&vec![Message::new(TOPIC, 0, b"job"); JOBS]).unwrap();
+    store.append_many(&vec![Message::new(TOPIC, 0, b"job"); jobs]).unwrap();
     store.flush().unwrap();
     store.wait_indexed().unwrap();
     disk.set_capacity(Path::new("/"), 0);
+    (store, cursor)
+}
+
+/// Only workers can free the disk.
+#[test]
+fn retries_do_not_stop_the_workers_of_any_backlog() {
+    let (_store, cursor) = backlog_on_a_full_disk(3000);
+    assert_eq!(work_with_retries(&cursor).unwrap(), 3000);
+    let (_store, cursor) = backlog_on_a_full_disk(5000);
     let outcome = work_with_retries(&cursor);
-    known_fault("retries-fill-the-journal", matches!(outcome, Ok(JOBS)));
+    known_fault("retries-fill-the-journal", matches!(outcome, Ok(5000)));
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Full);
     assert!(cursor.counts().unwrap().delayed > 100, "the first retries have room");
 }

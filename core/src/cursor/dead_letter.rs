@@ -1,11 +1,7 @@
 //! Moves messages that were delivered too often to the dead-letter topic, in the way of RocketMQ's
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
-use std::sync::atomic::Ordering;
-
 use spanlog_engine::base::counters::count;
-use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::{offset_id, property};
@@ -56,9 +52,10 @@ impl Member {
     /// is not the consumer's error, who has to continue: only that frees a full disk.
     ///
     /// After a failure, or unless `can_move`, it skips to the next one that keeps the store full.
+    /// A job whose letter has no room stays pending: no job ends without one.
     pub(crate) fn move_dead_letters(&self, exhausted: &[Lease], mut can_move: bool) -> bool {
         for &lease in exhausted {
-            if !can_move && self.blocked_segment_end(lease).is_none() {
+            if !can_move && !self.blocks_cleaning(lease) {
                 continue;
             }
             let outcome = self.move_exhausted(lease);
@@ -68,32 +65,28 @@ impl Member {
             {
                 log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
             }
+            if outcome.is_err() && !can_move {
+                // Each further attempt would cost a round of cleaning.
+                break;
+            }
             can_move = outcome.is_ok();
         }
         can_move
     }
 
-    /// Returns the end of the oldest segment, if space is short and this job keeps forced cleaning
-    /// from deleting it. No acknowledgement can free space then.
-    fn blocked_segment_end(&self, lease: Lease) -> Option<Position> {
+    /// Returns true if space is short, and this job keeps forced cleaning from deleting the oldest
+    /// segment. No acknowledgement can free space then.
+    fn blocks_cleaning(&self, lease: Lease) -> bool {
         let engine = &self.engine;
         let is_forced = engine.directories().shortage().is_short() && engine.policy().may_force();
         if !is_forced || !self.entry.state().holds() {
-            return None;
+            return false;
         }
         let snapshot = engine.log().snapshot();
         // The last segment is never deleted.
-        let [oldest, _, ..] = snapshot.segments() else { return None };
-        let queue = engine.queues().find(self.topic(), lease.queue)?;
-        let position = queue.position_from(lease.offset).ok()??;
-        if position < oldest.end() { Some(oldest.end()) } else { None }
-    }
-
-    /// Returns true if a letter from the job's segment was discarded, and the store is still full.
-    /// Finding that out again would take a round of cleaning for each job.
-    fn is_discarding(&self, lease: Lease) -> bool {
-        let end = Position::new(self.entry.discarded_end.load(Ordering::Relaxed));
-        self.engine.directories().is_full() && self.blocked_segment_end(lease) == Some(end)
+        let [oldest, _, ..] = snapshot.segments() else { return false };
+        let Some(queue) = engine.queues().find(self.topic(), lease.queue) else { return false };
+        matches!(queue.position_from(lease.offset), Ok(Some(position)) if position < oldest.end())
     }
 
     fn move_exhausted(&self, lease: Lease) -> Result<()> {
@@ -109,26 +102,7 @@ impl Member {
 
     /// Requires: `Entry::moving` is held.
     fn move_message(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
-        if self.is_discarding(lease) {
-            count(&self.cursors.counters.dead_letters, 1);
-        } else if let Err(error) = self.copy_dead_letter(lease, attempts, reason) {
-            // A letter is larger than its job, so no reserve suffices for a backlog that fails.
-            // Forced cleaning deletes letters, and the job must not hold space more strongly.
-            let lacks_space = error.kind() == ErrorKind::Full && !is_out_of_resources(&error);
-            let end = match self.blocked_segment_end(lease) {
-                Some(end) if lacks_space => end,
-                _ => return Err(error),
-            };
-            if self.entry.discarded_end.swap(end.get(), Ordering::Relaxed) != end.get() {
-                log::warn!(
-                    "the store is full: cursor {} of topic {} discards the dead letters of its \
-                     jobs before position {end}",
-                    self.name(),
-                    self.topic()
-                );
-            }
-            count(&self.cursors.counters.dead_letters, 1);
-        }
+        self.copy_dead_letter(lease, attempts, reason)?;
         self.change_leased(lease, &|progress, _| {
             progress.finish(lease);
             Ok(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
@@ -44,8 +44,6 @@ pub struct Entry {
     pub moving: Mutex<()>,
     /// Held while dead letters are sent back or purged. Locked before all locks of the store.
     pub redriving: Mutex<()>,
-    /// The end of the last segment whose jobs had no room for their dead letters.
-    pub discarded_end: AtomicU64,
     tally: Mutex<Tally>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
@@ -67,7 +65,6 @@ impl Entry {
             queues: Arc::new(TopicQueues::new(topic)),
             moving: Mutex::default(),
             redriving: Mutex::default(),
-            discarded_end: AtomicU64::new(0),
             tally: Mutex::default(),
             journal,
             state: Mutex::new(state),

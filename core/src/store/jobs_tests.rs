@@ -207,9 +207,9 @@ fn redrive_in_a_full_store_loses_no_letter() {
     assert_eq!(world.counts(), [dead, 0, 0, 0]);
 }
 
-/// Regression: dead letters are larger than their jobs, so they used up the spare room.
+/// Regression: dead letters are larger than their jobs, and those without room were discarded.
 #[test]
-fn failing_jobs_do_not_keep_a_store_full() {
+fn failed_jobs_of_a_full_store_wait_for_their_dead_letters() {
     for is_forced in [true, false] {
         let world = World::new(Options::new().key_index(false).forced_clean(is_forced));
         world.disk.set_capacity(Path::new("/"), 3 << 20);
@@ -227,11 +227,18 @@ fn failing_jobs_do_not_keep_a_store_full() {
             world.clock.advance(5000);
         }
         let [ready, _, delayed, dead] = world.counts();
+        assert!(
+            ready > 0 && ready + delayed + dead == jobs,
+            "{ready} and {dead} of {jobs} are left"
+        );
+        assert_eq!(world.store.metrics().unwrap().dead_letters, dead);
         if is_forced {
-            assert_eq!((ready + delayed, world.store.metrics().unwrap().dead_letters), (0, jobs));
-            put(0).unwrap();
+            let error = put(0).unwrap_err();
+            assert!(error.message().contains("cursor workers of topic jobs"), "{error}");
+            world.disk.set_capacity(Path::new("/"), 1 << 40);
+            assert!(world.poll(10).is_empty());
+            assert_eq!(world.counts(), [0, 0, 0, jobs]);
         } else {
-            assert!(ready > 0 && ready + dead == jobs, "{ready} and {dead} of {jobs} are left");
             assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), ready);
             assert_eq!(world.counts(), [0, 0, 0, dead]);
         }

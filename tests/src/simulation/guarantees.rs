@@ -152,10 +152,7 @@ impl World {
         let lacks_space =
             self.has_capacity || self.has(Fault::FullDisk) || self.has(Fault::FilledByOthers);
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
-        let max_attempts = self.cursor_options.max_attempts;
         for message in &mut self.model.messages {
-            let is_spent = max_attempts.is_some_and(|most| message.attempts >= most);
-            message.may_lack_letter |= is_forced && is_spent;
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
             message.was_late |= message.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms);
             if message.was_late {
@@ -216,15 +213,10 @@ impl World {
             ensure!(Jobs, jobs().all(|job| job.ack < Ack::Saved), "the cursor was lost");
             return Ok(());
         };
-        let open = || jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned);
-        let all_open = open().count() as u64;
-        let least = open().filter(|job| !job.may_lack_letter).count() as u64;
+        let least = jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64;
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
         let most = (most + view.redriven.len()) as u64;
         let lag = cursor.lag.messages;
-        if lag < all_open && least <= lag {
-            self.excuse("full-store-drops-dead-letters");
-        }
         if lag > most && lag <= most + view.unused_jobs && self.model.has_unused_offsets() {
             self.excuse("counts-include-unused-offsets");
         } else {

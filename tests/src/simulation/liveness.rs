@@ -134,8 +134,7 @@ fn check_jobs(world: &mut World) -> Checked {
     ensure!(Liveness, lag == 0, "{lag} jobs are never delivered: {cursors:?}");
     let start = world.model.start;
     let mut jobs = world.model.of_topic(JOBS).filter(|job| job.place(start).is_some());
-    let is_skipped =
-        |job: &&mut Sent| job.ack == Ack::No && !job.is_abandoned && !job.may_lack_letter;
+    let is_skipped = |job: &&mut Sent| job.ack == Ack::No && !job.is_abandoned;
     let skipped = jobs.find(is_skipped).map(|job| job.state());
     ensure!(super::Guarantee::Jobs, skipped.is_none(), "the job {skipped:?} was skipped");
     Ok(())

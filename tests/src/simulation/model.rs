@@ -111,8 +111,6 @@ pub struct Sent {
     pub has_met_loss: bool,
     /// True if its topic was deleted while the journal may have been unable to record that.
     pub may_return_in_backup: bool,
-    /// True once it had used its attempts in a store that lacked the space for a dead letter.
-    pub may_lack_letter: bool,
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.
     pub attempts: u32,
@@ -258,7 +256,6 @@ impl Model {
             twin_fault: None,
             has_met_loss: false,
             may_return_in_backup: false,
-            may_lack_letter: false,
             ack: Ack::No,
             attempts: 0,
             lease: None,

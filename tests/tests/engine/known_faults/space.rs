@@ -32,25 +32,19 @@ fn a_deleted_topic_leaves_no_files() {
 }
 
 #[test]
-fn each_failed_job_of_a_full_store_gets_a_dead_letter() {
-    let disk = Arc::new(MemDisk::new());
-    disk.set_capacity(Path::new("/"), 4 << 20);
+fn pressure_deletes_no_dead_letter() {
     let options = bare_options().segment_size(1 << 16).queue_file_size(20_000).key_index(false);
-    let store = open(&disk, options).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().max_attempts(1)).unwrap();
-    let mut accepted = 0;
-    while store.append(&Message::new(TOPIC, 0, &[1; 1000])).is_ok() {
-        accepted += 1;
+    let store = open(&Arc::new(MemDisk::new()), options.capacity(4 << 20)).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+        cursor.dead_letter(job.lease(), None).unwrap();
     }
-    let reason = "x".repeat(1000);
-    for _ in 0..accepted {
-        for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
-            cursor.nack(job.lease(), Duration::ZERO, Some(&reason)).unwrap();
-        }
+    assert_eq!(cursor.counts().unwrap().dead, 1);
+    for _ in 0..200 {
+        store.append(&Message::new("other", 0, &[1; 20_000])).unwrap();
     }
-    let letters = store.bounds("%DLQ%workers", 0).unwrap().unwrap_or_default().max.get();
-    let unfinished = cursor.lag().unwrap().messages;
-    known_fault("full-store-drops-dead-letters", letters + unfinished == accepted);
+    known_fault("pressure-deletes-dead-letters", cursor.counts().unwrap().dead == 1);
 }
 
 #[test]

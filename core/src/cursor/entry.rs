@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
@@ -44,8 +44,6 @@ pub struct Entry {
     pub moving: Mutex<()>,
     /// Held while dead letters are sent back or purged. Locked before all locks of the store.
     pub redriving: Mutex<()>,
-    /// The end of the last segment whose jobs had no room for their dead letters.
-    pub discarded_end: AtomicU64,
     tally: Mutex<Tally>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
@@ -67,7 +65,6 @@ impl Entry {
             queues: Arc::new(TopicQueues::new(topic)),
             moving: Mutex::default(),
             redriving: Mutex::default(),
-            discarded_end: AtomicU64::new(0),
             tally: Mutex::default(),
             journal,
             state: Mutex::new(state),
@@ -232,9 +229,10 @@ impl Entry {
             return Err(error);
         }
         // The journal cannot grow, and this change would make all later ones fail as well.
-        state.queues.values_mut().for_each(set_terse);
+        let now_ms = state.time.last_ms();
+        state.queues.values_mut().for_each(|progress| set_terse(progress, now_ms));
         let outcome = self.save_changes(state);
-        state.queues.values_mut().for_each(|progress| progress.pages.is_terse = false);
+        state.queues.values_mut().for_each(|progress| progress.pages.terse_ms = None);
         outcome
     }
 

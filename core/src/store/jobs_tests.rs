@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
 use spanlog_engine::error::ErrorKind;
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;
@@ -207,9 +207,9 @@ fn redrive_in_a_full_store_loses_no_letter() {
     assert_eq!(world.counts(), [dead, 0, 0, 0]);
 }
 
-/// Regression: dead letters are larger than their jobs, so they used up the spare room.
+/// Regression: dead letters are larger than their jobs, and those without room were discarded.
 #[test]
-fn failing_jobs_do_not_keep_a_store_full() {
+fn failed_jobs_of_a_full_store_wait_for_their_dead_letters() {
     for is_forced in [true, false] {
         let world = World::new(Options::new().key_index(false).forced_clean(is_forced));
         world.disk.set_capacity(Path::new("/"), 3 << 20);
@@ -227,11 +227,18 @@ fn failing_jobs_do_not_keep_a_store_full() {
             world.clock.advance(5000);
         }
         let [ready, _, delayed, dead] = world.counts();
+        assert!(
+            ready > 0 && ready + delayed + dead == jobs,
+            "{ready} and {dead} of {jobs} are left"
+        );
+        assert_eq!(world.store.metrics().unwrap().dead_letters, dead);
         if is_forced {
-            assert_eq!((ready + delayed, world.store.metrics().unwrap().dead_letters), (0, jobs));
-            put(0).unwrap();
+            let error = put(0).unwrap_err();
+            assert!(error.message().contains("cursor workers of topic jobs"), "{error}");
+            world.disk.set_capacity(Path::new("/"), 1 << 40);
+            assert!(world.poll(10).is_empty());
+            assert_eq!(world.counts(), [0, 0, 0, jobs]);
         } else {
-            assert!(ready > 0 && ready + dead == jobs, "{ready} and {dead} of {jobs} are left");
             assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), ready);
             assert_eq!(world.counts(), [0, 0, 0, dead]);
         }
@@ -259,6 +266,43 @@ fn waiting_jobs_do_not_fill_the_journal_of_a_full_disk() {
     world.cursor.flush().unwrap();
     world.disk.set_capacity(Path::new("/"), 1 << 40);
     assert_eq!(world.after_power_failure().counts(), [0, 0, 0, 1199]);
+}
+
+/// Regression: each retry with a delay of its own took 20 bytes of a journal that could not grow.
+#[test]
+fn retries_on_a_full_disk_are_neither_lost_nor_early_nor_much_later() {
+    const MINUTE_MS: i64 = 60_000;
+    let disk = MemDisk::with_limits(Limits { journal_half_bytes: 4096, ..Limits::DEFAULT });
+    let world = World::open(disk, Arc::new(Clock::manual(1_700_000_000_000)), Options::new());
+    world.append(1000, 1);
+    world.store.flush().unwrap();
+    world.store.wait_indexed().unwrap();
+    world.disk.set_capacity(Path::new("/"), 0);
+    // In minutes, by offset. One job in three succeeds.
+    let delay = |offset: u64| [0, 5 + offset % 4, 300 + offset % 250][offset as usize % 3];
+    for _ in 0..100 {
+        for job in world.poll(10).iter() {
+            match delay(job.queue_offset().get()) {
+                0 => world.cursor.ack(job.lease()),
+                minutes => world.cursor.nack(job.lease(), HOUR / 60 * minutes as u32, None),
+            }
+            .unwrap();
+        }
+    }
+    world.cursor.flush().unwrap();
+    world.disk.set_capacity(Path::new("/"), 1 << 40);
+    let world = world.after_power_failure();
+    assert_eq!(world.counts(), [0, 0, 666, 0]);
+    for minutes in 1..1200 {
+        world.clock.advance(MINUTE_MS);
+        for job in world.poll(1000).iter() {
+            let delay = delay(job.queue_offset().get());
+            assert!((delay..=2 * delay + 1).contains(&minutes), "{minutes} instead of {delay}");
+            assert_eq!(job.attempt(), 2);
+            world.cursor.ack(job.lease()).unwrap();
+        }
+    }
+    assert_eq!(world.counts(), [0; 4]);
 }
 
 /// Regression: the letter had no origin, so it belonged to no cursor.

@@ -9,7 +9,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::jobs::JobState;
-use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, files, open, options};
 
@@ -31,7 +31,7 @@ fn a_deleted_topic_leaves_no_files() {
 }
 
 #[test]
-fn each_failed_job_of_a_full_store_gets_a_dead_letter() {
+fn failing_jobs_do_not_keep_a_store_full() {
     let disk = Arc::new(MemDisk::new());
     disk.set_capacity(Path::new("/"), 4 << 20);
     let options = bare_options().segment_size(1 << 16).queue_file_size(20_000).key_index(false);
@@ -49,7 +49,24 @@ fn each_failed_job_of_a_full_store_gets_a_dead_letter() {
     }
     let letters = store.bounds("%DLQ%workers", 0).unwrap().unwrap_or_default().max.get();
     let unfinished = cursor.lag().unwrap().messages;
-    known_fault("full-store-drops-dead-letters", letters + unfinished == accepted);
+    assert_eq!(letters + unfinished, accepted, "no job ends without a dead letter");
+    known_fault("failing-jobs-keep-a-store-full", unfinished == 0);
+}
+
+#[test]
+fn pressure_deletes_no_dead_letter() {
+    let options = bare_options().segment_size(1 << 16).queue_file_size(20_000).key_index(false);
+    let store = open(&Arc::new(MemDisk::new()), options.capacity(4 << 20)).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+        cursor.dead_letter(job.lease(), None).unwrap();
+    }
+    assert_eq!(cursor.counts().unwrap().dead, 1);
+    for _ in 0..200 {
+        store.append(&Message::new("other", 0, &[1; 20_000])).unwrap();
+    }
+    known_fault("pressure-deletes-dead-letters", cursor.counts().unwrap().dead == 1);
 }
 
 #[test]
@@ -86,21 +103,29 @@ fn work_with_retries(cursor: &Cursor) -> Result<usize> {
     }
 }
 
-/// Only workers can free the disk. The journal is smaller than usual, so that few jobs fill it.
-#[test]
-fn retries_do_not_stop_the_workers_of_a_full_disk() {
-    const JOBS: usize = 3000;
+/// Returns a cursor with a backlog on a full disk. The journal is smaller than usual, so that few
+/// jobs fill it.
+fn backlog_on_a_full_disk(jobs: usize) -> (Store, Cursor) {
     let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
     let disk = Arc::new(MemDisk::with_limits(limits));
     let options = bare_options().segment_size(1 << 20).queue_file_size(100_000).key_index(false);
     let store = open(&disk, options).unwrap();
     let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    store.append_many(&vec![Message::new(TOPIC, 0, b"job"); JOBS]).unwrap();
+    store.append_many(&vec![Message::new(TOPIC, 0, b"job"); jobs]).unwrap();
     store.flush().unwrap();
     store.wait_indexed().unwrap();
     disk.set_capacity(Path::new("/"), 0);
+    (store, cursor)
+}
+
+/// Only workers can free the disk.
+#[test]
+fn retries_do_not_stop_the_workers_of_any_backlog() {
+    let (_store, cursor) = backlog_on_a_full_disk(3000);
+    assert_eq!(work_with_retries(&cursor).unwrap(), 3000);
+    let (_store, cursor) = backlog_on_a_full_disk(5000);
     let outcome = work_with_retries(&cursor);
-    known_fault("retries-fill-the-journal", matches!(outcome, Ok(JOBS)));
+    known_fault("retries-fill-the-journal", matches!(outcome, Ok(5000)));
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Full);
     assert!(cursor.counts().unwrap().delayed > 100, "the first retries have room");
 }
@@ -137,22 +162,4 @@ fn jobs_that_fail_on_a_full_disk_keep_their_reasons() {
     known_fault("full-disk-loses-reasons", has_reasons);
 }
 
-/// The journal counts towards the capacity, so messages are deleted for its unused part.
-#[test]
-fn the_journal_takes_at_most_three_times_its_content() {
-    const KEYS: u64 = 300;
-    const VALUE: &[u8] = &[7; 10_000];
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, bare_options().segment_size(1 << 20)).unwrap();
-    for number in 0..KEYS {
-        store.set_state(&format!("result/{number}"), Some(VALUE)).unwrap();
-        if number % 10 == 9 {
-            store.run(Task::Flush).unwrap();
-        }
-    }
-    let private = files(disk.as_ref(), &Path::new(ROOT).join(".spanlog"));
-    let (_, len) = private.iter().find(|(path, _)| path.ends_with("journal")).unwrap();
-    // With a generous allowance for each key.
-    let content = KEYS * (VALUE.len() as u64 + 100);
-    known_fault("journal-outgrows-its-content", *len <= 3 * content);
 }

@@ -31,6 +31,17 @@ const REPLACED: [&str; 8] = [
 /// Time for moving a message, in milliseconds. If that fails, a poll tries again afterwards.
 pub(super) const MOVE_MS: i64 = 5000;
 
+/// The dead letters that a poll tries to write. On a full store, each failure costs a round of
+/// cleaning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempts {
+    All,
+    /// After a failure: those whose jobs keep the store full.
+    Blocking,
+    /// One of those has failed too.
+    None,
+}
+
 impl Member {
     pub fn dead_letter(&self, lease: Lease, reason: Option<&str>) -> Result<()> {
         let _moving = self.entry.moving.lock();
@@ -48,30 +59,34 @@ impl Member {
         self.move_message(lease, attempts, reason.and_then(clean_reason).as_deref())
     }
 
-    /// Moves the messages of a poll that were delivered too often. Returns false if that fails. It
-    /// is not the consumer's error, who has to continue: only that frees a full disk.
-    ///
-    /// After a failure, or unless `can_move`, it skips to the next one that keeps the store full.
-    /// A job whose letter has no room stays pending: no job ends without one.
-    pub(crate) fn move_dead_letters(&self, exhausted: &[Lease], mut can_move: bool) -> bool {
+    /// Moves the messages of a poll that were delivered too often, as far as `attempts` allows, and
+    /// returns what to attempt next. A failure is not the consumer's error, who has to continue:
+    /// only that frees a full disk. The job stays pending, since none ends without its letter.
+    pub(crate) fn move_dead_letters(
+        &self,
+        exhausted: &[Lease],
+        mut attempts: Attempts,
+    ) -> Attempts {
         for &lease in exhausted {
-            if !can_move && !self.blocks_cleaning(lease) {
-                continue;
+            match attempts {
+                Attempts::All => {}
+                Attempts::Blocking if self.blocks_cleaning(lease) => {}
+                Attempts::Blocking => continue,
+                Attempts::None => break,
             }
-            let outcome = self.move_exhausted(lease);
-            if let Err(error) = &outcome
-                && can_move
-                && error.kind() != ErrorKind::Closed
-            {
+            let Err(error) = self.move_exhausted(lease) else {
+                attempts = Attempts::All;
+                continue;
+            };
+            if attempts == Attempts::Blocking {
+                return Attempts::None;
+            }
+            if error.kind() != ErrorKind::Closed {
                 log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
             }
-            if outcome.is_err() && !can_move {
-                // Each further attempt would cost a round of cleaning.
-                break;
-            }
-            can_move = outcome.is_ok();
+            attempts = Attempts::Blocking;
         }
-        can_move
+        attempts
     }
 
     /// Returns true if space is short, and this job keeps forced cleaning from deleting the oldest

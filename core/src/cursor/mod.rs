@@ -52,6 +52,8 @@ mod view;
 
 pub(crate) use configure::Origin;
 pub(crate) use cursors::{AppendDeadLetter, Cursors};
+#[cfg(test)]
+pub(crate) use dead_letter::Attempts;
 pub use delivery::{Delivered, Delivery, DeliveryIter, MissedRange};
 pub use entry::Entry;
 pub use jobs::{JobCounts, JobReport, JobState};

@@ -15,7 +15,7 @@ use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 use spanlog_engine::record::MessageView;
 
-use crate::cursor::dead_letter::MOVE_MS;
+use crate::cursor::dead_letter::{Attempts, MOVE_MS};
 use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
 use crate::cursor::letters::{has_message_for_another, is_for_another};
@@ -36,20 +36,23 @@ impl Member {
         }
         // The clock is read only if nothing can be delivered at once.
         let deadline = LazyCell::new(|| Deadline::after(timeout));
-        let mut can_move = true;
+        // By then, the first jobs whose letters have failed are due again.
+        let sweep_end = LazyCell::new(|| Deadline::after(Duration::from_millis(MOVE_MS as u64)));
+        let mut attempts = Attempts::All;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
             let seen = if timeout.is_zero() { 0 } else { self.events() };
             let mut delivery = self.collect(limits);
             let has_more = delivery.is_incomplete || !delivery.exhausted.is_empty();
-            can_move = self.move_dead_letters(&mem::take(&mut delivery.exhausted), can_move);
+            attempts = self.move_dead_letters(&mem::take(&mut delivery.exhausted), attempts);
             if !delivery.has_nothing() || !delivery.failures().is_empty() {
                 return delivery.or_first_failure();
             }
             let left = deadline.remaining();
-            // A timeout of zero checks all messages.
-            if has_more && (timeout.is_zero() || !left.is_zero()) {
+            // A timeout of zero checks all messages, but each only once.
+            let is_repeating = attempts != Attempts::All && sweep_end.remaining().is_zero();
+            if has_more && ((timeout.is_zero() && !is_repeating) || !left.is_zero()) {
                 continue;
             }
             if left.is_zero() {
@@ -60,7 +63,7 @@ impl Member {
                 return Ok(delivery);
             }
             self.wait_for_change(seen, left.min(self.time_until_due()));
-            can_move = true;
+            attempts = Attempts::All;
         }
     }
 

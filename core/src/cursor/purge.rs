@@ -9,6 +9,7 @@ use spanlog_engine::read::Batch;
 use spanlog_engine::record::Message;
 
 use crate::cursor::cursors::Cursors;
+use crate::cursor::dead_letter::Attempts;
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
@@ -62,7 +63,7 @@ impl Cursors {
         for (queue, offset, delivery) in failed {
             leases.push(Lease { cursor, delivery, queue, offset });
         }
-        member.move_dead_letters(&leases, true);
+        member.move_dead_letters(&leases, Attempts::All);
         Ok(())
     }
 

@@ -172,6 +172,11 @@ impl Content {
         !self.unlogged.is_empty()
     }
 
+    /// Returns true if the image lists keys that were removed.
+    pub(super) fn has_removals(&self) -> bool {
+        self.removal_bytes > 0 && !self.is_all_unlogged()
+    }
+
     pub(super) fn is_all_unlogged(&self) -> bool {
         self.unlogged.first().is_some_and(|key| key == EVERYTHING)
     }

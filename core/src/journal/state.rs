@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
@@ -21,6 +22,15 @@ use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, gap, next_offset};
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
     private_dir(root).join(JOURNAL)
+}
+
+/// Returns the bytes that the store would take, if `error` is that of a state that cannot grow
+/// within the capacity.
+pub fn needed_capacity(engine: &Engine, error: &Error) -> Option<u64> {
+    if error.kind() != ErrorKind::Full || error.limit() != Some(engine.policy().capacity) {
+        return None;
+    }
+    error.offset()
 }
 
 /// What the lock of the journal protects.
@@ -110,7 +120,15 @@ impl State {
             // Also after a failure, which may have left the changes in the file.
             *needs_flush = true;
             let half_bytes = file.half_bytes();
-            if let Err(error) = save(file, content, &|position| try_flush_log(engine, position)) {
+            let flush_log = |position| try_flush_log(engine, position);
+            let mut outcome = save(file, content, &flush_log);
+            // On a full disk, the map may still fit without the removals that the log lacks.
+            let is_full = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full);
+            if is_full && has_room && content.has_removals() {
+                content.set_all_unlogged();
+                outcome = save(file, content, &flush_log);
+            }
+            if let Err(error) = outcome {
                 changes.iter_mut().rev().for_each(|change| content.apply_unlogged(change));
                 return Err(error);
             }
@@ -157,7 +175,10 @@ impl State {
             return Ok(half);
         }
         let others = engine.store_bytes().saturating_sub(2 * file.half_bytes() as u64);
-        if others + 2 * half as u64 > capacity {
+        // Ample spare room is not worth refusing appends.
+        let segment_len = engine.directories().segment_limit();
+        let used_bytes = others + 2 * half as u64;
+        if (Capacity { used_bytes, segment_len, ..Capacity::default() }).refuses(&engine.policy()) {
             file.sizing.is_busy = false;
             half = file.sizing.half_for(image_bytes);
         }
@@ -167,7 +188,7 @@ impl State {
                 "the state cannot grow: the store would take {needed} bytes, and its capacity is \
                  {capacity}"
             );
-            let error = Error::new(ErrorKind::Full, text);
+            let error = Error::new(ErrorKind::Full, text).with_offset(needed).with_limit(capacity);
             return Err(error.with_advice("remove entries, or raise the option capacity"));
         }
         Ok(half)

@@ -11,6 +11,7 @@ use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;
 
+use crate::cursor::Attempts;
 use crate::cursor::{
     CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange, Seek,
 };
@@ -1046,7 +1047,8 @@ fn dead_letters_are_moved_once() {
     let exhausted = member(&one).collect(ReadLimits::new()).exhausted;
     world.clock.advance(60_000);
     assert_eq!(poll(&two, 9), []);
-    assert!(exhausted.len() == 2 && member(&one).move_dead_letters(&exhausted, true));
+    assert_eq!(exhausted.len(), 2);
+    assert_eq!(member(&one).move_dead_letters(&exhausted, Attempts::All), Attempts::All);
     world.store.wait_indexed().unwrap();
     assert_eq!(world.store.bounds("%DLQ%billing", 0).unwrap().unwrap().max, QueueOffset::new(2));
 }

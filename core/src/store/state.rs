@@ -7,6 +7,7 @@ use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::host::StateUpdate;
 use crate::host::table::{self, Call, Page};
+use crate::journal::needed_capacity;
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -18,32 +19,26 @@ impl LocalStore {
         self.engine.check_writable()?;
         update.validate()?;
         let term = self.journal.term();
+        let mut call = call;
         let mut outcome = self.apply_to_state(update, call);
-        // Old messages make room for the state, as they do for new ones.
-        while outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full)
-            && self.frees_capacity()
+        if let Err(error) = &outcome
+            && matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge)
+            && call.is_some()
+            && update.only_removes()
         {
+            // A client has to be able to make room, even if there is none to record its call.
+            call = None;
             outcome = self.apply_to_state(update, call);
         }
         let is_applied = outcome.or_else(|error| {
-            let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
-            // A client has to be able to make room, even if there is none to record its call.
-            let is_exempt = lacks_room && call.is_some() && update.only_removes();
-            if is_exempt { self.apply_to_state(update, None) } else { Err(error) }
+            let Some(needed) = needed_capacity(&self.engine, &error) else { return Err(error) };
+            // Old messages make room for the state, as they do for new ones.
+            self.cleaner.make_capacity(needed, error, &mut || self.apply_to_state(update, call))
         })?;
         if is_applied {
             self.journal.check_term(term, self.journal.complete(update.is_durable))?;
         }
         Ok(is_applied)
-    }
-
-    /// Returns true if the store has a capacity, and a step of cleaning has made progress.
-    fn frees_capacity(&self) -> bool {
-        if self.engine.policy().capacity == 0 {
-            return false;
-        }
-        self.engine.probe();
-        self.cleaner.clean_once()
     }
 
     fn apply_to_state(&self, update: &StateUpdate<'_>, call: Option<Call>) -> Result<bool> {

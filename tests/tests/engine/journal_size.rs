@@ -6,6 +6,7 @@ use std::sync::Arc;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options, Result, Store};
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
 
@@ -149,4 +150,37 @@ fn a_long_group_of_changes_is_not_applied_again_after_a_kill() {
     let store = open(&killed, bare_options()).unwrap();
     assert_eq!(store.state("long").unwrap().unwrap(), VALUE);
     assert!(journal() == before, "recovery has changed the journal");
+}
+
+/// Regression test: cleaning saw only the present use, which was just below `force`.
+#[test]
+fn history_makes_room_for_a_long_value_if_that_can_fit() {
+    let world = World::new(bare_options().capacity(8 * MIB));
+    (0..1000).for_each(|_| world.append().unwrap());
+    world.idle();
+    let start = || world.store.watermarks().unwrap().start;
+    let before = start();
+    let error = world.set(0, Some(&vec![7; 5 << 20])).unwrap_err();
+    assert_eq!((error.kind(), start()), (ErrorKind::Full, before), "{error}");
+    world.set(0, Some(&vec![7; 1 << 20])).unwrap();
+    assert!(start() > before);
+    world.append().unwrap();
+}
+
+/// Regression test: the removals that the log lacked used up the spare room.
+#[test]
+fn entries_can_be_replaced_by_others_on_a_full_disk() {
+    let world = World::new(bare_options());
+    let key = |number: u64| format!("{number:0200}");
+    for number in 0..200 {
+        world.store.set_state(&key(number), Some(b"value")).unwrap();
+    }
+    world.append().unwrap();
+    world.idle();
+    world.disk.set_capacity(Path::new("/"), 0);
+    for number in 0..1000 {
+        let keys = [key(number), key(number + 200)];
+        let update = StateUpdate::new().set(&keys[0], None).set(&keys[1], Some(b"value"));
+        world.store.update_state(&update).unwrap();
+    }
 }

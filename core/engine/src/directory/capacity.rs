@@ -1,6 +1,7 @@
 //! The space that a store has: its capacity, and what is left above the threshold `refuse`.
 
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use crate::directory::Directories;
 use crate::directory::drives::State;
@@ -29,7 +30,8 @@ impl Directories {
         if let Some(meter) = self.meter.get()
             && let Some(meter) = meter.upgrade()
         {
-            return Some(meter.charged_bytes());
+            let claimed = self.shortage().claimed_bytes.load(Ordering::Relaxed);
+            return Some(meter.charged_bytes().saturating_add(claimed));
         }
         Some(0)
     }

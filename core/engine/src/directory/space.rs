@@ -2,7 +2,7 @@
 //! failed with `Full`.
 
 use std::os::fd::BorrowedFd;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ pub struct Shortage {
     is_short: AtomicBool,
     needs_round: AtomicBool,
     is_plan_stale: AtomicBool,
+    /// The bytes of the capacity that writers wait for. Probes count them as used.
+    pub(crate) claimed_bytes: AtomicU64,
 }
 
 impl Shortage {

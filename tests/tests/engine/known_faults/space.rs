@@ -161,5 +161,3 @@ fn jobs_that_fail_on_a_full_disk_keep_their_reasons() {
         dead.iter().all(|job| job.reason.as_ref().is_some_and(|text| text.len() == 1000));
     known_fault("full-disk-loses-reasons", has_reasons);
 }
-
-}

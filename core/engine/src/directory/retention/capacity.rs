@@ -38,6 +38,12 @@ impl Capacity {
         by_thresholds.max(by_segments)
     }
 
+    /// Returns true if appends are refused with this usage.
+    #[must_use]
+    pub fn refuses(self, options: &Options) -> bool {
+        self.next_pressure(options) == Pressure::Refuse
+    }
+
     /// Returns true if the store stays below `force` with another segment.
     pub(crate) fn has_room(self, options: &Options) -> bool {
         let after = Self { used_bytes: self.used_bytes + self.segment_len, ..self };

@@ -1,5 +1,6 @@
 //! Makes room for writes that find none.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::directory::retention::Directory;
@@ -57,10 +58,44 @@ impl Cleaner {
         })
     }
 
-    /// Has cleaning do one step. Returns false if it can free nothing. Requires: the caller
-    /// holds no lock of the engine or of a [`Hold`](crate::maintenance::cleaner::Hold).
-    #[must_use]
-    pub fn clean_once(&self) -> bool {
+    /// Handles the `error` of a write that would take the store to `needed` bytes, which is beyond
+    /// its capacity. Lets cleaning make room, unless that would take more than the log has, and
+    /// calls `write` after each step. Requires: as for [`Cleaner::with_room`].
+    ///
+    /// # Errors
+    /// The last one of `write`, or `error`.
+    pub fn make_capacity<T>(
+        &self,
+        needed: u64,
+        error: Error,
+        write: &mut dyn FnMut() -> Result<T>,
+    ) -> Result<T> {
+        let engine = &self.engine;
+        let snapshot = engine.log.snapshot();
+        let finished = snapshot.segments().iter().rev().skip(1);
+        let deletable: u64 = finished.map(|segment| segment.allocated_bytes()).sum();
+        drop(snapshot);
+        if needed.saturating_sub(deletable) > engine.policy().capacity {
+            return Err(error);
+        }
+        let bytes = needed.saturating_sub(engine.store_bytes());
+        let claimed = &engine.directories.shortage().claimed_bytes;
+        claimed.fetch_add(bytes, Ordering::Relaxed);
+        let mut outcome = Err(error);
+        while outcome.as_ref().is_err_and(lacks_space) {
+            engine.probe();
+            if !self.clean_once() {
+                break;
+            }
+            outcome = write();
+        }
+        claimed.fetch_sub(bytes, Ordering::Relaxed);
+        engine.probe();
+        outcome
+    }
+
+    /// Has cleaning do one step. Returns false if it can free nothing.
+    fn clean_once(&self) -> bool {
         let shortage = self.engine.directories.shortage();
         if !shortage.is_short() {
             return false;

@@ -94,8 +94,8 @@
 //!   being deleted, or tells the cleaner what was agreed with other nodes.
 //! - **The fence.** A [fenced](crate::log::RawLog::set_fenced) log refuses messages, and only
 //!   accepts the bytes of another log. The error is `NotLeader`.
-//! - **Acknowledgements.** After [`Acks::limit_to`](crate::log::Acks::limit_to), readers and appends
-//!   wait until the caller says that other nodes have the records.
+//! - **Acknowledgements.** After [`Acks::limit_to`](crate::log::Acks::limit_to), readers and
+//!   appends wait until the caller says that other nodes have the records.
 //! - **Steps.** The caller decides where the [steps](engine::background::Step) run: on
 //!   [`Workers`](engine::background::Workers), together with steps of its own, or in its own loop.
 #![deny(unsafe_code)]

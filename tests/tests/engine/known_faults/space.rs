@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::jobs::JobState;

@@ -1783,8 +1783,8 @@ export interface Options {
   /**
    * Maximum space for the files of the store; 0 selects no limit. With a capacity, the thresholds
    * apply to it instead of the disks: a disk then counts only when it is nearly out of space, and
-   * never causes unexpired messages to be deleted. It can be lowered at any time, down to 4 MiB.
-   * Default: as saved, or `0B`.
+   * causes unexpired messages to be deleted only if the indexes fill it. It can be lowered at any
+   * time, down to 4 MiB. Default: as saved, or `0B`.
    */
   capacity?: number | Size;
   /**
@@ -1982,14 +1982,14 @@ export interface Options {
   queueFileSize?: number | Size;
   /**
    * Number of hash slots in each key index file; changing it rebuilds the index. `auto` selects
-   * that of the existing index, or 5,000,000 per GiB of segment length for a new one. Default: as
-   * saved, or `auto`; range: `1` to `536870811`.
+   * that of the existing index, or 5,000,000 per GiB of segment length for a new one. A small
+   * `capacity` lowers it. Default: as saved, or `auto`; range: `1` to `536870811`.
    */
   indexSlots?: number | 'auto';
   /**
    * Number of entries in each key index file; changing it rebuilds the index. `auto` selects that
-   * of the existing index, or 20,000,000 per GiB of segment length for a new one. Default: as
-   * saved, or `auto`; range: `2` to `107374082`.
+   * of the existing index, or 20,000,000 per GiB of segment length for a new one. A small
+   * `capacity` lowers it. Default: as saved, or `auto`; range: `2` to `107374082`.
    */
   indexEntries?: number | 'auto';
   /**

@@ -543,7 +543,7 @@ struct CursorOptions {
     /// rather than delete them. This ends the hold for segments whose last record is older. Without
     /// a value, the saved one is used, or there is no limit.
     std::optional<std::chrono::milliseconds> hold_age;
-    /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
+    /// Ends the hold for a segment once it is followed by this many bytes of the log.
     /// With 0, the cursor holds nothing.
     std::optional<std::uint64_t> hold_bytes;
 

@@ -45,8 +45,8 @@ use crate::{arguments, reports};
 ///         RocketMQ, or with other limits as in `async=50ms,1MiB`). Default: as saved, or "async".
 ///     capacity: Maximum space for the files of the store; 0 selects no limit. With a capacity, the
 ///         thresholds apply to it instead of the disks: a disk then counts only when it is nearly
-///         out of space, and never causes unexpired messages to be deleted. It can be lowered at
-///         any time, down to 4 MiB. Default: as saved, or "0B".
+///         out of space, and causes unexpired messages to be deleted only if the indexes fill it.
+///         It can be lowered at any time, down to 4 MiB. Default: as saved, or "0B".
 ///     thresholds: Usage thresholds of the capacity, or without one, of the disks of the root and
 ///         of directories without their own: expired segments are deleted above `clean`, other
 ///         segments above `force`, and appends are refused above `refuse`. Each is a used ratio, or
@@ -135,10 +135,12 @@ use crate::{arguments, reports};
 ///         12 GB reduces the default. Default: "6MB"; range: "20B" to "2147483647".
 ///     index_slots: Number of hash slots in each key index file; changing it rebuilds the index.
 ///         `auto` selects that of the existing index, or 5,000,000 per GiB of segment length for a
-///         new one. Default: as saved, or "auto"; range: 1 to 536870811.
+///         new one. A small `capacity` lowers it. Default: as saved, or "auto"; range: 1 to
+///         536870811.
 ///     index_entries: Number of entries in each key index file; changing it rebuilds the index.
 ///         `auto` selects that of the existing index, or 20,000,000 per GiB of segment length for a
-///         new one. Default: as saved, or "auto"; range: 2 to 107374082.
+///         new one. A small `capacity` lowers it. Default: as saved, or "auto"; range: 2 to
+///         107374082.
 ///     max_maps: Maximum number of files that are mapped or open at a time; Linux allows a process
 ///         65,530 mappings by default. Default: 1024; range: 4 to 60000.
 ///     prefault: Maximum number of bytes after the end of the log whose memory pages are

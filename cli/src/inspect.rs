@@ -15,6 +15,7 @@ use crate::opening::Open;
 use crate::output::Output;
 use crate::status::TimeoutArgs;
 use crate::table::Table;
+use crate::totals::log_bytes;
 use crate::{losses, map};
 
 const AFTER_HELP: &str = "\
@@ -23,7 +24,8 @@ Examples:
   spanlog inspect --conf /etc/rocketmq/broker.conf --json | jq '.queues[]'
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
-segment_size, directories, segments, queues, offline, losses, refused, unfreed, poisoned, maps.
+segment_size, store_bytes, capacity_bytes, index_bytes, root_disk, directories, segments, queues,
+offline, losses, refused, unfreed, poisoned, maps.
 
 The store is opened read-only, so another process may write it at the same time. Then, and after a
 crash, `flushed` is the position that was last saved; the log ends at `appended`.";
@@ -85,9 +87,7 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
         "in use by another process, or not closed cleanly"
     };
     output.heading(&format!("Store {}", inspection.root.display()))?;
-    // Positions also count the holes of segments that have ended early.
-    let allocated = inspection.segments.iter().map(|row| row.allocated_bytes).sum();
-    let len = HumanBytes(watermarks.appended.since(watermarks.start).min(allocated));
+    let len = HumanBytes(log_bytes(inspection));
     let mut flushed = watermarks.flushed.to_string();
     if watermarks.flushed < watermarks.appended {
         flushed = format!("at least {flushed} (as last saved; the later records are valid too)");

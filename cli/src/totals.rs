@@ -68,6 +68,12 @@ impl Totals {
     }
 }
 
+/// Returns the length of the log, without the holes of segments that have ended early.
+pub fn log_bytes(inspection: &Inspection) -> u64 {
+    let allocated = inspection.segments.iter().map(|row| row.allocated_bytes).sum();
+    inspection.watermarks.appended.since(inspection.watermarks.start).min(allocated)
+}
+
 /// Says what a store does once its headroom is used up.
 pub fn when_full(reports: &Reports) -> &'static str {
     if deletes_when_full(reports) {
@@ -90,12 +96,12 @@ pub fn deletes_when_full(reports: &Reports) -> bool {
 /// Returns the headroom if the disk of the root will be full first: how much the store grows while
 /// its indexes take the space that is left there, in the same proportion as so far.
 pub fn root_limit(reports: &Reports) -> Option<u64> {
-    let Inspection { root_disk, index_bytes, watermarks, .. } = &reports.inspection;
+    let Inspection { root_disk, index_bytes, .. } = &reports.inspection;
     // A disk that also takes segments exceeds `force` without a deletion.
     let has_segments = writable(reports).any(|row| row.device == root_disk.device);
     let is_forced = deletes_for_root(reports) && !has_segments;
     let room = headroom(root_disk, is_forced)?;
-    let log_bytes = watermarks.appended.since(watermarks.start);
+    let log_bytes = log_bytes(&reports.inspection);
     let mut bytes = 0;
     if room > 0 {
         let of_log =

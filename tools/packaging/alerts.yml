@@ -73,8 +73,8 @@ groups:
         expr: spanlog_problems{kind="full"} > 0
         labels: {severity: warning}
         annotations:
-          summary: The store on {{ $labels.instance }} deletes segments before they expire
-          description: Add a disk, or shorten the retention.
+          summary: The store on {{ $labels.instance }} is full
+          description: It deletes segments early, or that frees no space. See `spanlog disks`.
 
       - alert: SpanlogMoveBlocked
         expr: spanlog_problems{kind="move_blocked"} > 0

@@ -38,7 +38,7 @@ pub struct ConfigArgs {
     #[arg(long, value_name = "DURATION",
         value_parser = |text: &str| limit(text, parse_duration, Duration::MAX))]
     hold_age: Option<Duration>,
-    /// Distance from the end of the log up to which they are kept, or `unlimited`; 0 keeps none
+    /// Latest bytes of the log in which they are kept, or `unlimited`; 0 keeps none
     #[arg(long, value_name = "SIZE",
         value_parser = |text: &str| limit(text, parse_size_bytes, u64::MAX))]
     hold_bytes: Option<u64>,

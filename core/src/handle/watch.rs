@@ -85,9 +85,9 @@ impl Watch {
     /// The watch owns the descriptor. Only poll it: do not read, write or close it. In a forked
     /// child, this returns another one.
     ///
-    /// In a store opened read-only, the first call starts a thread that polls the writer every few
-    /// milliseconds. Without background threads, [`Store::refresh`](crate::Store::refresh) makes
-    /// the descriptor readable.
+    /// From the first call on, a store opened read-only polls the writer every few milliseconds.
+    /// Without background threads, [`Store::refresh`](crate::Store::refresh) makes the descriptor
+    /// readable.
     ///
     /// # Errors
     /// `Io` if the operating system cannot create the thread.

@@ -172,9 +172,10 @@ impl Content {
         !self.unlogged.is_empty()
     }
 
-    /// Returns true if the image lists keys that were removed.
-    pub(super) fn has_removals(&self) -> bool {
-        self.removal_bytes > 0 && !self.is_all_unlogged()
+    /// Returns true if the image only exceeds `len` bytes because it lists keys that were removed.
+    pub(super) fn exceeds_by_removals(&self, len: usize) -> bool {
+        let least = self.image_bytes() - self.removal_bytes + change_bytes(EVERYTHING, &[]);
+        least <= len && len < self.image_bytes()
     }
 
     pub(super) fn is_all_unlogged(&self) -> bool {

@@ -124,7 +124,7 @@ impl State {
             let mut outcome = save(file, content, &flush_log);
             // On a full disk, the map may still fit without the removals that the log lacks.
             let is_full = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full);
-            if is_full && has_room && content.has_removals() {
+            if is_full && has_room && content.exceeds_by_removals(half_bytes) {
                 content.set_all_unlogged();
                 outcome = save(file, content, &flush_log);
             }

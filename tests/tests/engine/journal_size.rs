@@ -7,7 +7,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::state::StateUpdate;
-use spanlog::{ErrorKind, Message, Options, Result, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, Result, Store};
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const MIB: u64 = 1 << 20;
@@ -131,9 +131,11 @@ fn the_state_stays_within_the_capacity_and_gives_it_back() {
     };
     assert_eq!(error.kind(), ErrorKind::Full, "{error}");
     assert!(count > 130, "only {count} entries fit");
-    assert_eq!(world.append().unwrap_err().kind(), ErrorKind::Full);
+    // No history was deleted for the last part, which appends need.
+    world.append().unwrap();
     (0..count).for_each(|number| world.set(number, None).unwrap());
     world.idle();
+    assert_eq!(world.journal_bytes(), MIN_BYTES);
     world.append().unwrap();
 }
 
@@ -165,6 +167,16 @@ fn history_makes_room_for_a_long_value_if_that_can_fit() {
     world.set(0, Some(&vec![7; 1 << 20])).unwrap();
     assert!(start() > before);
     world.append().unwrap();
+}
+
+#[test]
+fn no_history_is_deleted_for_a_value_that_a_hold_leaves_no_room_for() {
+    let world = World::new(bare_options().capacity(8 * MIB));
+    (0..100).for_each(|_| world.append().unwrap());
+    let _cursor = world.store.cursor(TOPIC, "team", CursorOptions::new().from_end(true)).unwrap();
+    (0..500).for_each(|_| world.append().unwrap());
+    assert_eq!(world.set(0, Some(&vec![7; 2 << 20])).unwrap_err().kind(), ErrorKind::Full);
+    assert_eq!(world.store.watermarks().unwrap().start.get(), 0);
 }
 
 /// Regression test: the removals that the log lacked used up the spare room.

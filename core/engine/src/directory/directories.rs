@@ -204,7 +204,7 @@ impl Directories {
         &self.allocator
     }
 
-    /// Returns the space that is reserved for metadata.
+    /// Returns the space that is reserved for metadata and for one segment.
     #[inline]
     #[must_use]
     pub fn reserve(&self) -> &Reserve {

@@ -72,6 +72,8 @@ impl Directories {
         if exists {
             return Ok(true);
         }
+        // One of another length must not count against the new one.
+        self.reserve().release_segment()?;
         self.probe();
         let mut after = self.all();
         for row in after.iter_mut().filter(|row| row.shares_disk(root)) {

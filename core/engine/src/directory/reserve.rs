@@ -70,9 +70,13 @@ impl Reserve {
         Ok(stat.is_some_and(|stat| stat.len == Self::segment_bytes(len)))
     }
 
-    /// Reserves a segment of `len` bytes.
+    /// Gives up the reserved segment unless it has `len` bytes. Returns true if it did.
+    pub(crate) fn fit_segment(&self, len: u64) -> Result<bool> {
+        Ok(!self.has_segment(len)? && self.release_segment()?)
+    }
+
+    /// Reserves a segment of `len` bytes. Requires: none is reserved.
     pub(super) fn allocate_segment(&self, len: u64) -> Result<()> {
-        self.release_segment()?;
         let Machine { disk, root, .. } = &*self.machine;
         let file = disk.create_reserved(&root.join(PRIVATE_DIR), Self::segment_bytes(len))?;
         file.link(&segment_path(root))

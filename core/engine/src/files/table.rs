@@ -54,7 +54,7 @@ pub enum FileKind {
     Acknowledged,
     /// The meta page of a record queue.
     QueueMeta,
-    /// Space that is reserved for metadata.
+    /// Space that is reserved for metadata, or for moving parked messages.
     Reserve,
     /// The label of a segment directory, on a file system without extended attributes.
     Label,

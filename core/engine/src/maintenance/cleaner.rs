@@ -28,7 +28,7 @@ use crate::directory::retention::{
     CleanPlan, ClockJump, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo, dates,
     is_jump,
 };
-use crate::disk::is_out_of_resources;
+use crate::disk::lacks_space;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below};
 use crate::error::{ErrorKind, Result};
@@ -585,11 +585,7 @@ impl Cleaner {
         let deleted = match persisted {
             Ok(()) => engine.log.remove_before(start),
             // The disk of the root is so full that the queue offsets cannot be saved as usual.
-            Err(error)
-                if error.kind() == ErrorKind::Full
-                    && !is_out_of_resources(&error)
-                    && self.relieves_root(decision.base) =>
-            {
+            Err(error) if lacks_space(&error) && self.relieves_root(decision.base) => {
                 Checkpointer::new(engine).remove_segments(start)?
             }
             Err(error) => return Err(error),

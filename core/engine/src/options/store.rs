@@ -47,8 +47,8 @@ macro_rules! store_options {
     durability: Durability = "async";
     /// Maximum space for the files of the store; 0 selects no limit. With a capacity, the
     /// thresholds apply to it instead of the disks: a disk then counts only when it is nearly out
-    /// of space, and never causes unexpired messages to be deleted. It can be lowered at any time,
-    /// down to 4 MiB.
+    /// of space, and causes unexpired messages to be deleted only if the indexes fill it. It can be
+    /// lowered at any time, down to 4 MiB.
     capacity: u64 = "0B";
     /// Usage thresholds of the capacity, or without one, of the disks of the root and of
     /// directories without their own: expired segments are deleted above `clean`, other segments
@@ -123,10 +123,12 @@ macro_rules! store_options {
     /// default.
     queue_file_size: u64 = "6MB" from "20B" to "2147483647" in Creation;
     /// Number of hash slots in each key index file; changing it rebuilds the index. `auto` selects
-    /// that of the existing index, or 5,000,000 per GiB of segment length for a new one.
+    /// that of the existing index, or 5,000,000 per GiB of segment length for a new one. A small
+    /// `capacity` lowers it.
     index_slots: Option<u32> = "auto" from "1" to "536870811" in Reopen;
     /// Number of entries in each key index file; changing it rebuilds the index. `auto` selects
-    /// that of the existing index, or 20,000,000 per GiB of segment length for a new one.
+    /// that of the existing index, or 20,000,000 per GiB of segment length for a new one. A small
+    /// `capacity` lowers it.
     index_entries: Option<u32> = "auto" from "2" to "107374082" in Reopen;
     /// Maximum number of files that are mapped or open at a time; Linux allows a process 65,530
     /// mappings by default.

@@ -1,5 +1,5 @@
 //! Fits the files that retention never deletes to a capacity that was changed: the last segment,
-//! and the last file of the key index.
+//! the reserved one, and the last file of the key index.
 
 use crate::engine::background::Checkpointer;
 use crate::error::Result;
@@ -20,7 +20,7 @@ impl Cleaner {
         if self.engine.log.status.is(LogState::ReadOnly) || self.engine.is_closed() {
             return;
         }
-        for outcome in [self.fit_key_index(), self.fit_last_segment()] {
+        for outcome in [self.fit_reserve(), self.fit_key_index(), self.fit_last_segment()] {
             match outcome {
                 Ok(true) => drop(self.engine.probe()),
                 Ok(false) => {}
@@ -28,6 +28,15 @@ impl Cleaner {
                 Err(error) => log::debug!("cannot fit a file to the capacity yet: {error}"),
             }
         }
+    }
+
+    /// Returns true if a reserved segment of another length is released.
+    fn fit_reserve(&self) -> Result<bool> {
+        let directories = &self.engine.directories;
+        if self.engine.policy().capacity == 0 {
+            return Ok(false);
+        }
+        directories.reserve().fit_segment(directories.segment_limit())
     }
 
     /// Returns true if the key index gets another shape.

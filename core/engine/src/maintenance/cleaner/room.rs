@@ -3,11 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::directory::retention::Directory;
+use crate::base::offsets::Position;
+use crate::directory::retention::{Capacity, Directory};
 use crate::disk::lacks_space;
 use crate::error::{Error, ErrorKind, Result};
-use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::state::Counts;
+use crate::maintenance::cleaner::{Cleaner, fixed};
 
 /// How often a waiting writer checks whether it has to give up.
 const SLICE: Duration = Duration::from_millis(100);
@@ -59,8 +60,9 @@ impl Cleaner {
     }
 
     /// Handles the `error` of a write that would take the store to `needed` bytes, which is beyond
-    /// its capacity. Lets cleaning make room, unless that would take more than the log has, and
-    /// calls `write` after each step. Requires: as for [`Cleaner::with_room`].
+    /// its capacity. Lets cleaning make room, unless even the deletion of all that nothing holds
+    /// would leave none for appends, and calls `write` after each step. Requires: as for
+    /// [`Cleaner::with_room`].
     ///
     /// # Errors
     /// The last one of `write`, or `error`.
@@ -71,22 +73,27 @@ impl Cleaner {
         write: &mut dyn FnMut() -> Result<T>,
     ) -> Result<T> {
         let engine = &self.engine;
-        let snapshot = engine.log.snapshot();
-        let finished = snapshot.segments().iter().rev().skip(1);
-        let deletable: u64 = finished.map(|segment| segment.allocated_bytes()).sum();
-        drop(snapshot);
-        if needed.saturating_sub(deletable) > engine.policy().capacity {
+        let policy = engine.policy();
+        let now_ms = engine.clock.now_ms();
+        let plan =
+            self.plan_for(&policy, now_ms, false, Position::MAX_STORED, &|| fixed(&self.holders()));
+        let deletable: u64 = plan.deleted().iter().map(|decision| decision.allocated_bytes).sum();
+        let least = Capacity {
+            used_bytes: needed.saturating_sub(deletable),
+            segment_len: engine.directories.segment_limit(),
+            ..Capacity::default()
+        };
+        if policy.capacity == 0 || least.refuses(&policy) {
             return Err(error);
         }
         let bytes = needed.saturating_sub(engine.store_bytes());
         let claimed = &engine.directories.shortage().claimed_bytes;
         claimed.fetch_add(bytes, Ordering::Relaxed);
         let mut outcome = Err(error);
-        while outcome.as_ref().is_err_and(lacks_space) {
+        let mut can_free = true;
+        while can_free && outcome.as_ref().is_err_and(lacks_space) {
             engine.probe();
-            if !self.clean_once() {
-                break;
-            }
+            can_free = self.clean_once();
             outcome = write();
         }
         claimed.fetch_sub(bytes, Ordering::Relaxed);

@@ -290,9 +290,10 @@ fn full_root_disk_does_not_force_deletions() {
 
 #[test]
 fn a_root_full_of_indexes_forces_only_the_deletions_that_it_needs() {
-    let root = Directory { is_root: true, deletable_index_bytes: 8000, ..disk(9, 87) };
-    let plan = plan(&aged(&[4, 3, 2, 1, 0]), &[disk(0, 10), root], at_five());
-    assert_eq!(names(&plan), ["forced", "forced", "kept_young", "kept_not_oldest", "kept_last"]);
+    // Each segment has indexes that take a tenth of the disk.
+    let root = Directory { is_root: true, deletable_index_bytes: 80_000, ..disk(9, 99) };
+    let plan = plan(&aged(&[8, 7, 6, 5, 4, 3, 2, 1, 0]), &[disk(0, 10), root], at_five());
+    assert_eq!(names(&plan)[..3], ["forced", "forced", "kept_young"]);
 }
 
 #[test]

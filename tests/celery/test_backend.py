@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import spanlog
 import tasks
 from celery.app.task import Context
-from celery.exceptions import ChordError, TimeoutError
+from celery.exceptions import BackendStoreError, ChordError, TimeoutError
 from conftest import PATIENCE, wait_until
+from spanlog.celery import results
+
+DAY = 86400
 
 
-def finish_part(app, index, group="group"):
+def finish_part(app, index, group="group", result=None):
     callback = app.signature(tasks.collect.name, task_id="callback")
     request = Context(id=f"part-{index}", group=group, group_index=index, chord=callback)
-    app.backend.mark_as_done(request.id, index, request)
+    app.backend.mark_as_done(request.id, result or index, request)
 
 
 def callbacks(app):
@@ -34,7 +39,7 @@ def test_results_and_groups_are_kept_until_they_are_forgotten(store, app):
     assert group.get() == group.join_native() == [{"answer": 42}]
     group.forget()
     group.delete()
-    assert store.scan_state() == {}
+    assert app.GroupResult.restore("group") is None
     with pytest.raises(TimeoutError):
         app.AsyncResult("task").get(timeout=0.05)
 
@@ -44,6 +49,7 @@ def test_results_and_unfinished_chords_expire(store, app):
     app.backend.set_chord_size("group", 2)
     finish_part(app, 0)
     wait_until(lambda: store.scan_state() == {})
+    wait_until(lambda: app.backend.get_task_meta("part-0", cache=False)["status"] == "PENDING")
 
 
 def test_parts_that_run_twice_in_many_threads_count_once(store, app):
@@ -57,7 +63,7 @@ def test_parts_that_run_twice_in_many_threads_count_once(store, app):
     assert callbacks(app) == [list(range(21))]
 
 
-@pytest.mark.parametrize("step", ["_join", "delete"], ids=["before", "after"])
+@pytest.mark.parametrize("step", ["_join", "_delete_entries"], ids=["before", "after"])
 def test_callback_is_sent_once_if_the_last_part_ends_while_it_sends_it(app, monkeypatch, step):
     def end(*_):
         raise SystemExit
@@ -105,4 +111,157 @@ def test_on_message_gets_every_state_once_and_in_order(store, app, is_group):
     result.get(timeout=PATIENCE, on_message=on_message)
     assert seen == [("PROGRESS", 1), ("PROGRESS", 2), ("PROGRESS", 3), ("SUCCESS", 4)]
     result.forget()
-    assert store.scan_state() == {}
+    with pytest.raises(TimeoutError):
+        app.AsyncResult("task").get(timeout=0.01, on_message=on_message)
+    assert len(seen) == 4
+
+
+@contextlib.contextmanager
+def small_app(tmp_path, options=""):
+    """Returns an application and its store."""
+    with tasks.create_app(f"spanlog://{tmp_path}/store?capacity=8MiB{options}") as app:
+        app.backend.get("opens the store")
+        with spanlog.Store(tmp_path / "store") as store:
+            yield app, store
+
+
+@contextlib.contextmanager
+def backlog(store):
+    """Fills a store with jobs, and discards them at the end."""
+    with store.cursor("jobs", "workers") as jobs:
+        for length in (50_000, 1000):
+            with contextlib.suppress(spanlog.FullError):
+                while True:
+                    jobs.put(bytes(length))
+        yield
+        jobs.purge()
+        store.clean()
+
+
+def test_results_and_long_parts_of_chords_take_no_room_in_the_table(store, app):
+    app.backend.set_chord_size("group", 11)
+    for index in range(10):
+        app.backend.store_result(f"part-{index}", "x" * 10_000, "PROGRESS")
+        finish_part(app, index, result=str(index) * 10_000)
+    assert sum(map(len, store.scan_state().values())) < 1000
+    finish_part(app, 10)
+    assert callbacks(app) == [[*(str(index) * 10_000 for index in range(10)), 10]]
+
+
+@pytest.mark.parametrize("key", ["", "two words", "two", "\x01\x02", "caf\xe9/%41"])
+def test_any_key_has_its_newest_value(app, key):
+    key = f"task {key}"
+    app.backend.set(f"{key} other", b"other")
+    assert app.backend.get(key) is None
+    for value in (b"first", b"", b"last"):
+        app.backend.set(key, value)
+        assert app.backend.get(key) == value
+
+
+@pytest.mark.parametrize("options", ["&max_body=1000", "&segment_size=4KiB"])
+def test_result_can_be_longer_than_a_message(tmp_path, options):
+    with small_app(tmp_path, options) as (app, _):
+        for length in (999, 1000, 1001, 2000, 2048, 2049, 20_000):
+            value = bytes(number % 251 for number in range(length))
+            app.backend.set("key", value)
+            assert app.backend.get("key") == value
+
+
+def test_result_that_has_lost_a_part_is_unknown(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        app.backend.set("key", bytes(1_000_000))
+        assert store.trim(store.watermarks().appended) > 0
+        assert app.backend.get("key") is None
+
+
+def test_oldest_results_make_room_for_tasks_with_one_warning(tmp_path, caplog):
+    with small_app(tmp_path) as (app, store):
+        for number in range(400):
+            assert "lacks space" not in caplog.text or number > 100
+            app.backend.mark_as_done(f"task-{number}", "x" * 50_000)
+        tasks.echo.delay(1)
+        # Nothing is deleted in the background afterwards.
+        store.configure(forced_clean=False)
+        store.clean()
+        kept = [number for number in range(400) if app.AsyncResult(f"task-{number}").ready()]
+        assert kept == list(range(store.bounds(results.TOPIC).min, 400))
+    assert len(kept) > 50
+    assert caplog.text.count("lacks space") == 1
+
+
+def test_without_forced_cleaning_new_results_fail_and_none_is_deleted(tmp_path):
+    with small_app(tmp_path, "&forced_clean=false") as (app, _):
+        stored = []
+        with pytest.raises(BackendStoreError):
+            for number in range(400):
+                app.backend.mark_as_done(f"task-{number}", "x" * 50_000)
+                stored.append(f"task-{number}")
+        assert all(app.AsyncResult(task).ready() for task in stored)
+
+
+@pytest.mark.parametrize(("expires", "days"), [(DAY, 3), (7 * DAY, 7), (None, 36500)])
+def test_retention_is_raised_to_the_life_of_results(tmp_path, expires, days):
+    with small_app(tmp_path) as (app, store):
+        app.backend.expires = expires
+        app.backend.mark_as_done("task", 1)
+        assert app.AsyncResult("task").result == 1
+        assert store.options()["retention"] == days * DAY
+
+
+def test_shorter_retention_in_the_url_is_kept_with_a_warning(tmp_path, caplog):
+    with small_app(tmp_path, "&retention=1h") as (app, store):
+        app.backend.mark_as_done("task", 1)
+        assert store.options()["retention"] == 3600
+    assert "deletes results before they expire" in caplog.text
+
+
+def test_results_of_a_full_store_wait_in_the_table_until_there_is_space(tmp_path):
+    keys = ["changed", "forgotten", "new"]
+    with small_app(tmp_path) as (app, store):
+        backend = app.backend
+        backend.set("changed", b"old")
+        backend.set("forgotten", b"old")
+        with store.cursor(results.TOPIC, "keeps the old values"), backlog(store):
+            backend.set("changed", b"x" * 2000)
+            backend.set("changed", b"newer")
+            backend.delete("forgotten")
+            backend.set("new", b"new")
+            assert backend.mget(keys) == [b"newer", None, b"new"]
+            # They leave room for the entries of the broker.
+            with pytest.raises(BackendStoreError):
+                for number in range(100):
+                    backend.set(f"long-{number}", bytes(10_000))
+            assert 200_000 < sum(map(len, store.scan_state().values())) <= 256 << 10
+            store.configure(capacity="16MiB")
+        backend.set("next", b"next")
+        assert store.scan_state() == {}
+        assert backend.mget([*keys, "long-0"]) == [b"newer", None, b"new", bytes(10_000)]
+
+
+def test_waiting_results_get_space_before_new_tasks(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        with backlog(store):
+            app.backend.mark_as_done("task", "x" * 5000)
+        assert store.scan_state("celery/")
+        tasks.echo.delay(1)
+        assert store.scan_state("celery/") == {}
+        assert app.AsyncResult("task").ready()
+
+
+def test_slow_process_does_not_move_a_waiting_result_over_a_newer_one(tmp_path, monkeypatch):
+    with small_app(tmp_path) as (app, store):
+        with backlog(store):
+            app.backend.set("task", b"started" * 1000)
+        assert store.scan_state("celery/waiting/")
+        slow = results.Results(store)
+        append = slow._append
+
+        def append_late(*arguments):
+            monkeypatch.undo()
+            app.backend.set("task", b"finished")
+            return append(*arguments)
+
+        monkeypatch.setattr(slow, "_append", append_late)
+        slow.set("other", b"other", DAY)
+        assert app.backend.get("task") == b"finished"
+        assert store.scan_state() == {}

@@ -29,8 +29,9 @@ def test_results_retries_countdowns_and_workflows(site, url, app):
     assert get(tasks.now.apply_async(countdown=1)) > sent + 0.9
     with pytest.raises(KeyError):
         get(tasks.fail.delay())
+    assert len(get(tasks.text.delay(9 << 20))) == 9 << 20
     with pytest.raises(BackendStoreError, match="cannot store the result"):
-        get(tasks.text.delay(20 << 20))
+        get(tasks.text.delay(33 << 20))
 
     assert get((echo.s(1) | echo.s()).delay()) == 1
     assert get(group(echo.s(n) for n in range(5)).delay()) == list(range(5))

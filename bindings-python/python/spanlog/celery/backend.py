@@ -1,4 +1,4 @@
-"""The result backend: results, groups and chords are entries in the table of the store."""
+"""The result backend: results and groups are messages, and running chords are in the table."""
 
 # mypy: disable-error-code="import-untyped,misc,no-untyped-call"
 
@@ -8,6 +8,7 @@ import contextlib
 import copy
 import itertools
 import json
+import math
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
@@ -18,15 +19,19 @@ from celery.backends.base import KeyValueStoreBackend
 from celery.canvas import maybe_signature
 from celery.exceptions import BackendStoreError, ChordError
 from celery.exceptions import TimeoutError as ResultTimeoutError
-from celery.result import GroupResult
+from celery.result import GroupResult, result_from_tuple
 from kombu.utils.encoding import ensure_bytes
 
 from .. import errors
 from .._spanlog import Store
+from .results import Results
 from .stores import SharedStore, logger, open_store
 
-# Time for which each unfinished state of a task is kept, so that a caller that polls misses none.
+# A caller that begins to wait also gets the unfinished states of this time.
 _PROGRESS_SECONDS = 10.0
+
+# A longer result of a chord's part is a message, because the table is in memory.
+_MAX_INLINE_BYTES = 256
 
 _OnMessage = Callable[[Any], object]
 
@@ -41,27 +46,32 @@ class Backend(KeyValueStoreBackend):
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url, **options)
-        self._shared: SharedStore | None = None
+        self._opened: tuple[SharedStore, Results] | None = None
+        self._retained_seconds = 0.0
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(
             args, {**(kwargs or {}), "url": self.url, "expires": self.expires}
         )
 
-    def _use(self) -> contextlib.AbstractContextManager[Store]:
-        if self._shared is None or self._shared.store.closed:
+    def _open(self) -> tuple[SharedStore, Results]:
+        if self._opened is None or self._opened[0].store.closed:
             options = self.app.conf.result_backend_transport_options or {}
-            self._shared = open_store(self.url or "", options)
-        return self._shared.use()
+            shared = open_store(self.url or "", options)
+            if not shared.store.options()["key_index"]:
+                logger.warning("the store has no key index: each lookup of a result reads its log")
+            self._opened = (shared, Results(shared.store))
+            self._retained_seconds = 0.0
+        return self._opened
 
-    def _write(
-        self, changes: dict[str, bytes | None], ttl: float | None, **expected: bytes | None
-    ) -> bool:
-        try:
-            with self._use() as store:
-                return store.update_state(changes, expected=expected, ttl=ttl or None)
-        except (errors.TooLargeError, errors.FullError) as error:
-            raise BackendStoreError(f"cannot store the result: {error}") from error
+    def _use(self) -> contextlib.AbstractContextManager[Store]:
+        return self._open()[0].use()
+
+    @contextlib.contextmanager
+    def _use_results(self) -> Iterator[Results]:
+        shared, results = self._open()
+        with shared.use():
+            yield results
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
         """For the setting result_backend_always_retry."""
@@ -70,34 +80,27 @@ class Backend(KeyValueStoreBackend):
     # Results
 
     def get(self, key: str) -> bytes | None:
-        with self._use() as store:
-            return store.state(key)
+        return self.mget([key])[0]
 
     def mget(self, keys: Iterable[str]) -> list[bytes | None]:
-        return [self.get(key) for key in keys]
+        with self._use_results() as results:
+            return results.get(keys)
 
     def set(self, key: str, value: bytes | str) -> None:
-        self._write({key: ensure_bytes(value)}, self.expires)
+        self._set(key, ensure_bytes(value), self.expires)
+
+    def _set(self, key: str, value: bytes, ttl: float | None) -> None:
+        ttl = ttl or math.inf
+        with _storing(), self._use_results() as results:
+            if ttl > self._retained_seconds:
+                is_fixed = "retention" in self._open()[0].given_options
+                results.extend_retention(ttl, is_fixed=is_fixed)
+                self._retained_seconds = ttl
+            results.set(key, value, ttl)
 
     def delete(self, key: str) -> None:
-        self._write({key: None}, None)
-
-    def _set_with_state(self, key: str, value: bytes | str, state: str) -> None:
-        if state not in states.READY_STATES:
-            entry = f"{key}/progress/{time.time_ns():020}"
-            self._write({entry: ensure_bytes(value)}, _PROGRESS_SECONDS)
-        self.set(key, value)
-
-    def _progress(self, task_id: str, after: str | None = None) -> dict[str, bytes]:
-        """Returns the recent unfinished states of a task, oldest first."""
-        prefix = f"{self.get_key_for_task(task_id)}/progress/"
-        with self._use() as store:
-            return store.scan_state(prefix, after=after)
-
-    def _forget(self, task_id: str) -> None:
-        super()._forget(task_id)
-        for key in self._progress(task_id):
-            self.delete(key)
+        with _storing(), self._use_results() as results:
+            results.delete(key)
 
     def get_many(
         self,
@@ -110,7 +113,8 @@ class Backend(KeyValueStoreBackend):
     ) -> Iterator[tuple[str, Any]]:
         """Polls often at first, so that the result of a short task is not `interval` late."""
         missing = set(task_ids)
-        reported: dict[str, str] = {}
+        reported: dict[str, int] = {}
+        since = time.time() - _PROGRESS_SECONDS
         start = time.monotonic()
         for iteration in itertools.count(1):
             elapsed = time.monotonic() - start
@@ -119,11 +123,11 @@ class Backend(KeyValueStoreBackend):
             ):
                 missing.remove(task_id)
                 if on_message is not None:
-                    self._report_progress([task_id], reported, on_message)
+                    self._report_progress([task_id], reported, since, on_message)
                     on_message(meta)
                 yield task_id, meta
             if on_message is not None:
-                self._report_progress(missing, reported, on_message)
+                self._report_progress(missing, reported, since, on_message)
             if not missing or iteration == max_iterations:
                 return
             if timeout is not None and elapsed >= timeout:
@@ -131,13 +135,22 @@ class Backend(KeyValueStoreBackend):
             time.sleep(min(max(elapsed / 10, 0.001), interval or 0.5))
 
     def _report_progress(
-        self, task_ids: Iterable[str], reported: dict[str, str], on_message: _OnMessage
+        self,
+        task_ids: Iterable[str],
+        reported: dict[str, int],
+        since: float,
+        on_message: _OnMessage,
     ) -> None:
-        """Passes on the new states. `reported` has the key of the last one of each task."""
+        """Passes on the new unfinished states. `reported` has the next offset of each task."""
         for task_id in task_ids:
-            for key, value in self._progress(task_id, reported.get(task_id)).items():
-                reported[task_id] = key
-                on_message(self.decode_result(value))
+            key = self.get_key_for_task(task_id)
+            with self._use_results() as results:
+                history = results.history(key, reported.get(task_id, 0), since)
+            for offset, value in history:
+                reported[task_id] = offset + 1
+                meta = self.decode_result(value)
+                if meta["status"] not in states.READY_STATES:
+                    on_message(meta)
 
     def wait_for_pending(
         self, result: Any, *, callback: Any = None, propagate: bool = True, **options: Any
@@ -156,6 +169,15 @@ class Backend(KeyValueStoreBackend):
 
     # Chords. A chord has an entry with its size and the number of its finished parts, and one for
     # the result of each of them. A part that runs again finds its entry, and is not counted twice.
+    # If that entry is empty, the result is a message with the same key.
+
+    def _entry(self, key: str) -> bytes | None:
+        with self._use() as store:
+            return store.state(key)
+
+    def _write_entries(self, changes: dict[str, bytes | None], **expected: bytes | None) -> bool:
+        with _storing(), self._use() as store:
+            return store.update_state(changes, expected=expected, ttl=self._chord_ttl or None)
 
     @property
     def _chord_ttl(self) -> Any:
@@ -165,8 +187,11 @@ class Backend(KeyValueStoreBackend):
         group_id, results = header_result_args
         # The results of nested groups are nested too. A generator must not be exhausted here.
         if type(results) in (list, tuple) and any(isinstance(r, GroupResult) for r in results):
-            value = self.encode({"result": self.app.GroupResult(group_id, results).as_tuple()})
-            self._write({self.get_key_for_group(group_id): ensure_bytes(value)}, self._chord_ttl)
+            value = self.encode(self.app.GroupResult(group_id, results).as_tuple())
+            self._write_entries({self._header_key(group_id): ensure_bytes(value)})
+
+    def _header_key(self, group_id: str) -> str:
+        return f"{self.get_key_for_chord(group_id)}/header"
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         self._update_chord(group_id, size=chord_size)
@@ -184,8 +209,9 @@ class Backend(KeyValueStoreBackend):
     ) -> Any:
         """Changes the entry of a chord atomically, and returns it."""
         key = self.get_key_for_chord(group_id)
+        stored_key = None
         while True:
-            expected = {key: self.get(key)}
+            expected = {key: self._entry(key)}
             new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0}
             chord = json.loads(expected[key] or json.dumps(new))
             chord["size"] = chord["size"] if size is None else size
@@ -194,10 +220,15 @@ class Backend(KeyValueStoreBackend):
             if part is not None:
                 # With the id, a chord that is applied again does not find the parts of its past.
                 part_key = f"{key}/{chord['id']}/{part[0]}"
-                chord["finished"] += self.get(part_key) is None
+                chord["finished"] += self._entry(part_key) is None
                 changes[part_key] = part[1]
+                if len(part[1]) > _MAX_INLINE_BYTES:
+                    changes[part_key] = b""
+                    if part_key != stored_key:
+                        self._set(part_key, part[1], self._chord_ttl)
+                        stored_key = part_key
             changes[key] = json.dumps(chord).encode()
-            if self._write(changes, self._chord_ttl, **expected):
+            if self._write_entries(changes, **expected):
                 return chord
 
     def mark_as_done(
@@ -227,12 +258,12 @@ class Backend(KeyValueStoreBackend):
         key = self.get_key_for_chord(group_id)
         with self._use() as store:
             parts = store.scan_state(f"{key}/{chord['id']}/")
-        if self.get(key) is None:
+        if self._entry(key) is None:
             # Another run of a part has completed the chord meanwhile.
             return
         callback = maybe_signature(request.chord, app=self.app)
         try:
-            results = self._join(group_id, list(parts.values()), chord["finished"])
+            results = self._join(group_id, parts, chord["finished"])
             # If this process is killed before the deletion, the part runs again and repeats this.
             callback.apply_async((results,), deduplication_id=chord["id"], add_to_parent=False)
         except Exception as error:
@@ -240,11 +271,16 @@ class Backend(KeyValueStoreBackend):
             failure = error if isinstance(error, ChordError) else ChordError(repr(error))
             failure.__cause__ = error.__cause__ if failure is error else error
             self.chord_error_from_stack(callback, failure)
-        for finished in [key, self.get_key_for_group(group_id), *parts]:
-            self.delete(finished)
+        self._delete_entries([key, self._header_key(group_id), *parts])
 
-    def _join(self, group_id: str, values: list[bytes], count: int) -> Any:
+    def _delete_entries(self, keys: Iterable[str]) -> None:
+        for key in keys:
+            self._write_entries({key: None})
+
+    def _join(self, group_id: str, entries: dict[str, bytes], count: int) -> Any:
         """Returns the argument of the callback of a chord whose parts have all finished."""
+        long = self.mget(key for key, entry in entries.items() if not entry)
+        values = [value for value in [*entries.values(), *long] if value]
         if len(values) < count:
             raise ChordError(f"{count - len(values)} results have expired; see result_expires")
         parts = sorted(map(self.decode, values), key=lambda part: (part[0] is None, part[0]))
@@ -252,10 +288,19 @@ class Backend(KeyValueStoreBackend):
             if state in states.PROPAGATE_STATES:
                 error = self.exception_to_python(result)
                 raise ChordError(f"Dependency {task_id} raised {error!r}") from error
-        nested = self.restore_group(group_id, cache=False)
-        if nested is None:
+        header = self._entry(self._header_key(group_id))
+        if header is None:
             return [result for *_, result in parts]
+        nested = result_from_tuple(self.decode(header), self.app)
         return _nest(nested, {task_id: result for _, task_id, _, result in parts})
+
+
+@contextlib.contextmanager
+def _storing() -> Iterator[None]:
+    try:
+        yield
+    except (errors.TooLargeError, errors.FullError) as error:
+        raise BackendStoreError(f"cannot store the result: {error}") from error
 
 
 def _nest(header: Any, results: dict[str, Any]) -> Any:

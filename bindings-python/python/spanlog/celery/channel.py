@@ -31,6 +31,7 @@ from ..errors import FullError
 from .catalog import GRACE_SECONDS, Binding, Queue, Route
 from .connection import Connection
 from .dispatcher import Consumer, Source
+from .results import move_waiting_results
 from .stores import logger
 
 EXCHANGE_TYPES = frozenset(["direct", "topic", "fanout"])
@@ -246,6 +247,7 @@ class Channel(StdChannel):
             # Celery gives the options of a group to all its tasks.
             id_ = f"{route.tag}/{id_}/{properties.get('correlation_id')}"
         with self._open.shared.use() as store:
+            move_waiting_results(store)
             store.append(
                 route.topic,
                 record,

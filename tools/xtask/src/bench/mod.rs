@@ -201,7 +201,8 @@ fn celery(step: &Step) -> Result<()> {
     tools::pip(step, "bench")?;
     tools::pip(step, "celery")?;
     let python = packages::python(step)?;
-    step.run_in_terminal(cmd!(step.sh, "{python} bindings-python/benches/brokers.py"))
+    step.run_in_terminal(cmd!(step.sh, "{python} bindings-python/benches/brokers.py"))?;
+    step.run_in_terminal(cmd!(step.sh, "{python} bindings-python/benches/results.py"))
 }
 
 fn rocketmq(step: &Step) -> Result<()> {

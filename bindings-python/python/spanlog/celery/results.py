@@ -1,0 +1,262 @@
+"""The values of the result backend: messages of one topic, which the key index finds.
+
+The newest message with a key has its value, and one that has expired removes it. The parts of a
+long value are messages of their own, which precede the one that names them.
+
+A store that is full of tasks refuses messages, and only gets space if workers finish tasks. So a
+value that is refused waits in the table, and moves to the log before any new value or task.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import struct
+import time
+import uuid
+from collections.abc import Iterable
+from typing import NamedTuple, Self
+from urllib.parse import quote
+
+from .._spanlog import Message, Store
+from ..errors import FullError, SpanlogError, TooLargeError
+from .stores import logger
+
+# No escaped name of a queue contains this character.
+TOPIC = "celery|results"
+
+# The keys in the table: a prefix for the waiting values, and their total length if there are any.
+_WAITING = "celery/waiting/"
+_WAITING_BYTES = "celery/waiting-bytes"
+
+# Half of the table. The broker needs the rest.
+_MAX_WAITING_BYTES = 128 << 20
+# What the table needs for an entry in addition to its key and value.
+_ENTRY_BYTES = 32
+_MAX_PAGE_ENTRIES = 256
+
+# As in Redis.
+_MAX_VALUE_BYTES = 512 << 20
+_MAX_PART_BYTES = 128 << 10
+
+# An unlimited retention would also forbid deleting for space, which would stop the broker.
+_MAX_RETENTION_SECONDS = 100 * 365 * 86400.0
+
+# The growth of the log after which a writer checks whether results are deleted early.
+_CHECK_BYTES = 1 << 20
+_WARNING_SECONDS = 600.0
+
+_HEADER = struct.Struct(">16sd")
+_UNITS = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
+_UNITS |= {"kB": 10**3, "MB": 10**6, "GB": 10**9, "TB": 10**12, "B": 1}
+
+
+class _Value(NamedTuple):
+    body: bytes
+    # In seconds since 1970.
+    expires: float
+
+    def encode(self) -> bytes:
+        """Returns an entry of the table. It begins with the id of the message that replaces it."""
+        return _HEADER.pack(uuid.uuid4().bytes, self.expires) + self.body
+
+    @classmethod
+    def decode(cls, entry: bytes) -> tuple[str, Self]:
+        id_, expires = _HEADER.unpack_from(entry)
+        return id_.hex(), cls(entry[_HEADER.size :], expires)
+
+
+def _size(option: str) -> int:
+    """Converts a size that `Store.options` returns to bytes."""
+    unit = option.lstrip("0123456789")
+    return int(option.removesuffix(unit)) * _UNITS[unit]
+
+
+def _space(key: str, entry: bytes | None) -> int:
+    return 0 if entry is None else len(key) + len(entry) + _ENTRY_BYTES
+
+
+def _has_expired(message: Message) -> bool:
+    return float(message.properties["expires"]) <= time.time()
+
+
+def _has_waiting(store: Store) -> bool:
+    return store.state(_WAITING_BYTES) is not None
+
+
+def move_waiting_results(store: Store) -> None:
+    """Called before a task is sent. Otherwise new tasks could take all space that returns."""
+    if _has_waiting(store) and store.wait_space(timeout=0):
+        # The store decides about the task itself.
+        with contextlib.suppress(FullError):
+            Results(store)._move_waiting()
+
+
+class Results:
+    """Reads and writes the values in a store. Any number of threads and processes may do so."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        options = store.options()
+        self._part_bytes = min(
+            _MAX_PART_BYTES, _size(options["max_body"]), _size(options["segment_size"]) // 2
+        )
+        self._checked_position = 0
+        self._next_warning = -math.inf
+
+    def get(self, keys: Iterable[str]) -> list[bytes | None]:
+        # The table first: a value leaves it only when it is in the log.
+        has_waiting = _has_waiting(self.store)
+        return [self._get(quote(key), has_waiting) for key in keys]
+
+    def _get(self, key: str, has_waiting: bool) -> bytes | None:
+        if has_waiting and (entry := self.store.state(_WAITING + key)) is not None:
+            _, value = _Value.decode(entry)
+            return value.body if value.expires > time.time() else None
+        found = self.store.query(TOPIC, key, max_messages=1)
+        if not found or _has_expired(found[0]):
+            return None
+        return self._body(found[0])
+
+    def _body(self, message: Message) -> bytes | None:
+        """Returns the value of a message, unless retention has deleted one of its parts."""
+        properties = message.properties
+        parts = []
+        for number in range(int(properties.get("parts", 0))):
+            found = self.store.query(TOPIC, f"{properties['parts-id']}:{number}", max_messages=1)
+            if not found:
+                return None
+            parts.append(found[0].body)
+        return b"".join([*parts, message.body])
+
+    def history(self, key: str, offset: int, since: float) -> list[tuple[int, bytes]]:
+        """Returns the values of a key from a queue offset and a time on, with their offsets."""
+        count = 1
+        while True:
+            recent = []
+            for message in self.store.query(TOPIC, quote(key), max_messages=count):
+                is_old = message.queue_offset < offset or message.store_time < since
+                if is_old or _has_expired(message):
+                    break
+                recent.append(message)
+            if len(recent) < count:
+                break
+            count *= 4
+        values = [(message.queue_offset, self._body(message)) for message in reversed(recent)]
+        return [(offset, body) for offset, body in values if body is not None]
+
+    def delete(self, key: str) -> None:
+        if self.get([key]) != [None]:
+            self._write(quote(key), _Value(b"", 0.0))
+
+    def set(self, key: str, body: bytes, ttl: float) -> None:
+        """Raises TooLargeError, or FullError if neither the log nor the table has room."""
+        if len(body) > self._part_bytes:
+            # A value that is nearly as large as the store would displace its own parts.
+            limit = self._share_of_capacity(8, _MAX_VALUE_BYTES)
+            if len(body) > limit:
+                raise TooLargeError(f"the value has {len(body)} bytes, expected at most {limit}")
+        end = self._write(quote(key), _Value(body, time.time() + ttl))
+        if end is not None and end >= self._checked_position + _CHECK_BYTES:
+            self._checked_position = end
+            # The value is stored, and retention may delete the record that this reads.
+            with contextlib.suppress(SpanlogError):
+                self._warn_if_deleted_early(ttl)
+
+    def _write(self, key: str, value: _Value) -> int | None:
+        """Returns the end of the message in the log, or None if the value waits in the table."""
+        has_waiting = _has_waiting(self.store)
+        # A refusal takes a round of cleaning, which would slow down the workers that free space.
+        if has_waiting and not self.store.wait_space(timeout=0) and self._add_waiting(key, value):
+            return None
+        try:
+            if has_waiting:
+                # A waiting value would hide a newer one in the log.
+                self._move_waiting()
+            return self._append(key, value)
+        except FullError:
+            if not self._add_waiting(key, value):
+                raise
+            return None
+
+    def _append(self, key: str, value: _Value, id_: str | None = None) -> int:
+        properties = {"expires": f"{value.expires:.3f}"}
+        size = self._part_bytes
+        parts = max(len(value.body) - 1, 0) // size
+        if parts:
+            parts_id = uuid.uuid4().hex
+            properties |= {"parts": str(parts), "parts-id": parts_id}
+            for number in range(parts):
+                part = value.body[number * size : (number + 1) * size]
+                # No quoted key has a colon.
+                self.store.append(TOPIC, part, keys=[f"{parts_id}:{number}"])
+        rest = value.body[parts * size :]
+        return self.store.append(TOPIC, rest, keys=[key], properties=properties, id=id_).end
+
+    def _move_waiting(self) -> None:
+        # Usually the store is still full, and refuses the first one.
+        count = 1
+        while entries := self.store.scan_state(_WAITING, max_entries=count):
+            for key, entry in entries.items():
+                id_, value = _Value.decode(entry)
+                # With the id, a slower process cannot append it again after a newer value.
+                self._append(key.removeprefix(_WAITING), value, id_)
+                self._replace_waiting(key, entry, None, math.inf)
+            count = min(2 * count, _MAX_PAGE_ENTRIES)
+
+    def _add_waiting(self, key: str, value: _Value) -> bool:
+        """Returns False if too many values wait."""
+        key = _WAITING + key
+        entry = value.encode()
+        # The journal takes up to three times its content, which has to fit above `refuse`.
+        limit = self._share_of_capacity(32, _MAX_WAITING_BYTES)
+        while True:
+            old = self.store.state(key)
+            if self._replace_waiting(key, old, entry, limit):
+                return True
+            if self.store.state(key) == old:
+                return False
+
+    def _replace_waiting(
+        self, key: str, old: bytes | None, new: bytes | None, limit: float
+    ) -> bool:
+        """Returns False if the entry is not `old`, or if the total would exceed `limit`."""
+        while True:
+            before = self.store.state(_WAITING_BYTES)
+            total = int(before or 0) - _space(key, old) + _space(key, new)
+            if total > limit:
+                return False
+            changes = {key: new, _WAITING_BYTES: str(total).encode() if total > 0 else None}
+            if self.store.update_state(changes, expected={key: old, _WAITING_BYTES: before}):
+                return True
+            if self.store.state(key) != old:
+                return False
+
+    def _share_of_capacity(self, divisor: int, most: int) -> int:
+        capacity = _size(self.store.options()["capacity"])
+        return min(capacity // divisor, most) if capacity else most
+
+    def extend_retention(self, ttl: float, *, is_fixed: bool) -> None:
+        """Keeps retention from deleting values before they expire, or warns if it `is_fixed`."""
+        needed = math.ceil(min(ttl, _MAX_RETENTION_SECONDS))
+        retention = self.store.options()["retention"]
+        if retention >= needed:
+            return
+        if is_fixed:
+            logger.warning("the retention of %.0f s deletes results before they expire", retention)
+            return
+        self.store.configure(retention=needed)
+        logger.warning("raised the retention of the store to %.0f s for result_expires", needed)
+
+    def _warn_if_deleted_early(self, ttl: float) -> None:
+        bounds = self.store.bounds(TOPIC)
+        if time.monotonic() < self._next_warning or bounds is None or bounds.min == 0:
+            return
+        age = time.time() - self.store.get(self.store.watermarks().start).store_time
+        if age < ttl and any(segment.is_forced for segment in self.store.deleted_segments()[-1:]):
+            self._next_warning = time.monotonic() + _WARNING_SECONDS
+            logger.warning(
+                "the store lacks space, and deletes results after %.0f s, before they expire: "
+                "raise its capacity, or lower result_expires",
+                age,
+            )

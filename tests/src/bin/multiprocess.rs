@@ -1,6 +1,9 @@
 //! One of several processes that use the same store. `write DIR SEGMENTS` appends and cleans until
 //! that many segments were deleted and its standard input is closed. `read DIR PAUSE_MILLIS`
 //! follows the log, checks every message, and ends after the last one.
+//!
+//! `idle ROOT` reads all messages of any store, and `back-up ROOT TARGET` copies them. Both then
+//! print a line, and keep the store open until their standard input is closed.
 
 use std::error::Error;
 use std::io::Read;
@@ -12,7 +15,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use spanlog::read::ReadStatus;
-use spanlog::{ErrorKind, Message, Position, QueueOffset, ReadLimits, Store, Stored};
+use spanlog::repair::StoreCopy;
+use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store, Stored};
 use spanlog_tests::multiprocess::{END, QUEUES, SEGMENT_BYTES, TOPIC, body, options};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -24,12 +28,17 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// disk.
 const MAX_SEGMENTS: u64 = 64;
 
+const USAGE: &str = "usage: multiprocess write DIR SEGMENTS | read DIR PAUSE_MILLIS | idle ROOT | \
+                     back-up ROOT TARGET";
+
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", dir, segments] => write(Path::new(dir), segments),
         ["read", dir, millis] => read(Path::new(dir), millis),
-        _ => Err("usage: multiprocess write DIR SEGMENTS | read DIR PAUSE_MILLIS".into()),
+        ["idle", root] => idle(root),
+        ["back-up", root, target] => back_up(root, target),
+        _ => Err(USAGE.into()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -38,6 +47,31 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn idle(root: &str) -> Outcome {
+    let store = Store::open(root, Options::new().read_only(true))?;
+    for queue in store.queues()? {
+        for message in store.messages(&queue.topic, queue.queue, QueueOffset::ZERO) {
+            message?;
+        }
+    }
+    linger()
+}
+
+fn back_up(root: &str, target: &str) -> Outcome {
+    let source = Store::open(root, Options::new().read_only(true))?;
+    let target = Store::open(target, Options::new().capacity(1 << 30).deliver(false))?;
+    let mut copy = StoreCopy::new(&source, &target)?;
+    while copy.step()?.is_some() {}
+    target.close()?;
+    linger()
+}
+
+fn linger() -> Outcome {
+    println!("done");
+    std::io::stdin().read_to_end(&mut Vec::new())?;
+    Ok(())
 }
 
 /// The store, and the next offset of each queue.

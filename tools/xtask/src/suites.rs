@@ -53,7 +53,7 @@ const SUITES: &[Suite] = &{
         row(System, "mqtt", mqtt, "integrations/aedes, and the tests of aedes"),
         row(System, "mosquitto", mosquitto, "integrations/mosquitto in Debian's Mosquitto 2.1"),
         row(System, "celery", celery, "kombu's integration suite, and Celery around kills"),
-        row(System, "kernel", kernel, "five faults of ext4, XFS and btrfs; real threads"),
+        row(System, "kernel", kernel, "faults of ext4, XFS and btrfs; real threads; the soak"),
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "counts", counts, "the instructions of an append, a read, a push and a job"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),

@@ -1,4 +1,6 @@
 //! The suite `kernel`: what a simulation cannot show, because the kernel decides it.
 
 mod disk_faults;
+#[cfg(target_env = "gnu")]
+mod soak;
 mod threads;

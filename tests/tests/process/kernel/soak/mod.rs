@@ -1,0 +1,373 @@
+//! Many times its capacity passes through a store in real files, while it is used in all the ways
+//! that keep space. No call may fail, and nothing that it needs may grow.
+//!
+//! The clock is manual and the test runs the background steps, so no count depends on speed.
+
+mod plot;
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rusty_fork::rusty_fork_test;
+use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Clock, OsDisk};
+use spanlog::jobs::JobState;
+use spanlog::state::StateUpdate;
+use spanlog::{Cursor, CursorOptions, Message, Options, Store};
+use spanlog_tests::mounts::Mount;
+use spanlog_tests::rounds::rounds;
+use spanlog_tests::small_store::NOW_MS;
+
+use crate::shared::wait_until;
+
+const CAPACITY: u64 = 16 << 20;
+const SEGMENT_BYTES: u64 = CAPACITY / 16;
+
+/// Of the 16 segments, `force` keeps three free, and space returns by a whole one. The journal
+/// takes two, the next segment one, and the reserve for delayed jobs one. One more is allowed for
+/// the indexes and the other records.
+const MIN_HISTORY_BYTES: u64 = 7 * SEGMENT_BYTES;
+
+/// The run is divided into this many laps, each with one sample and one backup.
+const LAPS: u64 = 20;
+
+const TICK: Duration = Duration::from_secs(5);
+const EVENTS: &str = "events";
+const EVENT_QUEUES: u32 = 4;
+const EVENTS_PER_TICK: u32 = 16;
+const EVENT_BYTES: usize = 32_000;
+const JOBS_PER_TICK: u64 = 8;
+
+/// One tick in this many has a job that becomes a dead letter, and one has a new topic.
+const RARE: u64 = 11;
+
+/// The bodies of the jobs that succeed at once, at the second attempt, and never.
+const EASY: &[u8] = &[1; 200];
+const FLAKY: &[u8] = &[2; 200];
+const HOPELESS: &[u8] = &[3; 200];
+
+const FORGOTTEN: &[u8] = b"forgotten";
+
+/// The worst values of one lap, and its costs for each message.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    disk_bytes: u64,
+    /// The length of the events that can be read.
+    history_bytes: u64,
+    heap_bytes: u64,
+    descriptors: u64,
+    mappings: u64,
+    calls: f64,
+    transferred_bytes: f64,
+    micros: f64,
+}
+
+/// A plotted quantity. If it has a slack, it may grow by that and by 5 %.
+struct Series {
+    title: &'static str,
+    value: fn(&Sample) -> f64,
+    slack: Option<f64>,
+}
+
+const MIB: f64 = (1 << 20) as f64;
+
+const SERIES: [Series; 8] = [
+    Series { title: "disk, MiB", value: |it| it.disk_bytes as f64 / MIB, slack: Some(0.0) },
+    // Each tick checks it.
+    Series { title: "least history, MiB", value: |it| it.history_bytes as f64 / MIB, slack: None },
+    Series { title: "heap, MiB", value: |it| it.heap_bytes as f64 / MIB, slack: Some(0.25) },
+    Series { title: "descriptors", value: |it| it.descriptors as f64, slack: Some(2.0) },
+    Series { title: "mapped files", value: |it| it.mappings as f64, slack: Some(2.0) },
+    Series { title: "reads and writes per message", value: |it| it.calls, slack: Some(0.0) },
+    Series { title: "their bytes per message", value: |it| it.transferred_bytes, slack: Some(0.0) },
+    Series { title: "time per message, us", value: |it| it.micros, slack: None },
+];
+
+/// Another process, which has read the store and keeps it open.
+struct Onlooker(Child);
+
+impl Onlooker {
+    fn start(role: &str, paths: &[&Path]) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_multiprocess"));
+        command.arg(role).args(paths).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut onlooker = Self(command.spawn().unwrap());
+        let mut line = String::new();
+        BufReader::new(onlooker.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        assert_eq!(line, "done\n", "{role} has failed");
+        onlooker
+    }
+
+    /// Returns true if it keeps the space of a deleted file.
+    fn keeps_space(&self) -> bool {
+        let process = self.0.id().to_string();
+        let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
+        let is_deleted = |line: &str| line.contains("/store/") && line.ends_with("(deleted)");
+        maps.lines().any(is_deleted) || unnamed_bytes(&process) > 0
+    }
+}
+
+impl Drop for Onlooker {
+    fn drop(&mut self) {
+        // This closes its standard input.
+        self.0.wait().unwrap();
+    }
+}
+
+/// Returns the allocated memory. Unlike the resident size, it does not depend on fragmentation.
+fn heap_bytes() -> u64 {
+    // SAFETY: the function has no preconditions.
+    let heap = unsafe { libc::mallinfo2() };
+    (heap.uordblks + heap.hblkhd) as u64
+}
+
+/// Returns the number of this process's calls that read or write, and their bytes.
+fn transfers() -> (u64, u64) {
+    let text = fs::read_to_string("/proc/self/io").unwrap();
+    let number = |name: &str| -> u64 {
+        text.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse().unwrap()
+    };
+    (number("syscr: ") + number("syscw: "), number("rchar: ") + number("wchar: "))
+}
+
+/// Returns the space of the open files that are preallocated or deleted.
+fn unnamed_bytes(process: &str) -> u64 {
+    let mut bytes = 0;
+    for entry in fs::read_dir(format!("/proc/{process}/fd")).unwrap() {
+        let entry = entry.unwrap();
+        // The standard streams may be temporary files.
+        if !matches!(entry.file_name().to_str(), Some("0" | "1" | "2"))
+            && let Ok(file) = fs::metadata(entry.path())
+            && file.nlink() == 0
+        {
+            bytes += file.blocks() * 512;
+        }
+    }
+    bytes
+}
+
+fn named_bytes(path: &Path) -> u64 {
+    let file = fs::symlink_metadata(path).unwrap();
+    let mut bytes = file.blocks() * 512;
+    if file.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            bytes += named_bytes(&entry.unwrap().path());
+        }
+    }
+    bytes
+}
+
+struct Soak {
+    store: Store,
+    clock: Arc<Clock>,
+    root: PathBuf,
+    workers: Cursor,
+    ticks: u64,
+    messages: u64,
+    unfinished: u64,
+    dead: u64,
+}
+
+impl Soak {
+    fn new(root: PathBuf) -> Self {
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let options = Options::new().capacity(CAPACITY).background(false);
+        let disk = Arc::new(OsDisk::new());
+        let store = Store::open_on(disk, Arc::clone(&clock), &root, options).unwrap();
+        assert_eq!(store.options().segment_size, SEGMENT_BYTES);
+        let workers = store.cursor("jobs", "workers", CursorOptions::new().max_attempts(3));
+        let workers = workers.unwrap();
+        store.cursor("reports", "nobody", CursorOptions::new()).unwrap().put(FORGOTTEN).unwrap();
+        Self { store, clock, root, workers, ticks: 0, messages: 0, unfinished: 0, dead: 0 }
+    }
+
+    fn append(&mut self, message: &Message<'_>) {
+        if let Err(error) = self.store.append(message) {
+            panic!("an append was refused in tick {}: {error}", self.ticks);
+        }
+        self.messages += 1;
+    }
+
+    fn tick(&mut self) {
+        for number in 0..EVENTS_PER_TICK {
+            let key = format!("{}-{number}", self.ticks);
+            let event = Message::new(EVENTS, number % EVENT_QUEUES, &[7; EVENT_BYTES]);
+            self.append(&event.keys(&[&key]));
+        }
+        self.put_jobs();
+        self.run_jobs();
+        let key = format!("session/{}", self.ticks);
+        let update = StateUpdate::new().set(&key, Some(&[7; 500])).ttl(30 * TICK);
+        self.store.update_state(&update).unwrap();
+        if self.ticks.is_multiple_of(RARE) {
+            self.use_topic_once();
+        }
+        self.ticks += 1;
+        self.clock.advance(TICK.as_millis() as i64);
+        for task in Task::ALL {
+            while self.store.run(task).unwrap() == Next::Again {}
+        }
+    }
+
+    fn put_jobs(&mut self) {
+        let id = self.ticks.to_string();
+        for number in 0..JOBS_PER_TICK {
+            let job = match number {
+                0 if self.ticks.is_multiple_of(RARE) => Message::new("jobs", 0, HOPELESS),
+                1 => Message::new("jobs", 0, FLAKY),
+                2 => Message::new("jobs", 0, EASY).delay(5 * TICK),
+                3 => Message::new("jobs", 0, EASY).id(&id),
+                _ => Message::new("jobs", 0, EASY),
+            };
+            self.append(&job);
+            self.unfinished += 1;
+        }
+    }
+
+    fn run_jobs(&mut self) {
+        while let Some(job) = self.workers.get(Duration::ZERO).unwrap() {
+            if job.body() == EASY || job.body() == FLAKY && job.attempt() == 2 {
+                self.workers.ack(job.lease()).unwrap();
+                self.unfinished -= 1;
+                continue;
+            }
+            self.workers.nack(job.lease(), 2 * TICK, Some("failed")).unwrap();
+            if job.attempt() == 3 {
+                self.unfinished -= 1;
+                self.dead += 1;
+            }
+        }
+    }
+
+    fn use_topic_once(&mut self) {
+        let topic = format!("reply-{}", self.ticks);
+        let cursor = self.store.cursor(&topic, "caller", CursorOptions::new()).unwrap();
+        self.append(&Message::new(&topic, 0, b"answer"));
+        cursor.ack(cursor.get(Duration::ZERO).unwrap().unwrap().lease()).unwrap();
+        cursor.close().unwrap();
+        self.store.delete_topic(&topic, false).unwrap();
+    }
+
+    /// Checks that no job has vanished, and discards the dead letters as an operator would.
+    fn account_for_jobs(&mut self) {
+        let counts = self.workers.counts().unwrap();
+        assert_eq!(counts.ready + counts.running + counts.delayed, self.unfinished);
+        assert_eq!(counts.dead, self.dead);
+        assert_eq!(self.store.purge("jobs", "workers", JobState::Dead).unwrap(), self.dead);
+        self.dead = 0;
+    }
+
+    fn history_bytes(&self) -> u64 {
+        let mut events = 0;
+        for queue in 0..EVENT_QUEUES {
+            let bounds = self.store.bounds(EVENTS, queue).unwrap().unwrap();
+            events += bounds.max - bounds.min;
+        }
+        events * EVENT_BYTES as u64
+    }
+
+    /// Appends events of `capacities` times the capacity.
+    fn lap(&mut self, capacities: u64) -> Sample {
+        let ticks = CAPACITY.div_ceil(u64::from(EVENTS_PER_TICK) * EVENT_BYTES as u64);
+        let first_message = self.messages;
+        let mut disk_bytes = 0;
+        let mut history_bytes = u64::MAX;
+        let mut descriptors = 0;
+        let (calls_before, bytes_before) = transfers();
+        let start = Instant::now();
+        for capacity in 1..=capacities {
+            for _ in 0..ticks {
+                self.tick();
+                let used = named_bytes(&self.root) + unnamed_bytes("self");
+                assert!(used <= CAPACITY, "{used} bytes in tick {}", self.ticks);
+                disk_bytes = disk_bytes.max(used);
+                descriptors = descriptors.max(fs::read_dir("/proc/self/fd").unwrap().count());
+                if self.ticks > ticks {
+                    history_bytes = history_bytes.min(self.history_bytes());
+                    assert!(history_bytes >= MIN_HISTORY_BYTES, "{history_bytes} bytes are left");
+                }
+            }
+            // So seldom that dead letters outlive the segments in which they were written.
+            if capacity.is_multiple_of(5) || capacity == capacities {
+                self.account_for_jobs();
+            }
+        }
+        let (calls, bytes) = transfers();
+        let messages = (self.messages - first_message) as f64;
+        let maps = fs::read_to_string("/proc/self/maps").unwrap();
+        Sample {
+            disk_bytes,
+            history_bytes,
+            heap_bytes: heap_bytes(),
+            descriptors: descriptors as u64,
+            mappings: maps.matches(self.root.to_str().unwrap()).count() as u64,
+            calls: (calls - calls_before) as f64 / messages,
+            transferred_bytes: (bytes - bytes_before) as f64 / messages,
+            micros: start.elapsed().as_secs_f64() * 1e6 / messages,
+        }
+    }
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+/// Plots the samples, and compares their last quarter with the second one.
+fn check_flat(samples: &[Sample], capacities: u64) {
+    let mut all = Vec::new();
+    for series in &SERIES {
+        all.push((series.title, samples.iter().map(series.value).collect::<Vec<_>>()));
+    }
+    let heading =
+        format!("A store of {} MiB, while {capacities} times as much passes", CAPACITY >> 20);
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("soak.svg");
+    fs::write(&path, plot::image(&heading, capacities, &all)).unwrap();
+    println!("the plot is {}", path.display());
+
+    let quarter = samples.len() / 4;
+    for (series, (title, values)) in SERIES.iter().zip(&all) {
+        let Some(slack) = series.slack else { continue };
+        let early = mean(&values[quarter..2 * quarter]);
+        let late = mean(&values[3 * quarter..]);
+        assert!(late <= early * 1.05 + slack, "{title} has grown: {values:.2?}");
+    }
+}
+
+fn check_forgotten_job(store: &Store) {
+    let jobs = store.jobs("reports", "nobody", JobState::Ready, 10).unwrap();
+    assert_eq!(jobs.len(), 1, "in {}", store.root().display());
+}
+
+rusty_fork_test! {
+    #[test]
+    fn a_store_that_runs_for_long_refuses_nothing_and_needs_no_more() {
+        // `make stress` has ten rounds by default.
+        let per_lap = if rounds(1) == 1 { 2 } else { rounds(100) / LAPS };
+        let top = tempfile::tempdir().unwrap();
+        let dir = top.path().canonicalize().unwrap().join("disk");
+        // It spares the disk gigabytes of writes. Without root, the test only takes longer.
+        let _mount = Mount::tmpfs(&dir, 16 * CAPACITY).ok();
+        let root = dir.join("store");
+        let backup = dir.join("backup");
+        let mut soak = Soak::new(root.clone());
+        let mut samples = vec![soak.lap(per_lap)];
+        let reader = Onlooker::start("idle", &[&root]);
+        for _ in 1..LAPS {
+            // No step runs meanwhile, so retention deletes nothing that the backup has yet to copy.
+            let _copier = Onlooker::start("back-up", &[&root, &backup]);
+            check_forgotten_job(&Store::open(&backup, Options::new().read_only(true)).unwrap());
+            fs::remove_dir_all(&backup).unwrap();
+            samples.push(soak.lap(per_lap));
+            println!("{:.2?}", samples.last().unwrap());
+        }
+        wait_until(|| !reader.keeps_space());
+        let nobody = soak.store.cursor("reports", "nobody", CursorOptions::new()).unwrap();
+        let job = nobody.get(Duration::ZERO).unwrap().unwrap();
+        assert_eq!((job.body(), job.attempt()), (FORGOTTEN, 1));
+        check_flat(&samples, LAPS * per_lap);
+    }
+}

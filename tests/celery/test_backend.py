@@ -12,6 +12,7 @@ import tasks
 from celery.app.task import Context
 from celery.exceptions import BackendStoreError, ChordError, TimeoutError
 from conftest import PATIENCE, wait_until
+from kombu.exceptions import OperationalError
 from spanlog.celery import results
 
 DAY = 86400
@@ -138,14 +139,40 @@ def backlog(store):
         store.clean()
 
 
-def test_results_and_long_parts_of_chords_take_no_room_in_the_table(store, app):
-    app.backend.set_chord_size("group", 11)
-    for index in range(10):
-        app.backend.store_result(f"part-{index}", "x" * 10_000, "PROGRESS")
-        finish_part(app, index, result=str(index) * 10_000)
-    assert sum(map(len, store.scan_state().values())) < 1000
-    finish_part(app, 10)
-    assert callbacks(app) == [[*(str(index) * 10_000 for index in range(10)), 10]]
+def test_results_and_parts_beyond_the_budget_of_a_chord_take_no_room_in_the_table(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        app.backend.set_chord_size("group", 11)
+        for index in [0, 0, *range(10)]:
+            app.backend.store_result(f"part-{index}", "x" * 10_000, "PROGRESS")
+            finish_part(app, index, result=str(index) * 50_000)
+        assert 250_000 < sum(map(len, store.scan_state().values())) < 256 << 10
+        finish_part(app, 10)
+        assert callbacks(app) == [[*(str(index) * 50_000 for index in range(10)), 10]]
+
+
+def test_other_traffic_does_not_displace_the_parts_of_a_chord(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        app.backend.set_chord_size("group", 2)
+        finish_part(app, 0, result="x" * 10_000)
+        for _ in range(200):
+            store.append("other", bytes(50_000))
+        assert app.AsyncResult("part-0").state == "PENDING"
+        finish_part(app, 1)
+        assert callbacks(app) == [["x" * 10_000, 1]]
+
+
+def test_chord_survives_an_error_while_its_parts_are_read(tmp_path, monkeypatch):
+    def fail(*_):
+        raise spanlog.OfflineError("the directory is offline")
+
+    with small_app(tmp_path) as (app, _):
+        app.backend.set_chord_size("group", 2)
+        finish_part(app, 0, result="x" * 300_000)
+        with monkeypatch.context() as patch, pytest.raises(spanlog.OfflineError):
+            patch.setattr(app.backend, "mget", fail)
+            finish_part(app, 1)
+        finish_part(app, 1)
+        assert callbacks(app) == [["x" * 300_000, 1]]
 
 
 @pytest.mark.parametrize("key", ["", "two words", "two", "\x01\x02", "caf\xe9/%41"])
@@ -199,20 +226,15 @@ def test_without_forced_cleaning_new_results_fail_and_none_is_deleted(tmp_path):
         assert all(app.AsyncResult(task).ready() for task in stored)
 
 
-@pytest.mark.parametrize(("expires", "days"), [(DAY, 3), (7 * DAY, 7), (None, 36500)])
-def test_retention_is_raised_to_the_life_of_results(tmp_path, expires, days):
+@pytest.mark.parametrize(("expires", "warnings"), [(DAY, 0), (7 * DAY, 1), (None, 1)])
+def test_shorter_retention_is_kept_with_one_warning(tmp_path, caplog, expires, warnings):
     with small_app(tmp_path) as (app, store):
+        store.configure(retention=2 * DAY)
         app.backend.expires = expires
-        app.backend.mark_as_done("task", 1)
-        assert app.AsyncResult("task").result == 1
-        assert store.options()["retention"] == days * DAY
-
-
-def test_shorter_retention_in_the_url_is_kept_with_a_warning(tmp_path, caplog):
-    with small_app(tmp_path, "&retention=1h") as (app, store):
-        app.backend.mark_as_done("task", 1)
-        assert store.options()["retention"] == 3600
-    assert "deletes results before they expire" in caplog.text
+        for task in ("first", "second"):
+            app.backend.mark_as_done(task, 1)
+        assert store.options()["retention"] == 2 * DAY
+    assert caplog.text.count("deletes results before they expire") == warnings
 
 
 def test_results_of_a_full_store_wait_in_the_table_until_there_is_space(tmp_path):
@@ -238,14 +260,73 @@ def test_results_of_a_full_store_wait_in_the_table_until_there_is_space(tmp_path
         assert backend.mget([*keys, "long-0"]) == [b"newer", None, b"new", bytes(10_000)]
 
 
-def test_waiting_results_get_space_before_new_tasks(tmp_path):
-    with small_app(tmp_path) as (app, store):
+@pytest.mark.parametrize("capacity", ["8MiB", "16MiB"])
+def test_backlog_is_drained_with_results_as_large_as_its_tasks(tmp_path, capacity):
+    text = "x" * 2500 * int(capacity.removesuffix("MiB"))
+    with tasks.create_app(f"spanlog://{tmp_path}/store?capacity={capacity}") as app:
+        sent = []
+        with pytest.raises(OperationalError):
+            while True:
+                sent.append(tasks.length.apply_async([text], argsrepr="").id)
+        with app.connection() as connection:
+            queue = app.amqp.queues["celery"](connection)
+            for task in sent:
+                message = queue.get()
+                app.backend.mark_as_done(task, text)
+                message.ack()
+                assert app.AsyncResult(task).result == text
+
+
+@pytest.mark.parametrize("thresholds", ["force:85%", "clean:2MiB,force:1MiB,refuse:512KiB"])
+def test_history_and_a_small_backlog_do_not_stop_tasks(tmp_path, thresholds):
+    with small_app(tmp_path) as (_, store):
+        store.configure(thresholds=thresholds)
+        for _ in range(200):
+            store.append("other", bytes(50_000))
+        for _ in range(50):
+            tasks.length.delay("x" * 50_000)
+
+
+def test_most_tasks_do_not_ask_the_store_for_its_space(app, monkeypatch):
+    checks = []
+    monkeypatch.setattr(results, "_is_backlogged", lambda *arguments: checks.append(arguments))
+    for number in range(20):
+        tasks.echo.delay(number)
+    assert len(checks) == 1
+
+
+def test_expired_waiting_result_moves_without_its_body(tmp_path):
+    with small_app(tmp_path) as (_, store):
+        values = results.Results(store)
         with backlog(store):
-            app.backend.mark_as_done("task", "x" * 5000)
-        assert store.scan_state("celery/")
-        tasks.echo.delay(1)
-        assert store.scan_state("celery/") == {}
-        assert app.AsyncResult("task").ready()
+            values.set("task", bytes(5000), ttl=0)
+        values.set("next", b"next", DAY)
+        assert [message.body for message in store.query(results.TOPIC, "task")] == [b""]
+
+
+def test_parts_of_a_waiting_result_are_moved_once(tmp_path, monkeypatch):
+    def end(*_):
+        raise SystemExit
+
+    with small_app(tmp_path, "&max_body=50000") as (app, store):
+        with backlog(store):
+            app.backend.set("long", bytes(200_000))
+        with monkeypatch.context() as patch, pytest.raises(SystemExit):
+            patch.setattr(results.Results, "_replace_waiting", end)
+            app.backend.set("next", b"next")
+        app.backend.set("next", b"next")
+        assert store.bounds(results.TOPIC).max == 4 + 1
+        assert app.backend.get("long") == bytes(200_000)
+
+
+def test_result_that_is_too_long_to_wait_is_offered_to_the_log(tmp_path, monkeypatch):
+    with spanlog.Store(tmp_path / "store", capacity="512MiB") as store:
+        values = results.Results(store)
+        assert values._add_waiting("short", results._Value(b"", 0.0))
+        # Space returns just after the backend has asked.
+        monkeypatch.setattr(spanlog.Store, "wait_space", lambda *_, **__: False)
+        values.set("long", bytes(9 << 20), DAY)
+        assert values.get(["long"]) == [bytes(9 << 20)]
 
 
 def test_slow_process_does_not_move_a_waiting_result_over_a_newer_one(tmp_path, monkeypatch):

@@ -30,8 +30,10 @@ from .stores import SharedStore, logger, open_store
 # A caller that begins to wait also gets the unfinished states of this time.
 _PROGRESS_SECONDS = 10.0
 
-# A longer result of a chord's part is a message, because the table is in memory.
-_MAX_INLINE_BYTES = 256
+# The results of a chord's parts are in the table, where other traffic cannot displace them. It is
+# in memory, so those that exceed the budget of their chord are messages, unless they are short.
+_MAX_CHORD_BYTES = 4 << 20
+_MAX_SHORT_BYTES = 256
 
 _OnMessage = Callable[[Any], object]
 
@@ -47,7 +49,7 @@ class Backend(KeyValueStoreBackend):
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url, **options)
         self._opened: tuple[SharedStore, Results] | None = None
-        self._retained_seconds = 0.0
+        self._checked_ttl = 0.0
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(
@@ -61,7 +63,7 @@ class Backend(KeyValueStoreBackend):
             if not shared.store.options()["key_index"]:
                 logger.warning("the store has no key index: each lookup of a result reads its log")
             self._opened = (shared, Results(shared.store))
-            self._retained_seconds = 0.0
+            self._checked_ttl = 0.0
         return self._opened
 
     def _use(self) -> contextlib.AbstractContextManager[Store]:
@@ -92,10 +94,9 @@ class Backend(KeyValueStoreBackend):
     def _set(self, key: str, value: bytes, ttl: float | None) -> None:
         ttl = ttl or math.inf
         with _storing(), self._use_results() as results:
-            if ttl > self._retained_seconds:
-                is_fixed = "retention" in self._open()[0].given_options
-                results.extend_retention(ttl, is_fixed=is_fixed)
-                self._retained_seconds = ttl
+            if ttl > self._checked_ttl:
+                results.warn_if_retention_is_shorter(ttl)
+                self._checked_ttl = ttl
             results.set(key, value, ttl)
 
     def delete(self, key: str) -> None:
@@ -212,7 +213,7 @@ class Backend(KeyValueStoreBackend):
         stored_key = None
         while True:
             expected = {key: self._entry(key)}
-            new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0}
+            new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0, "bytes": 0}
             chord = json.loads(expected[key] or json.dumps(new))
             chord["size"] = chord["size"] if size is None else size
             chord["added"] += added
@@ -220,9 +221,13 @@ class Backend(KeyValueStoreBackend):
             if part is not None:
                 # With the id, a chord that is applied again does not find the parts of its past.
                 part_key = f"{key}/{chord['id']}/{part[0]}"
-                chord["finished"] += self._entry(part_key) is None
-                changes[part_key] = part[1]
-                if len(part[1]) > _MAX_INLINE_BYTES:
+                old = self._entry(part_key)
+                chord["finished"] += old is None
+                chord["bytes"] -= len(old or b"")
+                if self._fits_in_table(part[1], chord["bytes"]):
+                    changes[part_key] = part[1]
+                    chord["bytes"] += len(part[1])
+                else:
                     changes[part_key] = b""
                     if part_key != stored_key:
                         self._set(part_key, part[1], self._chord_ttl)
@@ -230,6 +235,12 @@ class Backend(KeyValueStoreBackend):
             changes[key] = json.dumps(chord).encode()
             if self._write_entries(changes, **expected):
                 return chord
+
+    def _fits_in_table(self, part: bytes, chord_bytes: int) -> bool:
+        if len(part) <= _MAX_SHORT_BYTES:
+            return True
+        with self._use_results() as results:
+            return chord_bytes + len(part) <= results.share_of_capacity(32, _MAX_CHORD_BYTES)
 
     def mark_as_done(
         self,
@@ -258,12 +269,16 @@ class Backend(KeyValueStoreBackend):
         key = self.get_key_for_chord(group_id)
         with self._use() as store:
             parts = store.scan_state(f"{key}/{chord['id']}/")
+        # An error of these reads is not a failure of the chord, which keeps its entries.
+        long = self.mget(part_key for part_key, entry in parts.items() if not entry)
+        values = [value for value in [*parts.values(), *long] if value]
+        header = self._entry(self._header_key(group_id))
         if self._entry(key) is None:
             # Another run of a part has completed the chord meanwhile.
             return
         callback = maybe_signature(request.chord, app=self.app)
         try:
-            results = self._join(group_id, parts, chord["finished"])
+            results = self._join(header, values, chord["finished"])
             # If this process is killed before the deletion, the part runs again and repeats this.
             callback.apply_async((results,), deduplication_id=chord["id"], add_to_parent=False)
         except Exception as error:
@@ -277,18 +292,18 @@ class Backend(KeyValueStoreBackend):
         for key in keys:
             self._write_entries({key: None})
 
-    def _join(self, group_id: str, entries: dict[str, bytes], count: int) -> Any:
+    def _join(self, header: bytes | None, values: list[bytes], count: int) -> Any:
         """Returns the argument of the callback of a chord whose parts have all finished."""
-        long = self.mget(key for key, entry in entries.items() if not entry)
-        values = [value for value in [*entries.values(), *long] if value]
         if len(values) < count:
-            raise ChordError(f"{count - len(values)} results have expired; see result_expires")
+            raise ChordError(
+                f"{count - len(values)} results have expired or were deleted for lack of space; "
+                "see result_expires and the capacity of the store"
+            )
         parts = sorted(map(self.decode, values), key=lambda part: (part[0] is None, part[0]))
         for _, task_id, state, result in parts:
             if state in states.PROPAGATE_STATES:
                 error = self.exception_to_python(result)
                 raise ChordError(f"Dependency {task_id} raised {error!r}") from error
-        header = self._entry(self._header_key(group_id))
         if header is None:
             return [result for *_, result in parts]
         nested = result_from_tuple(self.decode(header), self.app)

@@ -31,7 +31,6 @@ from ..errors import FullError
 from .catalog import GRACE_SECONDS, Binding, Queue, Route
 from .connection import Connection
 from .dispatcher import Consumer, Source
-from .results import move_waiting_results
 from .stores import logger
 
 EXCHANGE_TYPES = frozenset(["direct", "topic", "fanout"])
@@ -247,8 +246,8 @@ class Channel(StdChannel):
             # Celery gives the options of a group to all its tasks.
             id_ = f"{route.tag}/{id_}/{properties.get('correlation_id')}"
         with self._open.shared.use() as store:
-            move_waiting_results(store)
-            store.append(
+            self._open.reserve.check()
+            appended = store.append(
                 route.topic,
                 record,
                 queue=envelope["priority"],
@@ -257,6 +256,7 @@ class Channel(StdChannel):
                 ttl=ttl,
                 id=id_,
             )
+        self._open.reserve.note_append(appended.end)
 
     # Consuming
 

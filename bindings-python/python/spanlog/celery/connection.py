@@ -20,6 +20,7 @@ from .._spanlog import Cursor, Message
 from ..errors import ClosedError, LeaseLostError, SpanlogError, UnresponsiveError
 from .catalog import GRACE_SECONDS, Catalog, Queue
 from .dispatcher import Dispatcher, Source
+from .results import Reserve
 from .stores import SharedStore, logger
 
 
@@ -40,6 +41,7 @@ class Connection:
         self.client = client
         self.shared = shared
         self.catalog = Catalog(shared.store)
+        self.reserve = Reserve(shared.store)
         self.id = uuid.uuid4().hex
         self.channels: list[Any] = []
         # By the topic and the name of their cursors.

@@ -3,8 +3,8 @@
 The newest message with a key has its value, and one that has expired removes it. The parts of a
 long value are messages of their own, which precede the one that names them.
 
-A store that is full of tasks refuses messages, and only gets space if workers finish tasks. So a
-value that is refused waits in the table, and moves to the log before any new value or task.
+A store that is full of tasks only gets space if workers finish them. So tasks are refused earlier
+than values. A value that is refused too waits in the table, and moves to the log before a new one.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ _WAITING_BYTES = "celery/waiting-bytes"
 
 # Half of the table. The broker needs the rest.
 _MAX_WAITING_BYTES = 128 << 20
+# The longest entry that the table accepts.
+_MAX_ENTRY_BYTES = 8 << 20
 # What the table needs for an entry in addition to its key and value.
 _ENTRY_BYTES = 32
 _MAX_PAGE_ENTRIES = 256
@@ -38,9 +40,6 @@ _MAX_PAGE_ENTRIES = 256
 # As in Redis.
 _MAX_VALUE_BYTES = 512 << 20
 _MAX_PART_BYTES = 128 << 10
-
-# An unlimited retention would also forbid deleting for space, which would stop the broker.
-_MAX_RETENTION_SECONDS = 100 * 365 * 86400.0
 
 # The growth of the log after which a writer checks whether results are deleted early.
 _CHECK_BYTES = 1 << 20
@@ -84,12 +83,56 @@ def _has_waiting(store: Store) -> bool:
     return store.state(_WAITING_BYTES) is not None
 
 
-def move_waiting_results(store: Store) -> None:
-    """Called before a task is sent. Otherwise new tasks could take all space that returns."""
-    if _has_waiting(store) and store.wait_space(timeout=0):
-        # The store decides about the task itself.
-        with contextlib.suppress(FullError):
-            Results(store)._move_waiting()
+def _bytes_below_force(store: Store) -> float:
+    """Returns by how much the store can grow until it deletes messages early. May be negative."""
+    report = store.inspect()
+    if report.capacity_bytes:
+        force = store.options()["thresholds"].partition("force:")[2].partition(",")[0]
+        if force.endswith("B"):
+            return report.capacity_bytes - _size(force) - report.store_bytes
+        return float(force) * report.capacity_bytes - report.store_bytes
+    disks = {}
+    for one in report.directories:
+        if one.used_bytes is not None and one.available_bytes is not None:
+            limit = one.thresholds.force * (one.used_bytes + one.available_bytes)
+            disks[one.device] = max(limit - one.used_bytes, 0)
+    return sum(disks.values()) if disks else math.inf
+
+
+def _is_backlogged(store: Store, segment_bytes: int) -> bool:
+    """Returns True if unfinished jobs leave less than a segment below `force`."""
+    cursors = [one for one in store.cursors() if one.lag.bytes > segment_bytes]
+    log = store.watermarks()
+    # The store moves a smaller backlog out of its old segments.
+    if 2 * sum(one.lag.bytes for one in cursors) <= log.appended - log.start:
+        return False
+    first = min(one.position or 0 for one in cursors)
+    deletable_segments = max(first - log.start, 0) // segment_bytes
+    return deletable_segments == 0 and _bytes_below_force(store) < segment_bytes
+
+
+class Reserve:
+    """Keeps a backlog of tasks from taking the last space of a store.
+
+    Space returns by segments, so the results of a segment of tasks need room before any returns.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._segment_bytes = _size(store.options()["segment_size"])
+        self._end = 0
+        self._next_check = 0
+
+    def check(self) -> None:
+        """Raises FullError if there is no room for a task. Most calls do not ask the store."""
+        if self._end < self._next_check:
+            return
+        if _is_backlogged(self._store, self._segment_bytes):
+            raise FullError("the store is full of unfinished jobs; the rest is for results")
+        self._next_check = self._end + self._segment_bytes // 16
+
+    def note_append(self, end: int) -> None:
+        self._end = end
 
 
 class Results:
@@ -153,7 +196,7 @@ class Results:
         """Raises TooLargeError, or FullError if neither the log nor the table has room."""
         if len(body) > self._part_bytes:
             # A value that is nearly as large as the store would displace its own parts.
-            limit = self._share_of_capacity(8, _MAX_VALUE_BYTES)
+            limit = self.share_of_capacity(8, _MAX_VALUE_BYTES)
             if len(body) > limit:
                 raise TooLargeError(f"the value has {len(body)} bytes, expected at most {limit}")
         end = self._write(quote(key), _Value(body, time.time() + ttl))
@@ -174,8 +217,9 @@ class Results:
                 # A waiting value would hide a newer one in the log.
                 self._move_waiting()
             return self._append(key, value)
-        except FullError:
-            if not self._add_waiting(key, value):
+        except FullError as error:
+            # Workers cannot free space within a quota of the results.
+            if getattr(error, "topic", None) or not self._add_waiting(key, value):
                 raise
             return None
 
@@ -184,12 +228,14 @@ class Results:
         size = self._part_bytes
         parts = max(len(value.body) - 1, 0) // size
         if parts:
-            parts_id = uuid.uuid4().hex
+            parts_id = id_ or uuid.uuid4().hex
             properties |= {"parts": str(parts), "parts-id": parts_id}
             for number in range(parts):
                 part = value.body[number * size : (number + 1) * size]
                 # No quoted key has a colon.
-                self.store.append(TOPIC, part, keys=[f"{parts_id}:{number}"])
+                part_key = f"{parts_id}:{number}"
+                # Several processes may move the same value, and each may need several attempts.
+                self.store.append(TOPIC, part, keys=[part_key], id=part_key if id_ else None)
         rest = value.body[parts * size :]
         return self.store.append(TOPIC, rest, keys=[key], properties=properties, id=id_).end
 
@@ -199,17 +245,22 @@ class Results:
         while entries := self.store.scan_state(_WAITING, max_entries=count):
             for key, entry in entries.items():
                 id_, value = _Value.decode(entry)
+                if value.expires <= time.time():
+                    # It still has to hide the older values of its key.
+                    value = value._replace(body=b"")
                 # With the id, a slower process cannot append it again after a newer value.
                 self._append(key.removeprefix(_WAITING), value, id_)
                 self._replace_waiting(key, entry, None, math.inf)
             count = min(2 * count, _MAX_PAGE_ENTRIES)
 
     def _add_waiting(self, key: str, value: _Value) -> bool:
-        """Returns False if too many values wait."""
+        """Returns False if the value is too long, or too many values wait."""
         key = _WAITING + key
         entry = value.encode()
+        if len(entry) > _MAX_ENTRY_BYTES:
+            return False
         # The journal takes up to three times its content, which has to fit above `refuse`.
-        limit = self._share_of_capacity(32, _MAX_WAITING_BYTES)
+        limit = self.share_of_capacity(32, _MAX_WAITING_BYTES)
         while True:
             old = self.store.state(key)
             if self._replace_waiting(key, old, entry, limit):
@@ -232,21 +283,18 @@ class Results:
             if self.store.state(key) != old:
                 return False
 
-    def _share_of_capacity(self, divisor: int, most: int) -> int:
+    def share_of_capacity(self, divisor: int, most: int) -> int:
         capacity = _size(self.store.options()["capacity"])
         return min(capacity // divisor, most) if capacity else most
 
-    def extend_retention(self, ttl: float, *, is_fixed: bool) -> None:
-        """Keeps retention from deleting values before they expire, or warns if it `is_fixed`."""
-        needed = math.ceil(min(ttl, _MAX_RETENTION_SECONDS))
+    def warn_if_retention_is_shorter(self, ttl: float) -> None:
         retention = self.store.options()["retention"]
-        if retention >= needed:
-            return
-        if is_fixed:
-            logger.warning("the retention of %.0f s deletes results before they expire", retention)
-            return
-        self.store.configure(retention=needed)
-        logger.warning("raised the retention of the store to %.0f s for result_expires", needed)
+        if retention < ttl:
+            logger.warning(
+                "the retention of %.0f s deletes results before they expire: "
+                "raise it, or lower result_expires",
+                retention,
+            )
 
     def _warn_if_deleted_early(self, ttl: float) -> None:
         bounds = self.store.bounds(TOPIC)

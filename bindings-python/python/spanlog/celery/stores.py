@@ -32,7 +32,6 @@ class SharedStore:
     def __init__(self, root: str, options: Mapping[str, Any]) -> None:
         is_new = not Path(root).exists()
         self.store = _spanlog.Store(root, **options)
-        self.given_options = frozenset(options)
         if is_new:
             # With a mistyped URL, tasks would wait where no worker looks for them.
             logger.warning("created a new store at %s", root)

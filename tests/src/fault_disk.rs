@@ -235,6 +235,7 @@ struct Plan {
     counts: [u64; Operation::ALL.len()],
     silent_fault: Option<SilentFault>,
     sparse: bool,
+    limits: Option<Limits>,
     flushed_after_failure: Option<PathBuf>,
     paused: Option<(Operation, Arc<Barrier>)>,
     /// The clock that flushes advance, and the bytes that they write per millisecond.
@@ -393,6 +394,11 @@ impl FaultDisk {
     /// Sets whether blocks cannot be reserved, as on ext2.
     pub fn set_sparse(&self, sparse: bool) {
         self.plan().sparse = sparse;
+    }
+
+    /// Replaces the limits of the inner disk.
+    pub fn set_limits(&self, limits: Limits) {
+        self.plan().limits = Some(limits);
     }
 
     /// Returns the operations that failed so far because of the plan.
@@ -642,7 +648,8 @@ impl Disk for FaultDisk {
     }
 
     fn limits(&self) -> Limits {
-        self.inner().limits()
+        let limits = self.plan().limits;
+        limits.unwrap_or_else(|| self.inner().limits())
     }
 }
 

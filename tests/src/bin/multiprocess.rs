@@ -2,8 +2,9 @@
 //! that many segments were deleted and its standard input is closed. `read DIR PAUSE_MILLIS`
 //! follows the log, checks every message, and ends after the last one.
 //!
-//! `idle ROOT` reads all messages of any store, and `back-up ROOT TARGET` copies them. Both then
-//! print a line, and keep the store open until their standard input is closed.
+//! `idle ROOT` and `back-up ROOT TARGET` keep any store open until their standard input is closed.
+//! For each line of it, the former reads all messages, and the latter copies as much as a segment
+//! has. They answer with the line `more` or `done`.
 
 use std::error::Error;
 use std::io::Read;
@@ -14,9 +15,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::read::ReadStatus;
 use spanlog::repair::StoreCopy;
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store, Stored};
+use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::multiprocess::{END, QUEUES, SEGMENT_BYTES, TOPIC, body, options};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -51,26 +55,35 @@ fn main() -> ExitCode {
 
 fn idle(root: &str) -> Outcome {
     let store = Store::open(root, Options::new().read_only(true))?;
-    for queue in store.queues()? {
-        for message in store.messages(&queue.topic, queue.queue, QueueOffset::ZERO) {
-            message?;
+    for line in std::io::stdin().lines() {
+        line?;
+        store.refresh()?;
+        for queue in store.queues()? {
+            for message in store.messages(&queue.topic, queue.queue, queue.bounds.min) {
+                message?;
+            }
         }
+        println!("done");
     }
-    linger()
+    Ok(())
 }
 
 fn back_up(root: &str, target: &str) -> Outcome {
     let source = Store::open(root, Options::new().read_only(true))?;
-    let target = Store::open(target, Options::new().capacity(1 << 30).deliver(false))?;
+    let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::new())));
+    disk.set_limits(Limits { step_bytes: source.options().segment_size, ..Limits::DEFAULT });
+    let options = Options::new().capacity(1 << 30).deliver(false);
+    let target = Store::open_on(disk, Arc::new(Clock::system()), Path::new(target), options)?;
     let mut copy = StoreCopy::new(&source, &target)?;
-    while copy.step()?.is_some() {}
-    target.close()?;
-    linger()
-}
-
-fn linger() -> Outcome {
-    println!("done");
-    std::io::stdin().read_to_end(&mut Vec::new())?;
+    for line in std::io::stdin().lines() {
+        line?;
+        if copy.step()?.is_some() {
+            println!("more");
+        } else {
+            target.close()?;
+            println!("done");
+        }
+    }
     Ok(())
 }
 

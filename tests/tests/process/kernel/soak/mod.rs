@@ -6,10 +6,11 @@
 mod plot;
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::jobs::JobState;
 use spanlog::state::StateUpdate;
-use spanlog::{Cursor, CursorOptions, Message, Options, Store};
+use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, Store};
 use spanlog_tests::mounts::Mount;
 use spanlog_tests::rounds::rounds;
 use spanlog_tests::small_store::NOW_MS;
@@ -88,33 +89,46 @@ const SERIES: [Series; 8] = [
     Series { title: "time per message, us", value: |it| it.micros, slack: None },
 ];
 
-/// Another process, which has read the store and keeps it open.
-struct Onlooker(Child);
+/// Another process, which keeps the store open and reads it on request.
+struct Onlooker {
+    child: Child,
+    answers: BufReader<ChildStdout>,
+}
 
 impl Onlooker {
     fn start(role: &str, paths: &[&Path]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_multiprocess"));
         command.arg(role).args(paths).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut onlooker = Self(command.spawn().unwrap());
+        let mut child = command.spawn().unwrap();
+        let answers = BufReader::new(child.stdout.take().unwrap());
+        Self { child, answers }
+    }
+
+    /// Waits while it makes one step. Returns true if it has more to do.
+    fn step(&mut self) -> bool {
+        writeln!(self.child.stdin.as_ref().unwrap()).unwrap();
         let mut line = String::new();
-        BufReader::new(onlooker.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        assert_eq!(line, "done\n", "{role} has failed");
-        onlooker
+        self.answers.read_line(&mut line).unwrap();
+        assert!(!line.is_empty(), "the other process has failed");
+        line == "more\n"
+    }
+
+    /// Returns true if it maps a deleted file whose path contains `dir`.
+    fn maps_deleted(&self, dir: &str) -> bool {
+        let maps = fs::read_to_string(format!("/proc/{}/maps", self.child.id())).unwrap();
+        maps.lines().any(|line| line.contains(dir) && line.ends_with("(deleted)"))
     }
 
     /// Returns true if it keeps the space of a deleted file.
     fn keeps_space(&self) -> bool {
-        let process = self.0.id().to_string();
-        let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
-        let is_deleted = |line: &str| line.contains("/store/") && line.ends_with("(deleted)");
-        maps.lines().any(is_deleted) || unnamed_bytes(&process) > 0
+        self.maps_deleted("/store/") || unnamed_bytes(&self.child.id().to_string()) > 0
     }
 }
 
 impl Drop for Onlooker {
     fn drop(&mut self) {
         // This closes its standard input.
-        self.0.wait().unwrap();
+        self.child.wait().unwrap();
     }
 }
 
@@ -270,6 +284,36 @@ impl Soak {
         events * EVENT_BYTES as u64
     }
 
+    /// Returns the space of the files, which must be within the capacity.
+    fn used_bytes(&self) -> u64 {
+        let used = named_bytes(&self.root) + unnamed_bytes("self");
+        assert!(used <= CAPACITY, "{used} bytes in tick {}", self.ticks);
+        used
+    }
+
+    /// Makes a backup while traffic continues and retention deletes segments. Returns the process
+    /// that has made it.
+    fn back_up(&mut self, target: &Path) -> Onlooker {
+        let start = self.store.watermarks().unwrap().start;
+        let expected = content(&self.store);
+        let mut copier = Onlooker::start("back-up", &[&self.root, target]);
+        // Retention must not overtake it: see the known fault `backup-fails-beside-retention`. So
+        // it begins two segments ahead, and a step copies twice as much as a tick appends.
+        assert!(copier.step());
+        while copier.step() {
+            self.tick();
+            self.used_bytes();
+            assert!(self.history_bytes() >= MIN_HISTORY_BYTES, "the backup has cost history");
+            wait_until(|| !copier.maps_deleted("/store/commitlog/"));
+        }
+        assert!(self.store.watermarks().unwrap().start > start, "retention has rested");
+        let backup = Store::open(target, Options::new().read_only(true)).unwrap();
+        assert_eq!(content(&backup), expected);
+        backup.close().unwrap();
+        fs::remove_dir_all(target).unwrap();
+        copier
+    }
+
     /// Appends events of `capacities` times the capacity.
     fn lap(&mut self, capacities: u64) -> Sample {
         let ticks = CAPACITY.div_ceil(u64::from(EVENTS_PER_TICK) * EVENT_BYTES as u64);
@@ -282,17 +326,16 @@ impl Soak {
         for capacity in 1..=capacities {
             for _ in 0..ticks {
                 self.tick();
-                let used = named_bytes(&self.root) + unnamed_bytes("self");
-                assert!(used <= CAPACITY, "{used} bytes in tick {}", self.ticks);
-                disk_bytes = disk_bytes.max(used);
+                disk_bytes = disk_bytes.max(self.used_bytes());
                 descriptors = descriptors.max(fs::read_dir("/proc/self/fd").unwrap().count());
                 if self.ticks > ticks {
                     history_bytes = history_bytes.min(self.history_bytes());
                     assert!(history_bytes >= MIN_HISTORY_BYTES, "{history_bytes} bytes are left");
                 }
             }
-            // So seldom that dead letters outlive the segments in which they were written.
-            if capacity.is_multiple_of(5) || capacity == capacities {
+            // So seldom that dead letters outlive the segments in which they were written, and
+            // that each backup has some.
+            if capacity % 5 == 1 {
                 self.account_for_jobs();
             }
         }
@@ -337,9 +380,16 @@ fn check_flat(samples: &[Sample], capacities: u64) {
     }
 }
 
-fn check_forgotten_job(store: &Store) {
-    let jobs = store.jobs("reports", "nobody", JobState::Ready, 10).unwrap();
-    assert_eq!(jobs.len(), 1, "in {}", store.root().display());
+/// Returns the offsets of the events, and the numbers of forgotten jobs and of dead letters.
+fn content(store: &Store) -> (Vec<Range<QueueOffset>>, usize, usize) {
+    let mut events = Vec::new();
+    for queue in 0..EVENT_QUEUES {
+        let bounds = store.bounds(EVENTS, queue).unwrap().unwrap();
+        events.push(bounds.min..bounds.max);
+    }
+    let forgotten = store.jobs("reports", "nobody", JobState::Ready, 100).unwrap();
+    let dead = store.jobs("jobs", "workers", JobState::Dead, 100).unwrap();
+    (events, forgotten.len(), dead.len())
 }
 
 rusty_fork_test! {
@@ -355,16 +405,17 @@ rusty_fork_test! {
         let backup = dir.join("backup");
         let mut soak = Soak::new(root.clone());
         let mut samples = vec![soak.lap(per_lap)];
-        let reader = Onlooker::start("idle", &[&root]);
+        let mut reader = Onlooker::start("idle", &[&root]);
         for _ in 1..LAPS {
-            // No step runs meanwhile, so retention deletes nothing that the backup has yet to copy.
-            let _copier = Onlooker::start("back-up", &[&root, &backup]);
-            check_forgotten_job(&Store::open(&backup, Options::new().read_only(true)).unwrap());
-            fs::remove_dir_all(&backup).unwrap();
+            // It maps the files that this lap deletes.
+            assert!(!reader.step());
+            let copier = soak.back_up(&backup);
             samples.push(soak.lap(per_lap));
             println!("{:.2?}", samples.last().unwrap());
+            wait_until(|| !reader.keeps_space());
+            wait_until(|| !copier.keeps_space());
         }
-        wait_until(|| !reader.keeps_space());
+        soak.account_for_jobs();
         let nobody = soak.store.cursor("reports", "nobody", CursorOptions::new()).unwrap();
         let job = nobody.get(Duration::ZERO).unwrap().unwrap();
         assert_eq!((job.body(), job.attempt()), (FORGOTTEN, 1));

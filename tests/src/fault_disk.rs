@@ -193,6 +193,8 @@ pub struct Conditions {
     /// Directories in which no block can be written or reserved, although their disks report free
     /// space: they have reached a quota.
     pub over_quota: Vec<PathBuf>,
+    /// A directory whose files are listed with a quarter of their blocks, as on ZFS.
+    pub compressed: Option<PathBuf>,
     /// A file that cannot be opened for writing, because it belongs to another user. It can be
     /// removed.
     pub protected: Option<PathBuf>,
@@ -545,7 +547,16 @@ impl Disk for FaultDisk {
 
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
         self.enter(Operation::List, dir)?;
-        if self.is_unmounted(dir) { Ok(Vec::new()) } else { self.inner().list(dir) }
+        if self.is_unmounted(dir) {
+            return Ok(Vec::new());
+        }
+        let mut entries = self.inner().list(dir)?;
+        if self.plan().conditions.compressed.as_deref() == Some(dir) {
+            for entry in &mut entries {
+                entry.allocated /= 4;
+            }
+        }
+        Ok(entries)
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {

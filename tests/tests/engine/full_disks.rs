@@ -10,6 +10,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{Durability, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, check, open, options, try_append};
 
 fn disks() -> (Arc<MemDisk>, Arc<FaultDisk>) {
@@ -196,6 +197,29 @@ fn appends_are_refused_only_while_no_directory_has_space() {
     append(&store, 5..10);
     assert!(active(&store).starts_with("/d1"));
     check(&store, 0..10);
+}
+
+/// Regression test: each refused append tried to copy the segment to all other directories.
+#[test]
+fn refused_appends_pause_between_copies_of_the_segment() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let store = machine.open(options().segment_size(1 << 20).max_body(512 << 10));
+    store.append(&Message::new("long", 0, &vec![7; 320 << 10])).unwrap();
+    set_over_quota(&machine.disk, &["/d0", "/d1", "/d2"]);
+    assert_eq!(try_append(&store, 0).unwrap_err().kind(), ErrorKind::Full);
+    // Each copy is mapped.
+    let maps = machine.disk.count(Operation::Map);
+    for _ in 0..10 {
+        assert_eq!(try_append(&store, 0).unwrap_err().kind(), ErrorKind::Full);
+    }
+    assert_eq!(machine.disk.count(Operation::Map), maps);
+
+    set_over_quota(&machine.disk, &["/d0", "/d2"]);
+    machine.clock.advance(100);
+    append(&store, 0..1);
+    assert!(machine.disk.count(Operation::Map) > maps);
+    assert!(active(&store).starts_with("/d1"));
 }
 
 /// Each directory accepts the copy of the segment, but cannot reserve the next increment.

@@ -250,6 +250,22 @@ fn unreadable_segment_is_named_and_the_others_move() {
     assert!(store.metrics().unwrap().metrics_text().contains("spanlog_move_blocked 1"));
 }
 
+/// Regression test: the copy was assumed to be as small as its compressed source.
+#[test]
+fn no_move_from_a_compressing_disk_takes_its_target_above_force() {
+    let faulty = Arc::new(FaultDisk::new(filled()));
+    faulty.set_conditions(Conditions { compressed: Some("/d0".into()), ..Conditions::default() });
+    let store = open(&faulty, bare_options().move_rate(0)).unwrap();
+    for dir in ["/d1", "/d2"] {
+        store.set_usage(dir, Usage::new(847_000, 153_000)).unwrap();
+    }
+    store.set_role("/d0", Role::Draining).unwrap();
+    run_moves(&store);
+    let report = store.moves().unwrap();
+    assert_eq!(report.moved_segments, 0);
+    assert!(report.blocked.is_some());
+}
+
 /// With the only disk that has room out of use, retention would delete the oldest segments.
 #[test]
 fn drain_without_room_changes_nothing() {

@@ -449,3 +449,20 @@ fn a_segment_is_reserved_only_while_a_finished_one_has_parked_messages() {
     store.close().unwrap();
     assert!(!is_reserved());
 }
+
+/// The indexes need the space of the root, and the parked message can move to the other disk.
+#[test]
+fn no_segment_is_reserved_above_force_while_another_disk_has_room() {
+    for (percent, is_reserved) in [(50, true), (87, false)] {
+        let disk = disk(1 << 30);
+        disk.set_capacity(Path::new("/other"), 1 << 30);
+        let store = open(&disk, options().directory("/log").directory("/other")).unwrap();
+        park_and_fill(&store, 1);
+        disk.create_reserved(Path::new("/"), 16 << 20).unwrap().link(Path::new("/film")).unwrap();
+        disk.set_capacity(Path::new("/"), used(&disk) * 100 / percent);
+        store.run(Task::Probe).unwrap();
+        store.run(Task::Clean).unwrap();
+        let reserve = Path::new(ROOT).join(".spanlog/reserve-segment");
+        assert_eq!(disk.stat(&reserve).unwrap().is_some(), is_reserved, "at {percent} %");
+    }
+}

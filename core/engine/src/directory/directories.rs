@@ -204,6 +204,11 @@ impl Directories {
         &self.allocator
     }
 
+    /// Returns the clock of the store.
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.machine.clock
+    }
+
     /// Returns the space that is reserved for metadata and for one segment.
     #[inline]
     #[must_use]

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
 use crate::directory::Limit;
-use crate::disk::{HEAD_BYTES, is_out_of_resources, lacks_space, ok_unless_exhausted};
+use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::admission::{Allowance, SpacePressure};
@@ -30,7 +30,7 @@ const MAX_UNINDEXED_SEGMENTS: u64 = 8;
 pub(crate) struct Appender<'a> {
     pub(super) log: &'a Log,
     pub(super) tail: MutexGuard<'a, Tail>,
-    purpose: Purpose,
+    pub(super) purpose: Purpose,
 }
 
 impl<'a> Appender<'a> {
@@ -90,43 +90,6 @@ impl<'a> Appender<'a> {
             self = Self::new(log, purpose)?;
         }
         Ok(self)
-    }
-
-    /// Handles the `error` of a step that writes at the end of the log. If the disk of the open
-    /// segment had no space, moves the segment to another directory, so that the step can be
-    /// repeated. The lock is released meanwhile, so the log may have grown.
-    ///
-    /// A padding would be cheaper than the copy, but it needs a block too on a copy-on-write file
-    /// system, and neither an empty segment nor that of a follower may have one.
-    ///
-    /// # Errors
-    /// `error`, unless the segment has moved.
-    #[cold]
-    pub(crate) fn leave_full_disk(self, error: Error) -> Result<Self> {
-        let Self { log, mut tail, purpose } = self;
-        let Some((segment, _)) = &tail.open else { return Err(error) };
-        let segment = Arc::clone(segment);
-        let is_full = lacks_space(&error) && error.path() == Some(segment.path());
-        if !is_full || !log.directories.drives().has_several() {
-            return Err(error);
-        }
-        // A quota does not show in the usage of a disk. Without this list, the segment could move
-        // back and forth between two such directories forever.
-        if tail.full_at != tail.end {
-            tail.full_at = tail.end;
-            tail.full_directories.clear();
-        }
-        tail.full_directories.push(segment.directory());
-        let full = tail.full_directories.clone();
-        drop(tail);
-        let has_left = log.flusher().leave_full_disk(&segment, full, purpose);
-        let mut appender = Self::new(log, purpose)?;
-        if has_left {
-            return Ok(appender);
-        }
-        // Any of them may have space for the next write.
-        appender.tail.full_directories.clear();
-        Err(error)
     }
 
     /// Writes records for which there is room. `will_flush` is true if the caller flushes them

@@ -19,7 +19,7 @@ use crate::log::commit_log::Stranded;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::tail::Staged;
-use crate::log::{Log, LogState, Purpose, Scan, WritePath};
+use crate::log::{Log, LogState, Scan, WritePath};
 use crate::record::PADDING_BYTES;
 
 /// A flush hangs if it writes fewer bytes per second, apart from [`CALL_LIMIT`].
@@ -265,7 +265,7 @@ impl Flusher<'_> {
 
     /// Like [`fail_over`], for a segment whose file still works. An error poisons the log only if
     /// the copy has replaced that file.
-    fn move_working(
+    pub(super) fn move_working(
         &self,
         segment: &Arc<Segment>,
         extent: Extent<'_>,
@@ -278,29 +278,6 @@ impl Flusher<'_> {
             self.log.status.poison(&format!("a flush failed: {error}"));
         }
         outcome
-    }
-
-    /// Moves `segment`, which had no space for a write for `purpose`, to a directory other than
-    /// those with the ids `full`. Returns true if the log no longer ends in its file.
-    pub(super) fn leave_full_disk(
-        &self,
-        segment: &Arc<Segment>,
-        full: Vec<u64>,
-        purpose: Purpose,
-    ) -> bool {
-        let log = self.log;
-        // Another thread may have had the same error.
-        if !log.snapshot().last().is_some_and(|last| Arc::ptr_eq(last, segment)) {
-            return true;
-        }
-        log.directories.probe();
-        let allocator = log.directories.allocator();
-        if log.admit(purpose).is_err() || !allocator.has_room_for_copy(segment.base(), &full) {
-            return false;
-        }
-        // The probe has counted its space as free.
-        allocator.discard_preallocated();
-        self.move_working(segment, Extent::durable(log, segment), MoveReason::Full(full)).is_ok()
     }
 
     /// Moves the last segment to another directory if it cannot be opened for writing or if its

@@ -27,6 +27,7 @@ mod failed_files;
 mod failover;
 mod fill;
 mod flush;
+mod full_disk;
 mod gaps;
 mod read;
 mod recover;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{Directories, Removal};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentLocation, increment_end, used_bytes};
 use crate::log::Log;
@@ -34,6 +34,11 @@ impl Relocation {
         assert_ne!(source.directory(), target.id, "a segment moves to another directory");
         // The first read reports a source that fails.
         let used = measure(directories, &source).unwrap_or(source.len_bytes());
+        // The move was planned by the blocks of the source, which its file system may compress.
+        if !target.has_room(used) {
+            let text = "the directory has no room for the segment below its threshold `force`";
+            return Err(Error::new(ErrorKind::Full, text).at(&target.path).with_limit(used));
+        }
         let used_end = source.base() + used;
         let target = directories.allocator().create_moving(target, source.base(), used)?;
         let copy = SegmentCopy::new(source, target);

@@ -32,9 +32,7 @@ pub(super) struct Tail {
     pub(super) limit: Position,
     /// The position up to which the open segment last failed to grow.
     pub(super) refused: Option<Position>,
-    /// The ids of the directories that have had no space for a write at `full_at`.
-    pub(super) full_directories: Vec<u64>,
-    pub(super) full_at: Position,
+    pub(super) search: SpaceSearch,
     /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
     /// position of its first byte, and does not extend past a segment.
     pub(super) staged: Vec<(Position, Vec<u8>)>,
@@ -45,6 +43,20 @@ pub(super) struct Tail {
     pub(super) is_size_checked: bool,
     /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
     pub(super) torn_len: usize,
+}
+
+/// The search for a directory that has space for the next write.
+///
+/// A quota does not show in the usage of a disk. So the segment could move back and forth between
+/// two such directories forever, or be copied again for each append that is refused.
+#[derive(Debug, Default)]
+pub(super) struct SpaceSearch {
+    /// The position of the write.
+    pub(super) at: Position,
+    /// The ids of the directories that have had no space for it.
+    pub(super) full: Vec<u64>,
+    /// The steady time before which no search begins, in milliseconds.
+    pub(super) resume_ms: Option<i64>,
 }
 
 /// Writes to the open segment.
@@ -63,8 +75,7 @@ impl Tail {
             open: None,
             limit: end,
             refused: None,
-            full_directories: Vec::new(),
-            full_at: end,
+            search: SpaceSearch::default(),
             staged: Vec::new(),
             spare: Vec::new(),
             is_size_checked: false,

@@ -139,6 +139,19 @@ fn a_record_queue_avoids_a_frozen_disk() {
     known_fault("frozen-disk-stops-a-record-queue", waited_ms <= PATIENCE_MS);
 }
 
+/// Without reserved blocks, as on btrfs, a write to an existing segment can find no space.
+#[test]
+fn a_record_queue_leaves_a_full_disk() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let options = QueueOptions::new().segment_size(64 << 10).background(false);
+    let queue = machine.open_queue(options.directory("/d0").directory("/d1"));
+    queue.push(b"first").unwrap();
+    let over_quota = vec!["/d0".into()];
+    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    known_fault("full-disk-stops-a-record-queue", queue.push(&[7; 8000]).is_ok());
+}
+
 /// A refusal of the change would be right too.
 #[test]
 fn durable_state_outlives_the_removal_of_the_private_directory() {

@@ -1,0 +1,99 @@
+//! Moves the end of the log away from a disk that has no space for a write.
+
+use std::sync::Arc;
+
+use crate::disk::lacks_space;
+use crate::error::{Error, Result};
+use crate::files::segment::Segment;
+use crate::log::Purpose;
+use crate::log::appender::Appender;
+use crate::log::failover::{Extent, MoveReason};
+use crate::log::flush::Flusher;
+use crate::log::tail::SpaceSearch;
+
+/// Copies that have not helped are followed by a millisecond without any for this many bytes.
+const COPIED_BYTES_PER_MS: u64 = 16 << 10;
+
+/// The outcome of an attempt to move the open segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attempt {
+    /// The log no longer ends in its file.
+    Moved,
+    /// No other directory seems to have room, so nothing was copied.
+    NoRoom,
+    /// The copy has failed.
+    Failed,
+}
+
+impl Appender<'_> {
+    /// Handles the `error` of a step that writes at the end of the log. If the disk of the open
+    /// segment had no space, moves the segment to another directory, so that the step can be
+    /// repeated. The lock is released meanwhile, so the log may have grown.
+    ///
+    /// A padding would be cheaper than the copy, but it needs a block too on a copy-on-write file
+    /// system, and neither an empty segment nor that of a follower may have one.
+    ///
+    /// # Errors
+    /// `error`, unless the segment has moved.
+    #[cold]
+    pub(crate) fn leave_full_disk(self, error: Error) -> Result<Self> {
+        let Self { log, mut tail, purpose } = self;
+        let Some((segment, _)) = &tail.open else { return Err(error) };
+        let segment = Arc::clone(segment);
+        let is_full = lacks_space(&error) && error.path() == Some(segment.path());
+        if !is_full || !log.directories.drives().has_several() {
+            return Err(error);
+        }
+        let clock = log.directories.clock();
+        if Some(clock.steady_ms()) < tail.search.resume_ms {
+            return Err(error);
+        }
+        let at = tail.end;
+        if tail.search.at != at {
+            tail.search = SpaceSearch { at, ..SpaceSearch::default() };
+        }
+        tail.search.full.push(segment.directory());
+        let full = tail.search.full.clone();
+        let earlier_copies = full.len() as u64 - 1;
+        drop(tail);
+
+        let attempt = move_segment(&log.flusher(), &segment, full, purpose);
+        let mut appender = Self::new(log, purpose)?;
+        let copies = match attempt {
+            Attempt::Moved => return Ok(appender),
+            Attempt::NoRoom => earlier_copies,
+            Attempt::Failed => earlier_copies + 1,
+        };
+        let pause_ms = copies * (at - segment.base()) / COPIED_BYTES_PER_MS;
+        let resume_ms = clock.steady_ms().saturating_add_unsigned(pause_ms);
+        // Any directory may have space for a later write.
+        appender.tail.search = SpaceSearch { at, full: Vec::new(), resume_ms: Some(resume_ms) };
+        Err(error)
+    }
+}
+
+/// Moves `segment`, which had no space for a write for `purpose`, to a directory other than those
+/// with the ids `full`.
+fn move_segment(
+    flusher: &Flusher<'_>,
+    segment: &Arc<Segment>,
+    full: Vec<u64>,
+    purpose: Purpose,
+) -> Attempt {
+    let log = flusher.log;
+    // Another thread may have had the same error.
+    if !log.snapshot().last().is_some_and(|last| Arc::ptr_eq(last, segment)) {
+        return Attempt::Moved;
+    }
+    log.directories.probe();
+    let allocator = log.directories.allocator();
+    if log.admit(purpose).is_err() || !allocator.has_room_for_copy(segment.base(), &full) {
+        return Attempt::NoRoom;
+    }
+    // The probe has counted its space as free.
+    allocator.discard_preallocated();
+    match flusher.move_working(segment, Extent::durable(log, segment), MoveReason::Full(full)) {
+        Ok(()) => Attempt::Moved,
+        Err(_) => Attempt::Failed,
+    }
+}

@@ -26,6 +26,14 @@ const LAST: u8 = 2;
 /// Maximum length of a part.
 const MAX_PART_BYTES: u64 = 256 << 10;
 
+/// A part of this length fits every store: it is a quarter of the shortest segment.
+const MIN_PART_BYTES: usize = 1 << 10;
+
+/// Returns the maximum length of a part in this store.
+fn max_part_bytes(engine: &Engine) -> usize {
+    MAX_PART_BYTES.min(engine.directories().segment_limit() / 4) as usize
+}
+
 /// Returns the offset of the next record of changes.
 pub(super) fn next_offset(engine: &Engine) -> u64 {
     let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return 0 };
@@ -46,16 +54,18 @@ impl Outgoing {
     /// part. After an error, for example while cleaning makes room, the next call continues.
     /// Requires: [`Outgoing::clear`] was called if `content` has changed since.
     pub fn write(&mut self, engine: &Engine, content: &Content, purpose: Purpose) -> Result<u64> {
-        let part_bytes = MAX_PART_BYTES.min(engine.directories().segment_limit() / 4) as usize;
+        // Takes a lock, which most groups are too short to need.
+        let mut part_bytes = None;
         let mut skipped = self.written;
         self.bytes.clear();
         self.bytes.push(0);
         content.visit_unlogged(|key, value| {
             put_change(&mut self.bytes, key, value);
             let len = self.bytes.len() - 1;
-            if skipped == 0 && len <= part_bytes {
+            if skipped == 0 && len <= MIN_PART_BYTES {
                 return Ok(());
             }
+            let part_bytes = *part_bytes.get_or_insert_with(|| max_part_bytes(engine));
             let mut done = skipped.min(len);
             skipped -= done;
             while len - done > part_bytes {

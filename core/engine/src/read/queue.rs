@@ -29,15 +29,23 @@ pub fn read_queue(
         let max_entries = (limits.max_messages as u64).min(limits.max_bytes / MIN_RECORD_BYTES + 1);
         let count = max_entries.min(batch.bounds.max - from);
         let to = from + count;
-        let mut index_entries =
-            Vec::with_capacity(usize::try_from(count).expect("a batch fits in memory"));
-        queue.visit(from, to, &mut |offset, entry| index_entries.push((offset, entry)))?;
+        let mut one = None;
+        let mut many = Vec::new();
+        // Workers take one job at a time, for which a list would be a noticeable cost.
+        let index_entries = if count == 1 {
+            queue.visit(from, to, &mut |offset, entry| one = Some((offset, entry)))?;
+            one.as_slice()
+        } else {
+            many.reserve_exact(usize::try_from(count).expect("a batch fits in memory"));
+            queue.visit(from, to, &mut |offset, entry| many.push((offset, entry)))?;
+            many.as_slice()
+        };
         if index_entries.is_empty() {
             // Their files were deleted in the meantime.
             batch.next = to;
         }
         batch.messages.reserve_exact(index_entries.len());
-        batch.add_all(engine, limits, &index_entries, &|_| Some(true))?;
+        batch.add_all(engine, limits, index_entries, &|_| Some(true))?;
         Ok(ReadStatus::Removed)
     })
 }

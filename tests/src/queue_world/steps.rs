@@ -257,7 +257,8 @@ impl QueueWorld {
         let before = self.readers[at].acknowledged;
         let is_right = found == before || found == to || self.drops_oldest();
         ensure!(is_right, "reader {at} acknowledged {found}, expected {before} or {to}");
-        if found > before {
+        // Dropped records raise `found` too, but say nothing about those after them.
+        if found >= to {
             self.readers[at].acknowledged = to;
         }
         Ok(())

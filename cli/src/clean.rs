@@ -151,14 +151,14 @@ fn clean_round(
         let step = store.clean_round(retention, STEP_SEGMENTS)?;
         let count = step.delete_count;
         // The next step moves the messages. Those that were moved by this command stay.
-        let has_parked = step.obstacle() == Some(&Reason::KeptForParked) && step.start < last;
+        let may_move = step.may_continue() && step.start < last;
         plan.decisions.truncate(deleted);
         plan.decisions.extend(step.decisions);
         plan.delete_count = deleted + count;
         deleted += count.min(STEP_SEGMENTS);
         bar.set_length(plan.delete_count as u64);
         bar.set_position(deleted as u64);
-        if count == 0 || (count <= STEP_SEGMENTS && !has_parked) {
+        if count == 0 || (count <= STEP_SEGMENTS && !may_move) {
             break;
         }
     }

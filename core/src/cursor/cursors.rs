@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
@@ -10,19 +10,21 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::maintenance::cleaner::Hold;
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, VacateRequest};
 use spanlog_engine::record::Message;
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entries, Entry};
-use crate::cursor::hold::holder;
+use crate::cursor::hold::Needs;
 use crate::cursor::letters::end_of_letters;
+use crate::cursor::moved::Moved;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
+use crate::cursor::vacate::{FewJobs, LastMove};
 use crate::cursor::view::DelayedCounts;
 use crate::journal::Journal;
 
@@ -50,6 +52,9 @@ pub struct Cursors {
     /// Appends dead letters.
     pub(super) append_dead_letter: AppendDeadLetter,
     count_delayed: CountDelayed,
+    last_move: Mutex<LastMove>,
+    /// The last move could not be saved. None is tried before the next regular round of cleaning.
+    has_wasted_copies: AtomicBool,
 }
 
 impl Cursors {
@@ -73,6 +78,8 @@ impl Cursors {
             counters: CursorCounters::default(),
             append_dead_letter,
             count_delayed,
+            last_move: Mutex::default(),
+            has_wasted_copies: AtomicBool::new(false),
         }
     }
 
@@ -93,6 +100,7 @@ impl Cursors {
     /// Loads the cursors again, after the journal has got the changes of another store. Open
     /// handles continue with the new progress.
     pub fn reload(&self) -> Result<()> {
+        *self.last_move.lock() = LastMove::Unknown;
         let mut entries = self.entries.lock();
         let saved = read_cursors(&self.engine, &self.journal);
         *self.failure.lock() = saved.as_ref().err().map(Error::duplicate);
@@ -212,6 +220,23 @@ impl Cursors {
         Ok(())
     }
 
+    /// Like [`Cursors::put`], for a change of an existing cursor. Cleaning cannot move its jobs
+    /// between reading and replacing its state.
+    pub(super) fn change_unused(
+        &self,
+        entry: &Entry,
+        change: impl FnOnce(&mut CursorState),
+    ) -> Result<()> {
+        let _entries = self.entries.lock();
+        entry.check_unused()?;
+        let mut state = entry.state();
+        let mut new = state.clone();
+        change(&mut new);
+        entry.replace(&mut state, new)?;
+        self.engine.directories().shortage().reconsider();
+        Ok(())
+    }
+
     /// Makes everything saved so far survive a power failure, and a failover.
     ///
     /// # Errors
@@ -322,6 +347,7 @@ impl Cursors {
             progress.abandon(0..=u32::MAX);
         }
         state.dead_from = end_of_letters(&self.engine, to);
+        state.moved_letters = Moved::default();
         state.is_redriving = false;
         self.put(topic, to, state)?;
         self.make_durable()
@@ -347,6 +373,28 @@ impl Cursors {
         self.engine.note_released();
         self.make_durable()
     }
+
+    /// Returns the cursors whose jobs can be moved now.
+    fn few_jobs(&self) -> FewJobs<'_> {
+        let mut all = Vec::new();
+        if !self.has_wasted_copies.load(Ordering::Relaxed) {
+            all = self.all().unwrap_or_default();
+        }
+        let finish = |from, is_saved: bool| {
+            self.has_wasted_copies.store(!is_saved, Ordering::Relaxed);
+            let mut last_move = self.last_move.lock();
+            last_move.add(&self.engine, from);
+            let is_awaited = last_move.confirm(&self.engine).is_some();
+            drop(last_move);
+            // Nothing else would start the round that deletes the originals.
+            if is_awaited
+                && let Err(error) = self.engine.flush_and_index_to(self.engine.log().appended())
+            {
+                log::debug!("the followers have not acknowledged the moved jobs yet: {error}");
+            }
+        };
+        FewJobs::select(&self.engine, &self.journal, all, Box::new(finish))
+    }
 }
 
 /// Returns the error for a cursor that does not exist.
@@ -368,18 +416,38 @@ impl Hold for Cursors {
             return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
         };
         entries.retain(|entry| entry.state().holds());
-        let states: Vec<_> = entries.iter().map(|entry| entry.saved_state()).collect();
-        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
         let mut holders = Vec::new();
-        for (entry, saved) in entries.iter().zip(states) {
-            let state = match saved {
-                Ok(state) if is_durable => state,
+        if !self.journal.is_followed()
+            && let Some(from) = self.last_move.lock().confirm(engine)
+        {
+            holders.push(Holder::new(Reason::KeptUnacknowledged, from));
+        }
+        let all: Vec<_> = entries.iter().map(|entry| Needs::save(engine, entry)).collect();
+        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
+        for (entry, saved) in entries.iter().zip(all) {
+            let needs = match saved {
+                Ok(needs) if is_durable => needs,
                 // If the progress cannot be saved, all messages are kept.
-                _ => CursorState { fixed_queues: false, ..entry.state().without_queues() },
+                _ => Needs::all(entry),
             };
-            holders.extend(holder(engine, &entry.topic, &entry.name, &state, stuck_at));
+            holders.extend(needs.holders(engine, entry, stuck_at));
         }
         holders
+    }
+
+    fn catch_up(&self) {
+        self.has_wasted_copies.store(false, Ordering::Relaxed);
+    }
+
+    fn remove_movable(&self, holders: &mut Vec<Holder>) {
+        if holders.iter().any(|holder| matches!(holder.reason, Reason::KeptForCursor { .. })) {
+            self.few_jobs().remove_from(holders);
+        }
+    }
+
+    fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
+        let few = self.few_jobs();
+        Ok(if few.is_empty() { None } else { Some(Box::new(few)) })
     }
 }
 

@@ -3,7 +3,7 @@
 
 use spanlog_engine::base::counters::count;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::read::{ReadLimits, read_queue};
+use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::{offset_id, property};
 
 use crate::cursor::lease::Lease;
@@ -100,8 +100,9 @@ impl Member {
         let snapshot = engine.log().snapshot();
         // The last segment is never deleted.
         let [oldest, _, ..] = snapshot.segments() else { return false };
-        let Some(queue) = engine.queues().find(self.topic(), lease.queue) else { return false };
-        matches!(queue.position_from(lease.offset), Ok(Some(position)) if position < oldest.end())
+        let one = ReadLimits::new().max_messages(1);
+        let batch = self.entry.view(engine).read(lease.queue, lease.offset, one);
+        batch.is_ok_and(|batch| batch.iter().any(|stored| location_of(&stored) < oldest.end()))
     }
 
     fn move_exhausted(&self, lease: Lease) -> Result<()> {
@@ -127,7 +128,7 @@ impl Member {
     fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
         let Lease { queue, offset, .. } = lease;
         let one = ReadLimits::new().max_messages(1);
-        let batch = read_queue(&self.engine, (self.topic(), queue), offset, one)?;
+        let batch = self.entry.view(&self.engine).read(queue, offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {
             // Retention deleted it in the meantime.
             return Ok(());
@@ -155,7 +156,7 @@ impl Member {
             .reconsume_times(view.reconsume_times().saturating_add(1));
         // The journal keeps the acknowledgement from becoming durable before the copy.
         let append = &self.cursors.append_dead_letter;
-        let mut outcome = append(&message, stored.position());
+        let mut outcome = append(&message, location_of(&stored));
         // The message may have no room for all that is added.
         let marked = (kept.len(), source_mark(self.topic(), queue));
         for (len, prepared_position) in [(kept.len() + essential.len(), 0), marked] {
@@ -165,7 +166,7 @@ impl Member {
                 let properties = &properties[..len];
                 let mut message = message.clone().properties(properties);
                 message.prepared_position = prepared_position;
-                outcome = append(&message, stored.position());
+                outcome = append(&message, location_of(&stored));
             }
         }
         outcome?;

@@ -11,7 +11,10 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::read::Watcher;
 
-use crate::cursor::pages::{Part, encode_changes, saved_parts, set_terse, set_unsaved};
+use crate::cursor::moved::Moved;
+use crate::cursor::pages::{
+    Part, encode_changes, encode_moved, saved_parts, set_terse, set_unsaved,
+};
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
@@ -95,8 +98,17 @@ impl Entry {
                 push_decimal(&mut key, page);
             }
             Part::Lost => key.push_str("/lost"),
+            Part::Moved(end) => {
+                key.push_str("/moved/");
+                push_decimal(&mut key, end);
+            }
         }
         key
+    }
+
+    /// Returns the key of the run of moved letters that ends at `end`.
+    fn letters_key(&self, end: u64) -> String {
+        format!("{}/dead/moved/{end}", self.settings_key)
     }
 
     /// Writes changes of the cursor to the journal. Requires: its state is locked.
@@ -117,6 +129,7 @@ impl Entry {
                 saved_parts(progress).map(|part| self.queue_key(queue, part, String::new())),
             );
         }
+        keys.extend(state.moved_letters.saved_keys().map(|end| self.letters_key(end)));
         keys.into_iter().map(|key| (key, None)).collect()
     }
 
@@ -177,6 +190,7 @@ impl Entry {
     /// Replaces the cursor's state, which `state` locks, with `new`.
     pub fn replace(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
         new.queues.values_mut().for_each(set_unsaved);
+        new.moved_letters.set_unsaved();
         // A map, so that each key is changed once.
         let mut changes: BTreeMap<_, _> = self.removals(state).into_iter().collect();
         changes.insert(self.settings_key.clone(), Some(encode_settings(&new)));
@@ -185,6 +199,7 @@ impl Entry {
         changes.extend(self.changes(&new));
         self.write(&mut Vec::from_iter(changes))?;
         new.queues.set_saved();
+        new.moved_letters.set_saved();
         new.time.set_saved();
         *state = new;
         Ok(())
@@ -197,6 +212,7 @@ impl Entry {
         self.write(&mut changes)?;
         new.queues.set_saved();
         new.queues.append(&mut state.queues);
+        new.moved_letters = mem::take(&mut state.moved_letters);
         *state = new;
         Ok(())
     }
@@ -214,6 +230,7 @@ impl Entry {
         self.is_erased.store(true, Ordering::Relaxed);
         // A thread that still has this entry finds nothing to save.
         state.queues.clear();
+        state.moved_letters = Moved::default();
         Ok(())
     }
 
@@ -254,6 +271,7 @@ impl Entry {
         changes.shrink_to(SPARE_CHANGES);
         outcome?;
         state.queues.set_saved();
+        state.moved_letters.set_saved();
         if saves_time {
             state.time.set_saved();
         }
@@ -288,6 +306,15 @@ impl Entry {
                 }
             });
         }
+        if state.moved_letters.is_changed() {
+            changes.truncate(count);
+            for (end, run) in state.moved_letters.changes() {
+                let mut value = Vec::new();
+                run.inspect(|&run| encode_moved(run, &mut value));
+                changes.push((self.letters_key(end), run.map(|_| value)));
+            }
+            count = changes.len();
+        }
         count
     }
 
@@ -306,14 +333,9 @@ impl Entry {
         self.journal.make_durable()
     }
 
-    /// Saves the cursor, and returns its [`CursorState::floors`]. That of another process or node
-    /// is not changed.
-    pub fn saved_state(&self) -> Result<CursorState> {
-        let mut state = self.state();
-        if !self.journal.is_followed() {
-            self.save(&mut state)?;
-        }
-        Ok(state.floors())
+    /// Like [`Entry::save`], but does not change the cursor of another process or node.
+    pub fn save_if_own(&self, state: &mut CursorState) -> Result<()> {
+        if self.journal.is_followed() { Ok(()) } else { self.save(state) }
     }
 }
 

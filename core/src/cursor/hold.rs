@@ -1,58 +1,176 @@
 //! The hold of a cursor: which segments it keeps, and when it releases one.
 
+use std::collections::BTreeMap;
+use std::mem;
 use std::ops::Range;
+use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::directory::retention::{Holder, Reason};
+use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::log::LogState;
+use spanlog_engine::options::millis;
 
+use crate::cursor::entry::Entry;
+use crate::cursor::moved::{Moved, Unfinished, copies};
 use crate::cursor::name::dead_letter_topic;
+use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
 
-/// Returns what a cursor keeps: the log from the first message that it has not acknowledged, or all
-/// of it if a queue cannot be read. Looking up positions may read files.
-///
-/// `stuck_at` is the position of a record that cannot be indexed, if there is one.
-pub fn holder(
-    engine: &Engine,
-    topic: &str,
-    name: &str,
-    state: &CursorState,
-    stuck_at: Option<Position>,
-) -> Option<Holder> {
-    if !state.holds() {
-        return None;
-    }
-    let start = engine.log().start();
-    let mut first_letter = None;
-    // The jobs that are sent back must not displace the letters that are still to be sent.
-    if state.is_redriving
-        && let Some(letters) = engine.queues().find(&dead_letter_topic(name), 0)
-    {
-        first_letter =
-            letters.position_from(QueueOffset::new(state.dead_from)).unwrap_or(Some(start));
-    }
-    let mut needed = Vec::from_iter(first_letter);
-    for queue in engine.queues().of_topic(topic) {
-        let floor = match state.queues.get(&queue.id()) {
-            Some(progress) => progress.floor(),
-            None if state.fixed_queues => continue,
-            None => 0,
-        };
-        match queue.position_from(QueueOffset::new(floor)) {
-            Ok(Some(first)) => needed.push(first),
-            Ok(None) if queue.has_unindexed() => needed.extend(stuck_at),
-            Ok(None) => {}
-            Err(_) => needed.push(start),
+/// The first offsets that a cursor needs in a queue, and among the copies of its messages.
+#[derive(Clone, Copy, Debug)]
+struct First {
+    original: Option<u64>,
+    copy: Option<u64>,
+}
+
+impl First {
+    const ALL: Self = Self { original: Some(0), copy: Some(0) };
+    const NONE: Self = Self { original: None, copy: None };
+
+    /// `min` is the start of the queue.
+    fn of(moved: &Moved, min: u64, unfinished: Unfinished<'_>) -> Self {
+        let later = unfinished(moved.end());
+        let mut first = Self { original: (!later.is_empty()).then_some(later.start), copy: None };
+        for piece in moved.pieces(0..moved.end(), unfinished).iter().rev() {
+            match piece.copy {
+                Some(copy) => first.copy = Some(copy.min(first.copy.unwrap_or(copy))),
+                None if piece.offsets.end > min => first.original = Some(piece.offsets.start),
+                None => {}
+            }
         }
+        first
     }
-    let from = needed.into_iter().min()?;
-    Some(Holder {
-        reason: Reason::KeptForCursor { topic: topic.into(), cursor: name.into() },
-        from,
-        max_age_ms: state.hold_age_ms,
-        max_bytes: state.hold_bytes,
+}
+
+/// What a cursor needs: its unfinished jobs and its dead letters.
+#[derive(Debug)]
+pub struct Needs {
+    /// The cursor without its progress.
+    settings: CursorState,
+    queues: BTreeMap<u32, First>,
+    letters: First,
+}
+
+impl Needs {
+    /// Returns the needs of a cursor whose progress is unknown.
+    pub fn all(entry: &Entry) -> Self {
+        let settings = CursorState { fixed_queues: false, ..entry.state().without_queues() };
+        Self { settings, queues: BTreeMap::from([(0, First::ALL)]), letters: First::ALL }
+    }
+
+    /// Saves the cursor, without the copies that it no longer needs, and returns its needs. They
+    /// apply once the journal is durable.
+    pub fn save(engine: &Engine, entry: &Entry) -> Result<Self> {
+        let mut state = entry.state();
+        let moved = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
+        for id in moved.map(|(&id, _)| id).collect::<Vec<_>>() {
+            let progress = state.queues.entry(id).or_default();
+            progress.moved.forget_deleted(engine, (&entry.topic, id));
+            forget_finished(progress);
+        }
+        let dead_from = state.dead_from;
+        state.moved_letters.remove(0..dead_from);
+        entry.save_if_own(&mut state)?;
+        let mut queues = BTreeMap::new();
+        for (&id, progress) in state.queues.iter() {
+            let min =
+                if progress.moved.is_empty() { 0 } else { start_of(engine, &entry.topic, id) };
+            queues.insert(id, First::of(&progress.moved, min, &|at| progress.unfinished_from(at)));
+        }
+        let settings = state.without_queues();
+        drop(state);
+        // Afterwards, so that a job that fails meanwhile is needed as one of the two.
+        Ok(Self { settings, queues, letters: first_letters(engine, entry) })
+    }
+
+    /// Returns what the cursor keeps: the log from the first message that it needs, or all of it if
+    /// a queue cannot be read. Looking up positions may read files.
+    ///
+    /// `stuck_at` is the position of a record that cannot be indexed, if there is one.
+    pub fn holders(
+        &self,
+        engine: &Engine,
+        entry: &Entry,
+        stuck_at: Option<Position>,
+    ) -> Vec<Holder> {
+        let settings = &self.settings;
+        let position = |queue: Option<&Arc<ConsumeQueue>>, offset: Option<u64>| {
+            let queue = queue?;
+            match queue.position_from(QueueOffset::new(offset?)) {
+                Ok(None) if queue.has_unindexed() => stuck_at,
+                Ok(first) => first,
+                Err(_) => Some(engine.log().start()),
+            }
+        };
+        let mut jobs = Vec::new();
+        for queue in engine.queues().of_topic(&entry.topic) {
+            let first = match self.queues.get(&queue.id()) {
+                Some(first) => first.original,
+                None if settings.fixed_queues => None,
+                None => Some(0),
+            };
+            jobs.extend(position(Some(&queue), first));
+        }
+        let first_copy = self.queues.values().filter_map(|first| first.copy).min();
+        jobs.extend(position(copies(engine), first_copy));
+        let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
+        let letters = position(queue, self.letters.original).into_iter();
+        let letters = letters.chain(position(copies(engine), self.letters.copy));
+        // The jobs that are sent back must not displace the letters that are still to be sent.
+        let mut letters_age_ms = settings.hold_age_ms;
+        if !settings.is_redriving {
+            let most = letter_age_ms(engine);
+            letters_age_ms = Some(most.min(letters_age_ms.unwrap_or(most)));
+        }
+        let holder = |from: Option<Position>, max_age_ms| {
+            let (topic, cursor) = entry.key();
+            let reason = Reason::KeptForCursor { topic, cursor };
+            Some(Holder { reason, from: from?, max_age_ms, max_bytes: settings.hold_bytes })
+        };
+        let jobs = holder(jobs.into_iter().min(), settings.hold_age_ms);
+        jobs.into_iter().chain(holder(letters.min(), letters_age_ms)).collect()
+    }
+}
+
+/// Returns the highest age of a dead letter that has not expired, in milliseconds.
+pub fn letter_age_ms(engine: &Engine) -> u64 {
+    millis(engine.policy().retention).saturating_sub(1)
+}
+
+fn start_of(engine: &Engine, topic: &str, queue: u32) -> u64 {
+    engine.queues().find(topic, queue).map_or(0, |queue| queue.bounds().min.get())
+}
+
+/// Forgets the copies of finished jobs. Those that were lost are needed if they are restored.
+fn forget_finished(progress: &mut Progress) {
+    let mut moved = mem::take(&mut progress.moved);
+    let lost = &progress.lost.offsets;
+    moved.forget_finished(&|at| {
+        let unfinished = progress.unfinished_from(at);
+        match lost.get(lost.partition_point(|offsets| offsets.end <= at)) {
+            Some(offsets) if offsets.start < unfinished.start => offsets.start.max(at)..offsets.end,
+            _ => unfinished,
+        }
+    });
+    progress.moved = moved;
+}
+
+fn first_letters(engine: &Engine, entry: &Entry) -> First {
+    // A follower does not apply the holds of cursors, and would read all letters each time.
+    if engine.log().status().is(LogState::Following) {
+        return First::NONE;
+    }
+    let min = start_of(engine, &dead_letter_topic(&entry.name), 0);
+    let first = entry.view(engine).with_letters(|letters, state| {
+        First::of(&state.moved_letters, min, &|at| letters.first_from(at))
+    });
+    first.unwrap_or_else(|error| {
+        log::debug!("cannot find the dead letters of cursor {}: {error}", entry.name);
+        let state = entry.state();
+        First::of(&state.moved_letters, min, &|at| at.max(state.dead_from)..u64::MAX)
     })
 }
 

@@ -4,16 +4,20 @@
 //! each letter. A cursor saves the offset before which its letters were sent back or purged.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, ReadLimits, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
+use crate::cursor::moved::read_unlocked;
 use crate::cursor::name::dead_letter_topic;
+use crate::cursor::state::CursorState;
 
 /// The topic and queue that a dead letter was taken from, as `TOPIC/QUEUE`.
 pub const SOURCE: &str = "DLQ_SOURCE";
@@ -77,13 +81,20 @@ pub fn end_of_letters(engine: &Engine, name: &str) -> u64 {
 pub fn read_letters(
     engine: &Engine,
     (topic, name): (&str, &str),
+    state: &Mutex<CursorState>,
     from: &mut u64,
 ) -> Result<Option<Batch>> {
     let queue = (&*dead_letter_topic(name), 0);
     let first = QueueOffset::new(*from);
     let is_wanted = |letter: &MessageView<'_>| source_queue(letter, topic).is_some();
     let all = TagFilter::all();
-    let batch = read_where(engine, queue, first, &all, is_wanted, ReadLimits::new())?;
+    let place = || {
+        let moved = &mut state.lock().moved_letters;
+        moved.forget_deleted(engine, queue);
+        moved.place(first.get())
+    };
+    let read = || read_where(engine, queue, first, &all, is_wanted, ReadLimits::new());
+    let batch = read_unlocked(engine, queue, (first, &place), &is_wanted, &read)?;
     *from = batch.next().max(first).get();
     if batch.next() <= first {
         return Ok(None);
@@ -161,15 +172,33 @@ pub struct Letters {
 }
 
 impl Letters {
-    /// Removes the letters before `from` and the deleted ones, and adds the new ones.
-    pub fn update(&mut self, engine: &Engine, cursor: (&str, &str), from: u64) -> Result<()> {
-        let queue = engine.queues().find(&dead_letter_topic(cursor.1), 0);
-        let first = from.max(queue.map_or(0, |queue| queue.bounds().min.get()));
-        self.offsets.drain(..self.offsets.partition_point(|&offset| offset < first));
-        self.end = self.end.max(first);
-        let end = end_of_letters(engine, cursor.1);
+    /// See [`Unfinished`](crate::cursor::moved::Unfinished).
+    pub fn first_from(&self, offset: u64) -> Range<u64> {
+        let first = self.offsets.get(self.offsets.partition_point(|&other| other < offset));
+        first.map_or(0..0, |&first| first..first + 1)
+    }
+
+    /// Removes the letters that were sent back, purged or deleted, and adds the new ones.
+    pub fn update(
+        &mut self,
+        engine: &Engine,
+        cursor: (&str, &str),
+        state: &Mutex<CursorState>,
+    ) -> Result<()> {
+        let topic = dead_letter_topic(cursor.1);
+        let min = engine.queues().find(&topic, 0).map_or(0, |queue| queue.bounds().min.get());
+        let mut locked = state.lock();
+        locked.moved_letters.forget_deleted(engine, (&topic, 0));
+        let CursorState { dead_from, moved_letters: moved, .. } = &*locked;
+        self.offsets.drain(..self.offsets.partition_point(|offset| offset < dead_from));
+        let deleted = self.offsets.partition_point(|&offset| offset < min);
+        let kept: Vec<_> = self.offsets.drain(..deleted).filter(|&at| moved.contains(at)).collect();
+        kept.into_iter().rev().for_each(|offset| self.offsets.push_front(offset));
+        self.end = self.end.max(*dead_from);
+        let end = end_of_letters(engine, cursor.1).max(moved.end());
+        drop(locked);
         while self.end < end
-            && let Some(batch) = read_letters(engine, cursor, &mut self.end)?
+            && let Some(batch) = read_letters(engine, cursor, state, &mut self.end)?
         {
             self.offsets.extend(batch.iter().map(|letter| letter.queue_offset().get()));
         }

@@ -10,6 +10,7 @@ use spanlog_engine::read::{ReadLimits, ReadStatus, end_of_lost};
 
 use crate::cursor::delivery::Delivery;
 use crate::cursor::member::Member;
+use crate::cursor::moved::{Place, copies};
 use crate::cursor::progress::{Progress, Skipped};
 
 /// Restored messages become pending only while fewer messages than this are.
@@ -47,9 +48,17 @@ impl Member {
     }
 
     /// Returns true if the message is known to be lost.
-    pub(super) fn is_lost(&self, queue: &ConsumeQueue, offset: u64) -> bool {
-        let end = end_of_lost(&self.engine.log().reader(), queue, offset..offset + 1);
-        end.is_ok_and(|end| end > offset)
+    pub(super) fn is_lost(&self, queue: &ConsumeQueue, progress: &Progress, offset: u64) -> bool {
+        let is_lost = |queue: &ConsumeQueue, offset: u64| {
+            let end = end_of_lost(&self.engine.log().reader(), queue, offset..offset + 1);
+            end.is_ok_and(|end| end > offset)
+        };
+        if let Place::Copy(copy) = progress.moved.place(offset)
+            && copies(&self.engine).is_some_and(|copies| !is_lost(copies, copy))
+        {
+            return false;
+        }
+        is_lost(queue, offset)
     }
 
     /// Makes the skipped messages due that were restored. After an error, the next poll continues.
@@ -89,7 +98,7 @@ impl Member {
         while !offsets.is_empty() && progress.pending().len() < MAX_REQUEUED {
             let from = QueueOffset::new(offsets.start);
             let name = (queue.topic(), queue.id());
-            let batch = self.read_matching(name, from, ReadLimits::new())?;
+            let batch = self.read_matching(name, progress, from, ReadLimits::new())?;
             let end = if batch.next() > from { batch.next().get() } else { offsets.end };
             let read = offsets.start..end.min(offsets.end);
             if batch.status() == ReadStatus::Removed {

@@ -290,10 +290,10 @@ impl Member {
     pub fn seek(&self, seek: Seek) -> Result<()> {
         self.engine.check_open()?;
         let term = self.term();
-        let found = targets(&self.engine, self.topic(), &self.queues(), seek)?;
+        let found = targets(&self.entry.view(&self.engine), &self.queues(), seek)?;
         let mut state = self.entry.state();
-        for (queue, offset) in found {
-            state.queues.entry(queue).or_default().seek(offset);
+        for target in found {
+            target.apply(state.queues.entry(target.queue).or_default());
         }
         self.entry.save(&mut state)?;
         drop(state);

@@ -8,6 +8,7 @@
 //!
 //! `view` counts and lists the jobs of a cursor, with the help of a `tally` of earlier reports.
 //! `purge` discards them or sends dead letters back, whose properties are in `letters`.
+//! `hold` keeps their segments, `vacate` copies them out of old ones, and `moved` finds the copies.
 //!
 //! # Lock order
 //!
@@ -15,6 +16,8 @@
 //! engine. `Entry::moving` is taken before `Entry::state`, and held while a dead letter is read and
 //! appended. So are `Entry::redriving`, while letters are sent back, and after it `Entry::tally`.
 //! Deleting a topic locks the states of all its cursors, in the order of their names.
+//! Cleaning takes `Entry::tally`, so nothing is appended while that is held. `Cursors::last_move`
+//! is held without any other lock of a cursor.
 
 mod configure;
 mod counters;
@@ -30,6 +33,7 @@ mod lease;
 mod letters;
 mod lost;
 mod member;
+mod moved;
 mod name;
 mod options;
 mod pages;
@@ -48,6 +52,7 @@ mod tally;
 mod tests;
 mod time;
 mod unflushed;
+mod vacate;
 mod view;
 
 pub(crate) use configure::Origin;

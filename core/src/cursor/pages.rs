@@ -10,6 +10,7 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
+use crate::cursor::moved::{Moved, Run};
 use crate::cursor::progress::{PAGE_LEN, Pending, Progress, Stage, UNCLAIMED};
 
 /// The unit of the time of a set, in milliseconds.
@@ -33,6 +34,8 @@ pub enum Part {
     Head,
     Page(u64),
     Lost,
+    /// The run of moved messages that ends at this offset.
+    Moved(u64),
 }
 
 /// Appends a value to a buffer.
@@ -59,6 +62,14 @@ pub fn encode_changes(progress: &Progress, mut write: impl FnMut(Part, Option<En
         let encode: Encoder<'_> = &|out| encode_lost(&progress.lost.offsets, out);
         write(Part::Lost, progress.has_lost().then_some(encode));
     }
+    if progress.moved.is_changed() {
+        for (end, run) in progress.moved.changes() {
+            match run {
+                Some(run) => write(Part::Moved(end), Some(&|out| encode_moved(run, out))),
+                None => write(Part::Moved(end), None),
+            }
+        }
+    }
 }
 
 /// Records that the values of [`encode_changes`] were saved.
@@ -72,6 +83,7 @@ pub fn set_saved(progress: &mut Progress) {
     }
     progress.pages.is_head_changed = false;
     progress.lost.is_changed = false;
+    progress.moved.set_saved();
 }
 
 /// Records that the journal has no value of this progress.
@@ -80,6 +92,7 @@ pub fn set_unsaved(progress: &mut Progress) {
     progress.pages.saved.clear();
     progress.pages.is_head_changed = true;
     progress.lost.is_changed = progress.has_lost();
+    progress.moved.set_unsaved();
 }
 
 /// Has all pages saved again, in as few bytes as possible, until `terse_ms` is reset.
@@ -92,7 +105,8 @@ pub fn set_terse(progress: &mut Progress, now_ms: i64) {
 /// Returns the values that the journal may have.
 pub fn saved_parts(progress: &Progress) -> impl Iterator<Item = Part> {
     let lost = (progress.lost.is_changed || progress.has_lost()).then_some(Part::Lost);
-    progress.pages.saved.iter().map(|&page| Part::Page(page)).chain([Part::Head]).chain(lost)
+    let pages = progress.pages.saved.iter().map(|&page| Part::Page(page));
+    pages.chain([Part::Head]).chain(lost).chain(progress.moved.saved_keys().map(Part::Moved))
 }
 
 fn offsets(page: u64) -> Range<u64> {
@@ -306,6 +320,19 @@ pub fn decode_lost(mut from: &[u8]) -> Option<Vec<Range<u64>>> {
         lost.push(start..start.checked_add(take_number(&mut from)?)?);
     }
     Some(lost)
+}
+
+/// Encodes a run of moved messages.
+pub fn encode_moved(run: Run, out: &mut Vec<u8>) {
+    put_number(out, run.start);
+    put_number(out, run.copy);
+}
+
+/// Decodes the result of [`encode_moved`] for the run that ends at `end`, and adds it to `moved`.
+#[must_use]
+pub fn decode_moved(moved: &mut Moved, end: u64, mut from: &[u8]) -> Option<()> {
+    let run = Run { start: take_number(&mut from)?, copy: take_number(&mut from)? };
+    from.is_empty().then(|| moved.load(end, run))?
 }
 
 /// Appends a number in groups of seven bits, the lowest first. All groups but the last have their

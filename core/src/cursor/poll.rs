@@ -20,6 +20,7 @@ use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
 use crate::cursor::letters::{has_message_for_another, is_for_another};
 use crate::cursor::member::Member;
+use crate::cursor::moved::read_at;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 use crate::cursor::settings::Settings;
@@ -206,6 +207,7 @@ impl Member {
             && self.engine.index_queue(queue, end).is_err()
             && settings.free_slots(progress) > 0;
         *is_stuck |= has_failed;
+        progress.moved.forget_deleted(&self.engine, (queue.topic(), queue.id()));
         self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
         self.requeue_restored(queue, progress);
         has_failed
@@ -220,7 +222,8 @@ impl Member {
         progress: &mut Progress,
         settings: Settings,
     ) -> bool {
-        let has_new = progress.next() < queue.bounds().max.get();
+        let next = progress.next();
+        let has_new = next < queue.bounds().max.get() || next < progress.moved.end();
         let has_room = settings.free_slots(progress) > 0;
         progress.lacks_room |= has_new && !has_room && !settings.ordered();
         if progress.lacks_room && !mem::replace(&mut progress.has_warned, true) {
@@ -276,7 +279,7 @@ impl Member {
         let count = goal.max_messages.saturating_sub(delivery.len());
         let due = settings.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) = due.partition(|(at, old)| {
-            settings.is_exhausted(old) && !old.is_in_doubt() && !self.is_lost(queue, *at)
+            settings.is_exhausted(old) && !old.is_in_doubt() && !self.is_lost(queue, progress, *at)
         });
         for (offset, _) in dead {
             progress.exhaust(offset, delivery.id, delivery.moved_ms);
@@ -307,7 +310,7 @@ impl Member {
         Ok(!delivery.is_closed)
     }
 
-    /// Like [`Member::deliver`], but continues past lost messages.
+    /// Like [`Member::deliver`], but continues past lost and moved messages.
     fn deliver_all(
         &self,
         queue: &ConsumeQueue,
@@ -317,10 +320,10 @@ impl Member {
         goal: ReadLimits,
     ) -> Result<u64> {
         loop {
-            let (end, has_met_loss) =
+            let (end, was_cut_short) =
                 self.deliver(queue, progress, delivery, offsets.clone(), goal)?;
             let is_full = delivery.len() + delivery.missed().len() >= goal.max_messages;
-            if !has_met_loss || is_full || end <= offsets.start || end >= offsets.end {
+            if !was_cut_short || is_full || end <= offsets.start || end >= offsets.end {
                 return Ok(end);
             }
             offsets.start = end;
@@ -328,7 +331,7 @@ impl Member {
     }
 
     /// Delivers messages from a range of offsets until the delivery has the size `goal`. Returns
-    /// the offset after the last one, and whether lost messages ended the read.
+    /// the offset after the last one, and whether lost or moved messages ended the read.
     fn deliver(
         &self,
         queue: &ConsumeQueue,
@@ -354,14 +357,23 @@ impl Member {
         }
         let first = QueueOffset::new(from);
         let mut batch = if is_new {
-            self.read_matching((queue.topic(), id), first, limits)?
+            self.read_matching((queue.topic(), id), progress, first, limits)?
         } else {
             // These matched when they were delivered first.
-            read_queue(&self.engine, (queue.topic(), id), first, limits)?
+            let name = (queue.topic(), id);
+            let read = || read_queue(&self.engine, name, first, limits);
+            read_at(&self.engine, name, (first, progress.moved.place(from)), &|_| true, read)?
         };
         let next = batch.next();
         if self.skip_deleted(id, progress, delivery, batch.kept_from()) {
             return Ok((progress.next(), false));
+        }
+        if first < batch.kept_from() {
+            // An earlier message has outlived these, because it was moved.
+            let missed = from..batch.kept_from().get();
+            progress.skip(missed.clone());
+            delivery.add_missed(id, missed.clone());
+            return Ok((missed.end, true));
         }
         let has_met_loss = batch.has_met_loss();
         let end = match batch.status() {
@@ -390,28 +402,32 @@ impl Member {
             }
             _ => from,
         };
-        Ok((end, has_met_loss))
+        Ok((end, has_met_loss || from < progress.moved.end()))
     }
 
-    /// Reads the messages that match the cursor's filter.
+    /// Reads the messages that match the cursor's filter, including the moved ones.
     pub(super) fn read_matching(
         &self,
         queue: (&str, u32),
+        progress: &Progress,
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
         let CursorOptions { tags, condition, .. } = &self.options;
-        if condition.is_none() {
-            let batch = read_filtered(&self.engine, queue, from, tags, limits)?;
-            if !has_message_for_another(&batch, self.name()) {
-                return Ok(batch);
-            }
-        }
         let is_wanted = |view: &MessageView<'_>| {
             !is_for_another(view, self.name())
                 && condition.as_ref().is_none_or(|condition| condition.matches(view))
         };
-        read_where(&self.engine, queue, from, tags, is_wanted, limits)
+        let matches = |view: &MessageView<'_>| tags.matches(view.tags()) && is_wanted(view);
+        read_at(&self.engine, queue, (from, progress.moved.place(from.get())), &matches, || {
+            if condition.is_none() {
+                let batch = read_filtered(&self.engine, queue, from, tags, limits)?;
+                if !has_message_for_another(&batch, self.name()) {
+                    return Ok(batch);
+                }
+            }
+            read_where(&self.engine, queue, from, tags, is_wanted, limits)
+        })
     }
 
     /// Records that the messages of a batch, which was read from the start of `offsets` on, are

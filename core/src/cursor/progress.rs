@@ -12,6 +12,7 @@ use spanlog_engine::error::Result;
 
 use crate::cursor::jobs::{JobCounts, JobState};
 use crate::cursor::lease::Lease;
+use crate::cursor::moved::{Moved, Piece, Place};
 
 /// Number of offsets whose pending messages are saved together.
 pub const PAGE_LEN: u64 = 32;
@@ -55,6 +56,8 @@ pub struct Progress {
     pub has_warned: bool,
     /// The lost messages that were skipped.
     pub lost: Skipped,
+    /// The messages that were moved out of their segments.
+    pub moved: Moved,
 }
 
 /// The pages in which pending messages are saved. The page that contains the next offset is part of
@@ -196,6 +199,32 @@ impl Progress {
     #[must_use]
     pub fn pending(&self) -> &BTreeMap<u64, Pending> {
         &self.pending
+    }
+
+    /// See [`Unfinished`](crate::cursor::moved::Unfinished).
+    #[must_use]
+    pub fn unfinished_from(&self, offset: u64) -> Range<u64> {
+        match self.pending.range(offset..).next() {
+            Some((&first, _)) => first..first + 1,
+            None => self.next.max(offset)..u64::MAX,
+        }
+    }
+
+    /// Returns the unfinished messages below `min` that have copies.
+    #[must_use]
+    pub fn moved_below(&self, min: u64) -> Vec<Piece> {
+        let within = 0..min.min(self.moved.end());
+        let mut pieces = self.moved.pieces(within, &|at| self.unfinished_from(at));
+        pieces.retain(|piece| piece.copy.is_some());
+        pieces
+    }
+
+    /// Counts the messages at these offsets. Requires: they are unfinished.
+    pub fn add_counts(&self, counts: &mut JobCounts, offsets: Range<u64>) {
+        counts.ready += offsets.end.saturating_sub(offsets.start.max(self.next));
+        for (_, pending) in self.pending.range(offsets) {
+            *pending.counter(counts, self.counted_ms) += 1;
+        }
     }
 
     /// Returns why a message failed its last attempt, if that is known.
@@ -383,7 +412,7 @@ impl Progress {
         !self.lost.offsets.is_empty()
     }
 
-    /// Makes a message due that was skipped because it was lost.
+    /// Makes a message due that was skipped.
     pub fn requeue(&mut self, offset: u64) {
         if offset < self.next && !self.pending.contains_key(&offset) {
             self.insert(offset, Pending::new(0, 0, 0, Stage::Released));
@@ -528,14 +557,20 @@ impl Progress {
     }
 
     /// Skips the offsets below `min`, which retention has deleted. Returns the range that was
-    /// missed, from the first unacknowledged message on, if there is one.
+    /// missed, from the first unacknowledged message on, if there is one. It ends at the first
+    /// message with a copy.
     pub fn skip_deleted(&mut self, min: u64) -> Option<Range<u64>> {
         let first = self.floor();
         if first >= min {
             return None;
         }
-        self.skip(0..min);
-        Some(first..min)
+        let end = match self.moved.place(first) {
+            Place::Queue => min,
+            Place::QueueUntil(end) => end.min(min),
+            Place::Copy(_) => return None,
+        };
+        self.skip(0..end);
+        Some(first..end)
     }
 
     /// Removes the progress past `max`, the end of the queue. After a power loss the offsets from

@@ -92,7 +92,7 @@ impl ProgressMap {
         if let Some(progress) = self.all.get(&id) {
             due_ms = progress.next_due_ms();
             let is_due = due_ms.is_some_and(|due_ms| due_ms <= now_ms);
-            if progress.next() < end || progress.has_lost() || is_due {
+            if progress.next() < end.max(progress.moved.end()) || progress.has_lost() || is_due {
                 return;
             }
         }

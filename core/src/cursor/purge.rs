@@ -5,7 +5,7 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::Result;
-use spanlog_engine::read::Batch;
+use spanlog_engine::read::{Batch, location_of};
 use spanlog_engine::record::Message;
 
 use crate::cursor::cursors::Cursors;
@@ -15,6 +15,7 @@ use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
 use crate::cursor::letters::{end_of_letters, read_letters, send_back};
 use crate::cursor::member::Member;
+use crate::cursor::moved::Piece;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
@@ -101,8 +102,15 @@ impl Cursors {
         for queue in ids.into_iter().filter_map(|id| self.engine.queues().find(&entry.topic, id)) {
             let progress = state.queues.entry(queue.id()).or_default();
             let bounds = queue.bounds();
+            progress.moved.forget_deleted(&self.engine, (&entry.topic, queue.id()));
             if purged == JobState::Ready {
-                let new = progress.next()..bounds.max.get().max(progress.next());
+                let end = bounds.max.get().max(progress.moved.end());
+                let new = progress.next()..end.max(progress.next());
+                for Piece { offsets, .. } in
+                    progress.moved_below(progress.moved.originals_from(bounds))
+                {
+                    count += offsets.end.saturating_sub(offsets.start.max(new.start));
+                }
                 count += Sum::of(queue, new.start.max(bounds.min.get())..new.end)?.messages;
                 count += sum_of_restored(&self.engine, queue, &progress.lost.offsets)?.messages;
                 progress.skip(new);
@@ -112,7 +120,7 @@ impl Cursors {
             }
             for (offset, _) in progress.in_state(purged, now_ms, usize::MAX) {
                 progress.skip(offset..offset + 1);
-                count += u64::from(offset >= bounds.min.get());
+                count += u64::from(offset >= bounds.min.get() || progress.moved.contains(offset));
             }
         }
         Ok(count)
@@ -123,7 +131,7 @@ impl Cursors {
         let _redriving = entry.redriving.lock();
         entry.view(&self.engine).index_jobs(JobState::Dead)?;
         // Jobs that fail again are appended after this.
-        let end = end_of_letters(&self.engine, &entry.name);
+        let end = end_of_letters(&self.engine, &entry.name).max(entry.state().moved_letters.end());
         let mut redrive = Redrive { entry, appender, end, max, sent: 0 };
         entry.state().is_redriving = true;
         let outcome = redrive.run(&self.engine);
@@ -151,12 +159,14 @@ impl Cursors {
     fn skip_deleted_topic(&self, entry: &Entry, state: &mut CursorState) -> Result<()> {
         for queue in self.engine.queues().of_topic(&entry.topic) {
             if !state.fixed_queues || state.queues.contains_key(&queue.id()) {
-                state.queues.entry(queue.id()).or_default().skip(0..queue.bounds().min.get());
+                let progress = state.queues.entry(queue.id()).or_default();
+                progress.skip(0..progress.moved.originals_from(queue.bounds()));
             }
         }
         state.is_deleted = true;
         entry.save(state)?;
-        entry.set_dead_from(state, end_of_letters(&self.engine, &entry.name))
+        let end = end_of_letters(&self.engine, &entry.name).max(state.moved_letters.end());
+        entry.set_dead_from(state, end)
     }
 
     /// Deletes a cursor that is no longer open, if its topic was deleted and not used again.
@@ -192,7 +202,10 @@ impl Redrive<'_> {
                 return Ok(());
             }
             let mut next = first;
-            let Some(batch) = read_letters(engine, cursor, &mut next)? else { return Ok(()) };
+            let state = self.entry.view(engine).state;
+            let Some(batch) = read_letters(engine, cursor, state, &mut next)? else {
+                return Ok(());
+            };
             let sent_before = self.sent;
             let outcome = self.send(&batch, &mut next);
             // Retention cannot free a segment that is in use.
@@ -219,7 +232,9 @@ impl Redrive<'_> {
                 return Ok(());
             }
             if let Ok(letter) = stored.decode()
-                && send_back(&letter, cursor, |job| self.appender.append(job, stored.position()))?
+                && send_back(&letter, cursor, |job| {
+                    self.appender.append(job, location_of(&stored))
+                })?
             {
                 self.sent += 1;
             } else {

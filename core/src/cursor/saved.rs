@@ -9,11 +9,12 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::with_remedy;
 use spanlog_engine::index::consume_queue::Queues;
 use spanlog_engine::log::LogState;
+use spanlog_engine::read::MOVED_TOPIC;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::name::{check_name, dead_letter_topic};
-use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_page};
+use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_moved, decode_page};
 use crate::cursor::state::{CursorState, decode_settings};
 use crate::cursor::time::CursorTime;
 use crate::journal::{CURSORS, Journal, Values, journal_path};
@@ -77,11 +78,13 @@ pub(super) fn truncate<'a>(
     queues: &Queues,
 ) -> Result<()> {
     let mut is_changed = false;
+    let copies_end = queues.find(MOVED_TOPIC, 0).map_or(0, |queue| queue.bounds().max.get());
     for entry in entries {
         let mut state = entry.state();
         for (&id, progress) in state.queues.iter_mut() {
             let end = queues.find(&entry.topic, id).map_or(0, |queue| queue.bounds().max.get());
-            if progress.truncate(end) {
+            is_changed |= progress.moved.truncate(copies_end);
+            if progress.truncate(end.max(progress.moved.end())) {
                 is_changed = true;
                 log::warn!(
                     "cursor {} of topic {}: truncated its progress to the end of queue {id}",
@@ -90,9 +93,11 @@ pub(super) fn truncate<'a>(
                 );
             }
         }
+        is_changed |= state.moved_letters.truncate(copies_end);
         entry.save(&mut state)?;
         let letters = queues.find(&dead_letter_topic(&entry.name), 0);
-        let end = letters.map_or(0, |queue| queue.bounds().max.get());
+        let end =
+            letters.map_or(0, |queue| queue.bounds().max.get()).max(state.moved_letters.end());
         if end < state.dead_from {
             is_changed = true;
             entry.set_dead_from(&mut state, end)?;
@@ -144,6 +149,13 @@ pub fn decode_value(
         return Some(0);
     };
     let state = cursors.entry((topic.to_owned(), name.to_owned())).or_default();
+    if let Some((queue, end)) = queue.split_once("/moved/") {
+        let moved = match queue {
+            "dead" => &mut state.moved_letters,
+            _ => &mut state.queues.entry(queue.parse().ok()?).or_default().moved,
+        };
+        return decode_moved(moved, end.parse().ok()?, value).map(|()| 0);
+    }
     if let Some(queue) = queue.strip_suffix("/lost") {
         state.queues.entry(queue.parse().ok()?).or_default().lost.offsets = decode_lost(value)?;
         return Some(0);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
@@ -11,6 +10,7 @@ use spanlog_engine::read::{Boundary, offset_at};
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::progress::Progress;
+use crate::cursor::view::CursorView;
 
 /// Where a cursor continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,24 +36,80 @@ pub enum Seek {
 impl Cursors {
     /// Moves a cursor that is not open, durably.
     pub fn reset(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
-        let mut state = self.get(topic, name)?.state().clone();
+        let entry = self.get(topic, name)?;
+        let view = entry.view(&self.engine);
         let mut queues = self.engine.queues().of_topic(topic);
-        queues.retain(|queue| !state.fixed_queues || state.queues.contains_key(&queue.id()));
-        for (queue, offset) in targets(&self.engine, topic, &queues, seek)? {
-            state.queues.insert(queue, Progress::new(offset));
-        }
-        self.put(topic, name, state)?;
+        queues.retain(|queue| view.covers(queue.id()));
+        let found = targets(&view, &queues, seek)?;
+        self.change_unused(&entry, |state| {
+            for target in found {
+                target.apply(state.queues.entry(target.queue).or_default());
+            }
+        })?;
         self.make_durable()
     }
 }
 
-/// Returns the offset in each queue to which a seek leads.
+/// Where a seek leads in one queue.
+#[derive(Clone, Copy, Debug)]
+pub struct Target {
+    pub queue: u32,
+    offset: u64,
+    /// Of the messages below this offset, only the moved ones are left.
+    originals_from: u64,
+}
+
+impl Target {
+    /// Ends all deliveries, and continues here. The moved jobs from here on stay unfinished.
+    pub fn apply(self, progress: &mut Progress) {
+        let next = progress.next().min(self.originals_from).max(self.offset);
+        let moved = progress.moved_below(next);
+        progress.seek(next);
+        for piece in moved {
+            for offset in piece.offsets.start.max(self.offset)..piece.offsets.end {
+                progress.requeue(offset);
+            }
+        }
+    }
+}
+
+/// Returns where a seek leads in each queue.
 pub fn targets(
-    engine: &Engine,
-    topic: &str,
+    view: &CursorView<'_>,
+    queues: &[Arc<ConsumeQueue>],
+    seek: Seek,
+) -> Result<Vec<Target>> {
+    let mut targets = Vec::new();
+    for (queue, offset) in offsets(view, queues, seek)? {
+        let (originals_from, moved) = view.moved_jobs(queue);
+        let mut first = None;
+        for at in moved.into_iter().flat_map(|piece| piece.offsets) {
+            let is_included = match seek {
+                Seek::Start => true,
+                Seek::End => false,
+                Seek::Offset { .. } => at >= offset,
+                Seek::Time { time_ms } => {
+                    offset <= originals_from && view.store_ms(queue, at)? >= Some(time_ms)
+                }
+            };
+            if is_included {
+                first = Some(at);
+                break;
+            }
+        }
+        let offset = first.unwrap_or(offset.max(originals_from));
+        targets.push(Target { queue, offset, originals_from });
+    }
+    Ok(targets)
+}
+
+/// Returns the offset in each queue to which a seek leads among the messages that were not moved.
+fn offsets(
+    view: &CursorView<'_>,
     queues: &[Arc<ConsumeQueue>],
     seek: Seek,
 ) -> Result<Vec<(u32, u64)>> {
+    let CursorView { engine, topic, .. } = *view;
     let mut targets = Vec::new();
     match seek {
         Seek::Start => {
@@ -84,7 +140,11 @@ pub fn targets(
                 }
             };
             engine.index_queue(found, offset.get())?;
-            check_within(found, offset)?;
+            let (originals_from, moved) = view.moved_jobs(queue);
+            let first = moved.first().map_or(u64::MAX, |piece| piece.offsets.start);
+            if !(first..=originals_from).contains(&offset.get()) {
+                check_within(found, offset)?;
+            }
             targets.push((queue, offset.get()));
         }
     }

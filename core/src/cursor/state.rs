@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cursor::history::History;
-use crate::cursor::progress::Progress;
+use crate::cursor::moved::Moved;
 use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::settings::Settings;
 use crate::cursor::time::CursorTime;
@@ -28,6 +28,9 @@ pub struct CursorState {
     pub queues: ProgressMap,
     /// The offset of the dead-letter topic before which its letters were sent back or purged.
     pub dead_from: u64,
+    /// The dead letters that were moved out of their segments.
+    #[serde(skip)]
+    pub moved_letters: Moved,
     /// True while dead letters are sent back. Not saved.
     #[serde(skip)]
     pub is_redriving: bool,
@@ -55,7 +58,12 @@ impl CursorState {
     /// Returns a copy without the progress.
     #[must_use]
     pub fn without_queues(&self) -> Self {
-        Self { queues: ProgressMap::default(), history: self.history.clone(), ..*self }
+        Self {
+            queues: ProgressMap::default(),
+            moved_letters: Moved::default(),
+            history: self.history.clone(),
+            ..*self
+        }
     }
 
     /// Returns the settings with the selection of queues of `given`. If that is a fixed list, the
@@ -86,14 +94,6 @@ impl CursorState {
             settings.by_priority(),
             settings.ordered(),
         )
-    }
-
-    /// Returns the settings, and the position in each queue without its pending messages.
-    #[must_use]
-    pub fn floors(&self) -> Self {
-        let floors =
-            self.queues.iter().map(|(&id, progress)| (id, Progress::new(progress.floor())));
-        Self { queues: floors.collect(), ..self.without_queues() }
     }
 }
 

@@ -11,10 +11,13 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
-use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
+use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, end_of_lost, read_queue};
 
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
-use crate::cursor::letters::{ATTEMPTS, REASON, is_for_another, read_letters, source_queue};
+use crate::cursor::letters::{
+    ATTEMPTS, Letters, REASON, is_for_another, read_letters, source_queue,
+};
+use crate::cursor::moved::{Piece, Place, copies, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
@@ -48,14 +51,25 @@ struct Excerpt {
     /// The offsets of the first ones.
     sample: Vec<u64>,
     lost: Vec<Range<u64>>,
+    /// The unfinished messages of which only copies are left, and their states.
+    moved: Vec<Piece>,
+    moved_counts: JobCounts,
 }
 
 impl Excerpt {
     fn of(progress: &mut Progress, min: u64, now_ms: i64) -> Self {
+        let pending = progress.counts_from(min, now_ms);
+        let moved = progress.moved_below(min);
+        let mut moved_counts = JobCounts::default();
+        for piece in &moved {
+            progress.add_counts(&mut moved_counts, piece.offsets.clone());
+        }
         Self {
             floor: progress.floor(),
             next: progress.next(),
-            pending: progress.counts_from(min, now_ms),
+            pending,
+            moved,
+            moved_counts,
             sample: progress.pending().range(min..).map(|(&at, _)| at).take(SAMPLED).collect(),
             lost: progress.lost.offsets.clone(),
         }
@@ -109,16 +123,40 @@ impl CursorView<'_> {
     }
 
     pub(super) fn update_letters(&self, tally: &mut Tally) -> Result<()> {
-        let from = self.state.lock().dead_from;
         self.engine.index_if_possible();
-        tally.letters.update(self.engine, (self.topic, self.name), from)
+        tally.letters.update(self.engine, (self.topic, self.name), self.state)
+    }
+
+    /// Calls `read` with the current dead letters.
+    pub(super) fn with_letters<T>(
+        &self,
+        read: impl FnOnce(&Letters, &CursorState) -> T,
+    ) -> Result<T> {
+        let mut tally = self.tally.lock();
+        tally.validate(self.engine);
+        self.update_letters(&mut tally)?;
+        Ok(read(&tally.letters, &self.state.lock()))
+    }
+
+    /// Reads a queue, including its moved messages. Requires: the state is not locked.
+    pub(super) fn read(&self, id: u32, from: QueueOffset, limits: ReadLimits) -> Result<Batch> {
+        let queue = (self.topic, id);
+        let place = || match self.state.lock().queues.get(&id) {
+            Some(progress) => progress.moved.place(from.get()),
+            None => Place::Queue,
+        };
+        let read = || read_queue(self.engine, queue, from, limits);
+        read_unlocked(self.engine, queue, (from, &place), &|_| true, &read)
     }
 
     /// Calls `read` with the progress in a queue, and the current time.
     fn with_progress<T>(&self, id: u32, read: impl FnOnce(&mut Progress, i64) -> T) -> T {
         let mut state = self.state.lock();
         let now_ms = state.time.update(self.engine.clock());
-        read(state.queues.get_mut(&id).unwrap_or(&mut Progress::default()), now_ms)
+        let mut unused = Progress::default();
+        let progress = state.queues.get_mut(&id).unwrap_or(&mut unused);
+        progress.moved.forget_deleted(self.engine, (self.topic, id));
+        read(progress, now_ms)
     }
 
     fn empty_report(&self) -> CursorReport {
@@ -149,7 +187,9 @@ impl CursorView<'_> {
             None => Bounds::default(),
         };
         let min = bounds.min.get();
-        let excerpt = self.with_progress(id, |progress, now_ms| Excerpt::of(progress, min, now_ms));
+        let excerpt = self.with_progress(id, |progress, now_ms| {
+            Excerpt::of(progress, progress.moved.originals_from(bounds), now_ms)
+        });
         let mut lag = Lag::default();
         if let Some(queue) = queue {
             let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
@@ -168,6 +208,7 @@ impl CursorView<'_> {
             report.counts.running += excerpt.pending.running;
             report.counts.delayed += excerpt.pending.delayed;
         }
+        let lag = lag.add(self.add_moved(report, id, &excerpt)?);
         report.lag = report.lag.add(lag);
         let acknowledged = QueueOffset::new(excerpt.floor);
         let next = QueueOffset::new(excerpt.next);
@@ -175,12 +216,53 @@ impl CursorView<'_> {
         Ok(())
     }
 
+    /// Adds the messages of which only copies are left to the counts, and returns their lag.
+    fn add_moved(&self, report: &mut CursorReport, id: u32, excerpt: &Excerpt) -> Result<Lag> {
+        let Some(first) = excerpt.moved.first() else { return Ok(Lag::default()) };
+        let JobCounts { ready, running, delayed, .. } = excerpt.moved_counts;
+        report.counts.ready += ready;
+        report.counts.running += running;
+        report.counts.delayed += delayed;
+        let mut sum = Sum::default();
+        if let Some(queue) = copies(self.engine) {
+            let all: Vec<_> = excerpt.moved.iter().filter_map(Piece::copies).collect();
+            for offsets in &all {
+                sum = sum.plus(Sum::of(queue, offsets.clone())?);
+            }
+            let oldest = all.iter().map(|offsets| offsets.start).min().unwrap_or(0);
+            let position = queue.position_from(QueueOffset::new(oldest))?;
+            report.position = report.position.into_iter().chain(position).min();
+        }
+        Ok(Lag {
+            messages: ready + running + delayed,
+            bytes: sum.bytes.saturating_sub(sum.messages * copy_overhead(self.engine)),
+            age_ms: self.age_ms(id, first.offsets.start),
+        })
+    }
+
     /// Returns the age of a message in milliseconds, if it can be read.
     fn age_ms(&self, queue: u32, offset: u64) -> Option<u64> {
-        let one = ReadLimits::new().max_messages(1);
-        let found = read_queue(self.engine, (self.topic, queue), QueueOffset::new(offset), one);
-        let stored_ms = found.ok()?.get(0)?.decode().ok()?.store_ms();
+        let stored_ms = self.store_ms(queue, offset).ok()??;
         Some(u64::try_from(self.engine.clock().now_ms().saturating_sub(stored_ms)).unwrap_or(0))
+    }
+
+    /// Returns the store time of a message, if it exists.
+    pub(super) fn store_ms(&self, queue: u32, offset: u64) -> Result<Option<i64>> {
+        let found =
+            self.read(queue, QueueOffset::new(offset), ReadLimits::new().max_messages(1))?;
+        let Some(stored) = found.get(0) else { return Ok(None) };
+        Ok(Some(stored.decode()?.store_ms()))
+    }
+
+    /// Returns the offset below which only copies are left of a queue, and the unfinished jobs
+    /// among those.
+    pub(super) fn moved_jobs(&self, id: u32) -> (u64, Vec<Piece>) {
+        let queue = self.engine.queues().find(self.topic, id);
+        let bounds = queue.map(|queue| queue.bounds()).unwrap_or_default();
+        self.with_progress(id, |progress, _| {
+            let min = progress.moved.originals_from(bounds);
+            (min, progress.moved_below(min))
+        })
     }
 
     /// Makes sure that the latest jobs in a state are indexed.
@@ -247,7 +329,7 @@ impl CursorView<'_> {
         let mut from = QueueOffset::new(offsets.start);
         while jobs.len() < max && from.get() < offsets.end {
             let limits = ReadLimits::new().max_messages(max - jobs.len());
-            let batch = read_queue(self.engine, (self.topic, id), from, limits)?;
+            let batch = self.read(id, from, limits)?;
             for stored in batch.iter().filter(|stored| stored.queue_offset().get() < offsets.end) {
                 let view = stored.decode()?;
                 if !is_for_another(&view, self.name) {
@@ -267,7 +349,8 @@ impl CursorView<'_> {
         let mut jobs = Vec::new();
         let mut from = self.state.lock().dead_from;
         while jobs.len() < max
-            && let Some(batch) = read_letters(self.engine, (self.topic, self.name), &mut from)?
+            && let Some(batch) =
+                read_letters(self.engine, (self.topic, self.name), self.state, &mut from)?
         {
             for letter in batch.iter().take(max - jobs.len()) {
                 let letter = letter.decode()?;

@@ -16,7 +16,6 @@
 mod append;
 mod census;
 mod deliver;
-mod gain;
 mod hand_over;
 mod parking;
 pub mod record;

@@ -6,11 +6,11 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
-use spanlog_engine::directory::retention::Holder;
+use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::background::Step;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Loss;
-use spanlog_engine::maintenance::cleaner::{Hold, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, VacateRequest};
 use spanlog_engine::record::Message;
 
 use crate::delay::append::write_delayed;
@@ -18,7 +18,7 @@ use crate::delay::deliver::deliver_step;
 use crate::delay::replay::{lanes, remove_snapshot};
 use crate::delay::set::lane_of;
 use crate::delay::state::ParkingState;
-use crate::delay::vacate::vacate;
+use crate::delay::vacate::Parked;
 
 /// The delayed and prepared messages of an open store. Thread-safe.
 #[derive(Debug)]
@@ -148,10 +148,14 @@ impl Hold for Parking {
         state.reserve_space();
     }
 
-    fn vacate(&self, request: VacateRequest) -> bool {
-        vacate(&self.state, request).unwrap_or_else(|error| {
-            log::warn!("cannot move parked messages out of old segments: {error}");
-            false
-        })
+    fn remove_movable(&self, holders: &mut Vec<Holder>) {
+        if self.lock().delivers {
+            holders.retain(|holder| holder.reason != Reason::KeptForParked);
+        }
+    }
+
+    fn movable(&self, request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
+        let Some(parked) = Parked::new(&self.state, request)? else { return Ok(None) };
+        Ok(Some(Box::new(parked)))
     }
 }

@@ -11,7 +11,6 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::rebuilding_bad_files;
 use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::cleaner::VacateRequest;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Message, MessageView, property};
 
@@ -62,8 +61,6 @@ pub struct ParkingState {
     pub(super) last_copy_end: Position,
     /// What the last rounds of moves appended, with no other records between the rounds.
     pub(super) moved: Range<Position>,
-    /// The last request for moves that would have freed too little, and `changed_to` at the time.
-    pub(super) futile: Option<(VacateRequest, Position)>,
     /// Length of the last snapshot that was written.
     pub(super) saved_bytes: u64,
 }
@@ -87,7 +84,6 @@ impl ParkingState {
             replayed_from: Position::ZERO,
             last_copy_end: Position::ZERO,
             moved: Range::default(),
-            futile: None,
             saved_bytes: 0,
         }
     }

@@ -7,10 +7,9 @@ use spanlog_engine::engine::background::reserve_for_moves;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::IndexEntry;
 use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::cleaner::VacateRequest;
+use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, VacateRequest};
 use spanlog_engine::record::MessageView;
 
-use crate::delay::gain::Occupancy;
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
 use crate::delay::replay::{lanes, read_parked};
 use crate::delay::set::{HALF, TIMER};
@@ -19,28 +18,49 @@ use crate::delay::state::{ParkingState, append_delivered, append_moved};
 /// More bytes than the end marker has that follows the move of a prepared message.
 const MARKER_BYTES: u64 = 256;
 
-/// Moves parked messages to the end of the log, as far as that is worthwhile. Stops after half a
-/// segment, because the copies need space before any is freed. Returns true if any was moved.
-pub fn vacate(state: &Mutex<ParkingState>, request: VacateRequest) -> Result<bool> {
-    let Some(end) = state.lock().start_moving(request)? else { return Ok(false) };
-    let most = state.lock().engine.directories().segment_limit() / 2;
-    let mut moved = 0;
-    while moved < most {
-        // Deliveries continue between two messages.
-        match state.lock().move_oldest(end) {
-            Ok(Some(len)) => moved += len.max(1),
-            Ok(None) => break,
-            // Deleting the segments that are empty by now makes room for more.
-            Err(error) if error.kind() == ErrorKind::Full && moved > 0 => break,
-            Err(error) => return Err(error),
-        }
+/// The parked messages, while cleaning considers moving them.
+pub struct Parked<'a> {
+    state: &'a Mutex<ParkingState>,
+    changed_to: Position,
+}
+
+impl<'a> Parked<'a> {
+    /// Returns `None` if no message would be moved for `request`.
+    pub fn new(state: &'a Mutex<ParkingState>, request: VacateRequest) -> Result<Option<Self>> {
+        let mut locked = state.lock();
+        let may_move = locked.start_moving(request)?;
+        Ok(may_move.then_some(Self { state, changed_to: locked.changed_to }))
     }
-    state.lock().finish_moving()?;
-    Ok(moved > 0)
+}
+
+impl Movable for Parked<'_> {
+    fn version(&self) -> u64 {
+        self.changed_to.get()
+    }
+
+    fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
+        self.state.lock().add_to(occupancy, limit)
+    }
+
+    fn move_before(&mut self, end: Position, max_bytes: u64) -> Result<bool> {
+        let mut moved = 0;
+        while moved < max_bytes {
+            // Deliveries continue between two messages.
+            match self.state.lock().move_oldest(end) {
+                Ok(Some(len)) => moved += len.max(1),
+                Ok(None) => break,
+                // Deleting the segments that are empty by now makes room for more.
+                Err(error) if error.kind() == ErrorKind::Full && moved > 0 => break,
+                Err(error) => return Err(error),
+            }
+        }
+        self.state.lock().finish_moving()?;
+        Ok(moved > 0)
+    }
 }
 
 impl ParkingState {
-    /// Reserves the space that [`vacate`] needs on a full disk, or releases it if it needs none.
+    /// Reserves the space that moves need on a full disk, or releases it if they need none.
     pub fn reserve_space(&mut self) {
         if let Err(error) = self.try_reserve_space() {
             log::debug!("cannot reserve space for moving parked messages: {error}");
@@ -67,10 +87,10 @@ impl ParkingState {
         reserve_for_moves(&self.engine, oldest.map(|(position, _)| position))
     }
 
-    /// Returns the position before which messages are moved, if any are.
-    fn start_moving(&mut self, request: VacateRequest) -> Result<Option<Position>> {
-        if !self.delivers {
-            return Ok(None);
+    /// Returns true if messages may be moved.
+    fn start_moving(&mut self, request: VacateRequest) -> Result<bool> {
+        if !self.delivers || lanes(&self.engine).next().is_none() {
+            return Ok(false);
         }
         self.refresh()?;
         let start = self.engine.log().start();
@@ -80,23 +100,11 @@ impl ParkingState {
         if self.moved.end != appended || is_due {
             self.moved = appended..appended;
         }
-        // The log only has moved messages, or the answer is known.
-        let question = Some((request, self.changed_to));
-        if (self.moved.start <= start && request.required <= start) || self.futile == question {
-            return Ok(None);
-        }
-        let end = self.occupancy(request.limit)?.worthwhile_end(request);
-        self.futile = if end <= start { question } else { None };
-        Ok(Some(end))
+        // Otherwise the log only has moved messages.
+        Ok(start < self.moved.start || start < request.required)
     }
 
-    /// Returns where the parked messages are, up to the record at `limit`.
-    fn occupancy(&self, limit: Position) -> Result<Occupancy> {
-        let segment_limit = self.engine.directories().segment_limit();
-        let mut occupancy = Occupancy::new(self.engine.options().segment_size, segment_limit);
-        for segment in self.engine.log().snapshot().segments() {
-            occupancy.add_segment(segment.base(), segment.allocated_bytes());
-        }
+    fn add_to(&self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
         for (lane, queue) in lanes(&self.engine) {
             let end = queue.first_at(limit + 1)?;
             for (_, first) in self.set.blocks(lane..=lane).take_while(|block| block.1 < end) {
@@ -117,7 +125,7 @@ impl ParkingState {
                 })?;
             }
         }
-        Ok(occupancy)
+        Ok(())
     }
 
     fn finish_moving(&mut self) -> Result<()> {

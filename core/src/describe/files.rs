@@ -285,6 +285,14 @@ fn add_cursor(element: &mut Element, key: &str, cursor: &CursorState) {
     if cursor.time != CursorState::default().time {
         return element.add("time", format!("{key}: {}", cursor.time));
     }
+    let moved = cursor.queues.values().next().map_or(&cursor.moved_letters, |queue| &queue.moved);
+    let pieces = moved.pieces(0..moved.end(), &|at| at..u64::MAX);
+    if let Some(piece) = pieces.last()
+        && let Some(copies) = piece.copies()
+    {
+        return element
+            .add("moved", format!("{key}: offsets {:?}, copies {copies:?}", piece.offsets));
+    }
     let Some(progress) = cursor.queues.values().next() else {
         let options = cursor.describe_options();
         let text = format!("{key}: {options}, fixed_queues {}", cursor.fixed_queues);

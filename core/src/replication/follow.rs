@@ -258,7 +258,7 @@ impl Upstream<'_> {
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
             let is_stopped = !store(engine, fetch.position, &records)?;
-            node.grants.follow(records.grant);
+            node.grants.follow(records.grant, records.end);
             fetch.position = log.flushed();
             set_replicated(engine, records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();

@@ -5,6 +5,7 @@
 //! No node deletes unexpired segments while the group can continue without it.
 
 use std::mem;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ pub struct Grants {
 struct Exchange {
     /// At a follower: the last grant of its leader.
     grant: Grant,
+    /// At a follower that is behind: a start of its leader's log, and the end that it had then.
+    awaited: Option<Range<Position>>,
     /// At a follower: see [`Grants::wanted`].
     wanted: Position,
     /// At a leader: the highest request since the last round.
@@ -64,9 +67,20 @@ impl Grants {
         self.exchange.lock().wanted
     }
 
-    /// At a follower: has the background step delete what the leader allows.
-    pub fn follow(&self, grant: Grant) {
-        let before = mem::replace(&mut self.exchange.lock().grant, grant);
+    /// At a follower: has the background step delete what the leader allows. A new start applies
+    /// once the log has reached `leader_end`, because jobs may have been moved there.
+    pub fn follow(&self, mut grant: Grant, leader_end: Position) {
+        let flushed = self.engine.log().flushed();
+        let mut exchange = self.exchange.lock();
+        let awaited = exchange.awaited.take().unwrap_or(grant.start..leader_end);
+        if flushed < leader_end.min(awaited.end) {
+            grant.start = grant.start.min(exchange.grant.start);
+            exchange.awaited = Some(awaited);
+        } else if flushed < leader_end {
+            grant.start = grant.start.min(awaited.start);
+        }
+        let before = mem::replace(&mut exchange.grant, grant);
+        drop(exchange);
         if before != grant {
             self.engine.directories().shortage().request_round();
         }
@@ -112,7 +126,7 @@ impl Grants {
     }
 
     /// At a leader: releases the segments before `asked` that it would delete if it were full, and
-    /// moves the parked messages that keep the others.
+    /// moves the messages that keep the others.
     fn answer(&self, cleaner: &Cleaner, asked: Position, now_ms: i64) {
         // A leader that is short of space needs a follower to replace it.
         let needed = usize::from(self.engine.directories().shortage().is_short());

@@ -12,11 +12,17 @@ use spanlog_engine::files::segment::Segment;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
 use spanlog_engine::maintenance::loss::{offline_positions, report_losses};
+use spanlog_engine::read::MOVED_TOPIC;
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::record::is_system_topic;
 
 use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 use crate::store::LocalStore;
+
+/// Returns true for the topics whose records are no messages of the user.
+fn is_private(topic: &str) -> bool {
+    matches!(topic, JOURNAL_TOPIC | MOVED_TOPIC)
+}
 
 impl LocalStore {
     pub(crate) fn watermarks(&self) -> Result<Watermarks> {
@@ -65,7 +71,7 @@ impl LocalStore {
         for report in self.indexed_queues() {
             if let Some(queue) = self.engine.queues().find(&report.topic, report.queue)
                 && !queue.is_deleted()
-                && report.topic != JOURNAL_TOPIC
+                && !is_private(&report.topic)
             {
                 readable.push(QueueReport { bounds: queue.bounds(), ..report });
             }
@@ -133,8 +139,7 @@ impl LocalStore {
         let counters = engine.log().counters();
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
-        let queues =
-            engine.queues().all().into_iter().filter(|queue| queue.topic() != JOURNAL_TOPIC);
+        let queues = engine.queues().all().into_iter().filter(|queue| !is_private(queue.topic()));
         let ends = queues.map(|queue| queue.next());
         let losses = self.known_losses()?;
         let (offline, lost): (Vec<&Loss>, Vec<&Loss>) =

@@ -128,11 +128,7 @@ impl Engine {
     /// Like [`Engine::write`], for a record after which the one at `ended` is no longer needed,
     /// such as a dead letter or the delivery of a delayed message.
     pub fn write_ending(&self, message: &Message<'_>, ended: Position) -> Result<Receipt> {
-        let purpose = match self.log.oldest_end() {
-            Some(oldest_end) if oldest_end <= ended => Purpose::FreesSpace,
-            _ => Purpose::FreesOldest,
-        };
-        self.write(slice::from_ref(message), purpose, false)
+        self.write(slice::from_ref(message), ending_purpose(self, ended), false)
     }
 
     /// Writes a valid batch, which is encoded in the buffer of this thread.
@@ -269,6 +265,21 @@ pub fn log_changes(engine: &Engine) -> Result<()> {
     }
     engine.log.admit(Purpose::Changes)?;
     engine.unlogged.log(Purpose::Changes)
+}
+
+/// Like [`log_changes`], for changes after which the record at `ended` is no longer needed.
+pub fn log_changes_ending(engine: &Engine, ended: Position) -> Result<()> {
+    let purpose = ending_purpose(engine, ended);
+    engine.log.admit(purpose)?;
+    engine.unlogged.log(purpose)
+}
+
+/// Returns the purpose of a write after which the record at `ended` is no longer needed.
+fn ending_purpose(engine: &Engine, ended: Position) -> Purpose {
+    match engine.log.oldest_end() {
+        Some(oldest_end) if oldest_end <= ended => Purpose::FreesSpace,
+        _ => Purpose::FreesOldest,
+    }
 }
 
 /// Writes a record of the caller's [`Changes`](crate::engine::changes::Changes), ahead of a write

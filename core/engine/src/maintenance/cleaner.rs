@@ -11,6 +11,8 @@
 mod fit;
 mod forced;
 mod forecast;
+mod gain;
+mod moves;
 mod room;
 mod rounds;
 mod state;
@@ -38,6 +40,8 @@ use crate::maintenance::cleaner::state::{Progress, Schedule};
 use crate::options::{Options, millis};
 
 pub use forecast::Release;
+pub use gain::{Movable, Occupancy, VacateRequest};
+pub use moves::date_record;
 pub use rounds::clean_step;
 pub use state::DeletedSegment;
 
@@ -68,10 +72,12 @@ pub trait Hold: Send + Sync {
         Ok(())
     }
 
-    /// Copies records that keep segments as [`Reason::KeptForParked`] to the end of the log. It may
-    /// stop early. Returns true if it has copied any.
-    fn vacate(&self, _request: VacateRequest) -> bool {
-        false
+    /// Removes those of its own holders whose records it can move to the end of the log.
+    fn remove_movable(&self, _holders: &mut Vec<Holder>) {}
+
+    /// Returns those records, unless it has none to move for this request.
+    fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
+        Ok(None)
     }
 
     /// Returns what was agreed with other stores that have the same log, if this hold knows any.
@@ -103,20 +109,6 @@ impl fmt::Debug for dyn Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Hold")
     }
-}
-
-/// The segments that a [`Hold`] is asked to move its records out of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VacateRequest {
-    /// The end of the segments that would be deleted now.
-    pub end: Position,
-    /// A caller has asked to delete the segments before this position. Records after it are only
-    /// moved if that frees enough space.
-    pub required: Position,
-    /// The end of the segments that may be deleted if those before `end` do not free enough.
-    pub limit: Position,
-    /// Whether appends are refused. Even a small gain is worth the copying then.
-    pub is_urgent: bool,
 }
 
 /// Selects and deletes the segments that retention no longer keeps.
@@ -198,7 +190,7 @@ impl Cleaner {
         self.plan_with_holds(&self.engine.policy(), now_ms, manual, Position::ZERO).0
     }
 
-    /// Runs a requested round, and another one after each that parked messages have ended. Returns
+    /// Runs a requested round, and another one after each that movable records have ended. Returns
     /// the deleted segments. `retention` replaces the option of that name.
     pub fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
         let log = &self.engine.log;
@@ -207,8 +199,7 @@ impl Cleaner {
         let mut all = Vec::new();
         loop {
             let (plan, deleted) = self.clean_round(retention, usize::MAX)?;
-            let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
-            let continues = is_parked && !deleted.is_empty() && plan.start < last;
+            let continues = plan.may_continue() && !deleted.is_empty() && plan.start < last;
             all.extend(deleted);
             if !continues {
                 return Ok(all);
@@ -290,7 +281,10 @@ impl Cleaner {
                 self.delete_first(decision, now_ms)?;
             }
             let start = self.engine.log.start();
-            let plan = self.plan_for(options, now_ms, false, before, &|| fixed(&holders));
+            if !plan.may_continue() {
+                break;
+            }
+            let plan = self.plan_for(options, now_ms, false, before, &|| self.fixed(&holders));
             let Some(last) = trimmed(&plan).last() else { break };
             let end = end_of(last);
             if end <= start || !self.vacate(VacateRequest { end, required: end, ..request }) {
@@ -320,12 +314,6 @@ impl Cleaner {
         self.holds.iter().try_for_each(|hold| hold.before_deletion(end))
     }
 
-    /// Asks the holds to move records; see [`Hold::vacate`]. Returns true if one has moved any.
-    /// Requires: the lock `deleting` is held, as in [`Hold::begin_round`].
-    pub fn vacate(&self, request: VacateRequest) -> bool {
-        self.holds.iter().any(|hold| hold.vacate(request))
-    }
-
     /// Returns the request to move records out of the segments that only they keep. A caller has
     /// asked for those that have expired before `manual_end`, if it is set.
     fn vacate_request(
@@ -337,7 +325,8 @@ impl Cleaner {
     ) -> VacateRequest {
         let start = self.engine.log.start();
         let manual = manual_end.is_some();
-        let now = self.plan_for(options, now_ms, manual, Position::ZERO, &|| fixed(holders));
+        let fixed = self.fixed(holders);
+        let now = self.plan_for(options, now_ms, manual, Position::ZERO, &|| fixed.clone());
         let end = now.start.unwrap_or(start);
         let mut expired_end = start;
         for decision in now.deleted().iter().take_while(|decision| !is_forced(decision)) {
@@ -346,7 +335,7 @@ impl Cleaner {
         let mut limit = end;
         if expired_end < end {
             let all =
-                self.plan_for(options, now_ms, manual, Position::MAX_STORED, &|| fixed(holders));
+                self.plan_for(options, now_ms, manual, Position::MAX_STORED, &|| fixed.clone());
             limit = all.start.unwrap_or(end);
         }
         let required = match manual_end {
@@ -648,11 +637,6 @@ fn remove_files(engine: &Engine, deleted: &[Arc<Segment>]) {
     for segment in deleted {
         segment.set_deleted();
     }
-}
-
-/// Returns the holders whose records cannot be moved.
-fn fixed(holders: &[Holder]) -> Vec<Holder> {
-    holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
 }
 
 /// Returns the first segments of a plan, as far as a trim deletes them.

@@ -103,8 +103,8 @@ pub struct Batch {
     /// The queue that was read, if it ever had a message.
     pub(super) queue: Option<Arc<ConsumeQueue>>,
     /// In a deserialized batch, the bytes of each message, its queue and position, and the
-    /// path of its segment, for errors. Otherwise empty.
-    copies: Vec<(Slice, u32, Position, String)>,
+    /// path of its segment, for errors. The same for a moved message. Otherwise empty.
+    pub(super) copies: Vec<(Slice, u32, Position, String)>,
 }
 
 /// A message in a batch, not yet decoded.
@@ -304,12 +304,17 @@ impl<'a> Stored<'a> {
         self.batch.attempts.get(self.at).copied().unwrap_or(0)
     }
 
-    /// Returns the position of the record in the log.
+    /// Returns the position of the record in the log. A job that was moved keeps its first one.
     #[must_use]
     pub fn position(&self) -> Position {
         if let Some((_, _, position, _)) = self.batch.copies.get(self.at) {
             return *position;
         }
+        self.location()
+    }
+
+    /// Returns where the bytes of the record are. Requires: the batch was not deserialized.
+    pub(super) fn location(&self) -> Position {
         self.batch.reader.segment(self.span()).base() + u64::from(self.span().at)
     }
 

@@ -5,6 +5,7 @@
 //! mappings: it stays valid after its segments are deleted or the store is closed.
 
 mod batch;
+mod copies;
 mod filtered;
 mod lookup;
 mod queue;
@@ -13,6 +14,7 @@ mod seek_time;
 mod watch;
 
 pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
+pub use copies::{MOVED_TOPIC, can_copy, copy_overhead, end_batch, location_of, read_copy};
 pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_in};
 pub use queue::{end_of_lost, read_queue};

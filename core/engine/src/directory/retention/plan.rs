@@ -54,7 +54,7 @@ pub enum Reason {
     KeptNotOldest,
     /// Kept: its directory is read-only.
     KeptReadOnly,
-    /// Kept: a cursor with a hold has not acknowledged all of its records.
+    /// Kept: it has unfinished jobs or dead letters of a cursor, which were not moved.
     KeptForCursor {
         /// The cursor's topic.
         topic: Arc<str>,
@@ -164,7 +164,8 @@ impl Reason {
     pub fn way_out(&self) -> Option<&'static str> {
         Some(match self {
             Self::KeptForCursor { .. } => {
-                "acknowledge its messages, delete the cursor, or open it with hold_bytes=0"
+                "acknowledge its messages, purge its dead letters, delete the cursor, or open it \
+                 with hold_bytes=0"
             }
             Self::KeptForUnreadableCursors => {
                 "bring back or remove any offline directory, or repair the store"
@@ -319,9 +320,16 @@ impl CleanPlan {
         self.start = if at > 0 { Some(self.decisions[at].base) } else { None };
     }
 
-    /// Returns true if nothing can be deleted before parked messages are moved.
+    /// Returns true if nothing can be deleted before records are moved.
     pub(crate) fn awaits_moves(&self) -> bool {
-        self.delete_count == 0 && self.obstacle() == Some(&Reason::KeptForParked)
+        self.delete_count == 0 && self.may_continue()
+    }
+
+    /// Returns true if the oldest remaining segment is kept for records that may be movable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_continue(&self) -> bool {
+        matches!(self.obstacle(), Some(Reason::KeptForParked | Reason::KeptForCursor { .. }))
     }
 
     /// Returns the reason why the oldest remaining segment is kept, unless the log has none.

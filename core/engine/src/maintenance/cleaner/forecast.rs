@@ -1,9 +1,8 @@
 //! Tells what a full store would delete, without deleting it.
 
 use crate::base::offsets::Position;
-use crate::directory::retention::Reason;
 use crate::error::Result;
-use crate::maintenance::cleaner::{Cleaner, VacateRequest, fixed};
+use crate::maintenance::cleaner::{Cleaner, VacateRequest};
 
 /// The segments that a store does not need any longer. See [`Cleaner::release`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +38,10 @@ impl Cleaner {
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, true, trim);
         let end = plan.start.unwrap_or(start).min(limit);
         self.before_deletion(end)?;
-        if end == limit || plan.obstacle() != Some(&Reason::KeptForParked) {
+        if end == limit || !plan.may_continue() {
             return Ok(Release { end, moves: None });
         }
-        let movable = self.plan_for(&policy, now_ms, true, trim, &|| fixed(&holders));
+        let movable = self.plan_for(&policy, now_ms, true, trim, &|| self.fixed(&holders));
         let movable_end = movable.start.unwrap_or(start);
         let moves = VacateRequest {
             end: movable_end.min(limit),
@@ -50,6 +49,6 @@ impl Cleaner {
             limit: movable_end,
             is_urgent: false,
         };
-        Ok(Release { end, moves: Some(moves) })
+        Ok(Release { end, moves: (movable_end > end).then_some(moves) })
     }
 }

@@ -7,8 +7,8 @@ use crate::base::offsets::Position;
 use crate::directory::retention::{Capacity, Directory};
 use crate::disk::lacks_space;
 use crate::error::{Error, ErrorKind, Result};
+use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::state::Counts;
-use crate::maintenance::cleaner::{Cleaner, fixed};
 
 /// How often a waiting writer checks whether it has to give up.
 const SLICE: Duration = Duration::from_millis(100);
@@ -75,8 +75,9 @@ impl Cleaner {
         let engine = &self.engine;
         let policy = engine.policy();
         let now_ms = engine.clock.now_ms();
-        let plan =
-            self.plan_for(&policy, now_ms, false, Position::MAX_STORED, &|| fixed(&self.holders()));
+        let plan = self.plan_for(&policy, now_ms, false, Position::MAX_STORED, &|| {
+            self.fixed(&self.holders())
+        });
         let deletable: u64 = plan.deleted().iter().map(|decision| decision.allocated_bytes).sum();
         let least = Capacity {
             used_bytes: needed.saturating_sub(deletable),

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::retention::Reason;
 use crate::engine::background::{Next, Step};
 use crate::error::Result;
 use crate::maintenance::cleaner::state::Schedule;
@@ -98,6 +97,7 @@ impl Cleaner {
         }
         if is_due {
             schedule.next_round_ms = Some(latest_ms);
+            self.progress.state.lock().futile = None;
             self.holds.iter().for_each(|hold| hold.catch_up());
         }
         if let Err(error) = self.engine.log.remove_expired_files() {
@@ -124,10 +124,10 @@ impl Cleaner {
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, false, Position::ZERO);
         schedule.remaining = plan.deleted().to_vec();
         schedule.remaining.reverse();
-        let is_parked = plan.obstacle() == Some(&Reason::KeptForParked);
         if !schedule.remaining.is_empty() {
             // Holds may end while the segments are deleted.
-            schedule.continues = is_parked || self.engine.directories.shortage().is_short();
+            schedule.continues =
+                plan.may_continue() || self.engine.directories.shortage().is_short();
             return false;
         }
         schedule.continues = plan.awaits_moves()

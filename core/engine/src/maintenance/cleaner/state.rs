@@ -11,6 +11,7 @@ use crate::base::report::path_text;
 use crate::base::sync::{Condvar, Mutex, wait_while};
 use crate::directory::retention::{Reason, SegmentDecision};
 use crate::files::segment::Segment;
+use crate::maintenance::cleaner::gain::VacateRequest;
 use crate::maintenance::cleaner::unfreed::Unfreed;
 
 /// Deleted segments that are kept for reports.
@@ -72,6 +73,9 @@ pub(super) struct State {
     pub(super) in_use: Vec<Arc<Segment>>,
     /// The latest forced deletions, if they have freed no space.
     pub(super) unfreed: Option<Unfreed>,
+    /// The last request for moves that would have freed too little, with the versions of the
+    /// movable records at the time.
+    pub(super) futile: Option<(VacateRequest, Vec<u64>)>,
     /// When the machine has started, by the clock as it was set at the last step.
     pub(super) boot_ms: i64,
 }

@@ -1,13 +1,40 @@
-//! Decides whether moving parked messages frees enough space to be worth the copying. All functions
-//! are pure.
+//! Decides whether moving records frees enough space to be worth the copying. All functions are
+//! pure.
 
 use std::collections::BTreeMap;
 
-use spanlog_engine::base::offsets::Position;
-use spanlog_engine::maintenance::cleaner::VacateRequest;
-use spanlog_engine::record::PADDING_BYTES;
+use crate::base::offsets::Position;
+use crate::error::Result;
+use crate::record::PADDING_BYTES;
 
-/// The parked messages in each segment that has any.
+/// The segments that the holds are asked to move their records out of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VacateRequest {
+    /// The end of the segments that would be deleted now.
+    pub end: Position,
+    /// A caller has asked to delete the segments before this position. Records after it are only
+    /// moved if that frees enough space.
+    pub required: Position,
+    /// The end of the segments that may be deleted if those before `end` do not free enough.
+    pub limit: Position,
+    /// Whether appends are refused. Even a small gain is worth the copying then.
+    pub is_urgent: bool,
+}
+
+/// The records that a hold can move to the end of the log, for one request.
+pub trait Movable {
+    /// Returns a number that changes when some of them are no longer needed.
+    fn version(&self) -> u64;
+
+    /// Adds them to `occupancy`, up to the record at `limit`.
+    fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()>;
+
+    /// Moves those before `end`, the oldest first, until it has appended `max_bytes`. Returns true
+    /// if it has moved any. Requires: [`Movable::add_to`] was called.
+    fn move_before(&mut self, end: Position, max_bytes: u64) -> Result<bool>;
+}
+
+/// The movable records in each segment that has any.
 #[derive(Debug)]
 pub struct Occupancy {
     segment_len: u64,
@@ -16,24 +43,24 @@ pub struct Occupancy {
     /// The bytes of the segments that take more than that, by their number.
     larger: BTreeMap<u64, u64>,
     /// By the number of the segment.
-    segments: BTreeMap<u64, Parked>,
+    segments: BTreeMap<u64, Needed>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Parked {
+struct Needed {
     /// The bytes that moving them appends.
     bytes: u64,
-    /// Length of the first record of the segment if it is parked, otherwise 0.
+    /// Length of the first record of the segment if it is one of them, otherwise 0.
     first_len: u64,
 }
 
 impl Occupancy {
-    pub fn new(segment_len: u64, segment_limit: u64) -> Self {
+    pub(super) fn new(segment_len: u64, segment_limit: u64) -> Self {
         Self { segment_len, segment_limit, larger: BTreeMap::new(), segments: BTreeMap::new() }
     }
 
     /// Adds a segment that takes `bytes`.
-    pub fn add_segment(&mut self, base: Position, bytes: u64) {
+    pub(super) fn add_segment(&mut self, base: Position, bytes: u64) {
         if bytes > self.segment_limit {
             self.larger.insert(base.get() / self.segment_len, bytes);
         }
@@ -44,30 +71,30 @@ impl Occupancy {
         self.larger.get(&number).copied().unwrap_or(self.segment_limit)
     }
 
-    /// Adds a parked record whose move appends `bytes`.
+    /// Adds a record whose move appends `bytes`.
     pub fn add(&mut self, position: Position, bytes: u64) {
-        let parked = self.segments.entry(position.get() / self.segment_len).or_default();
-        parked.bytes += bytes;
+        let needed = self.segments.entry(position.get() / self.segment_len).or_default();
+        needed.bytes += bytes;
         if position.get().is_multiple_of(self.segment_len) {
-            parked.first_len = bytes;
+            needed.first_len = bytes;
         }
     }
 
-    /// Returns the bytes that moving the parked messages of a segment takes.
+    /// Returns the bytes that moving the records of a segment takes.
     fn cost(&self, number: u64) -> u64 {
-        let bytes = self.segments.get(&number).map_or(0, |parked| parked.bytes);
+        let bytes = self.segments.get(&number).map_or(0, |needed| needed.bytes);
         let next_len = self.segments.get(&(number + 1)).map_or(0, |next| next.first_len);
         // If the next one did not fit, the rest of the segment is padding, and would be again.
         let is_padded = bytes + next_len + PADDING_BYTES > self.size(number);
         if is_padded { self.size(number) } else { bytes }
     }
 
-    /// Returns the position before which parked messages should be moved.
+    /// Returns the position before which records should be moved.
     ///
     /// Segments are emptied in runs, each of which frees at least half as much as it copies, or
     /// while appends are refused, at least one segment. So each copied byte is paid for by other
-    /// records, and a log that only has parked messages is never rewritten.
-    pub fn worthwhile_end(&self, request: VacateRequest) -> Position {
+    /// records, and a log that only has such records is never rewritten.
+    pub(super) fn worthwhile_end(&self, request: VacateRequest) -> Position {
         let len = self.segment_len;
         let mut end = request.required;
         let first = self.segments.keys().next().copied().unwrap_or(0).max(end.get() / len);
@@ -93,7 +120,7 @@ impl Occupancy {
 mod tests {
     use super::*;
 
-    /// Each segment of 1000 bytes starts with one parked record of the given length.
+    /// Each segment of 1000 bytes starts with one movable record of the given length.
     fn worthwhile(lens: &[u64], required: u64, is_urgent: bool) -> u64 {
         let mut occupancy = Occupancy::new(1000, 1000);
         for (number, &len) in (0..).zip(lens).filter(|&(_, &len)| len > 0) {

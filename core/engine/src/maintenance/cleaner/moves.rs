@@ -1,0 +1,79 @@
+//! Has the holds move records out of old segments, so that retention can delete these.
+
+use crate::base::offsets::Position;
+use crate::directory::retention::{Holder, is_jump};
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::maintenance::cleaner::Cleaner;
+use crate::maintenance::cleaner::gain::{Occupancy, VacateRequest};
+
+impl Cleaner {
+    /// Has the holds move records, as far as that is worthwhile. Returns true if one has moved any.
+    /// Requires: the lock `deleting` is held, as in [`Hold::begin_round`].
+    ///
+    /// [`Hold::begin_round`]: crate::maintenance::cleaner::Hold::begin_round
+    pub fn vacate(&self, request: VacateRequest) -> bool {
+        self.try_vacate(request).unwrap_or_else(|error| {
+            log::warn!("cannot determine the messages that keep old segments: {error}");
+            false
+        })
+    }
+
+    fn try_vacate(&self, request: VacateRequest) -> Result<bool> {
+        let Engine { log, directories, options, .. } = &*self.engine;
+        if request.end <= log.start() {
+            return Ok(false);
+        }
+        let mut all = Vec::new();
+        for hold in &self.holds {
+            all.extend(hold.movable(request)?);
+        }
+        let question = Some((request, all.iter().map(|records| records.version()).collect()));
+        if all.is_empty() || self.progress.state.lock().futile == question {
+            return Ok(false);
+        }
+        // One account for all holds. Each would otherwise take the records of the others for gain.
+        let mut occupancy = Occupancy::new(options.segment_size, directories.segment_limit());
+        for segment in log.snapshot().segments() {
+            occupancy.add_segment(segment.base(), segment.allocated_bytes());
+        }
+        for records in &mut all {
+            records.add_to(&mut occupancy, request.limit)?;
+        }
+        let end = occupancy.worthwhile_end(request);
+        if end <= log.start() {
+            self.progress.state.lock().futile = question;
+            return Ok(false);
+        }
+        let mut has_moved = false;
+        for records in &mut all {
+            // The copies need space before any is freed.
+            match records.move_before(end, directories.segment_limit() / 2) {
+                Ok(is_done) => has_moved |= is_done,
+                Err(error) => log::warn!("cannot move messages out of old segments: {error}"),
+            }
+        }
+        Ok(has_moved)
+    }
+
+    /// Returns the holders whose records cannot be moved.
+    pub(super) fn fixed(&self, holders: &[Holder]) -> Vec<Holder> {
+        let mut fixed = holders.to_vec();
+        for hold in &self.holds {
+            hold.remove_movable(&mut fixed);
+        }
+        fixed
+    }
+}
+
+/// Converts a time that is in the record at `position` to the clock as it is set now, like the
+/// store time of a segment. Returns the result, and the time that has passed since.
+#[must_use]
+pub fn date_record(engine: &Engine, position: Position, time_ms: i64) -> (i64, u64) {
+    let now_ms = engine.clock.now_ms() - engine.clock.skipped_ms();
+    let mut time_ms = engine.queues.times().clock_steps.correct(position, time_ms);
+    if is_jump(time_ms, now_ms, &engine.policy()) {
+        time_ms = now_ms;
+    }
+    (time_ms, now_ms.saturating_sub(time_ms).max(0).unsigned_abs())
+}

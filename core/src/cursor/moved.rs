@@ -1,0 +1,363 @@
+//! [`Moved`]: where the copies of a queue's messages are, and reading the queue through them.
+//!
+//! An entry does not say that its message is unfinished. So finishing a moved job writes no more
+//! than finishing any other, and cleaning removes the entry later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Range;
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadStatus, end_batch, read_copy};
+use spanlog_engine::record::MessageView;
+
+/// Returns some consecutive unfinished offsets, beginning with the first one from an offset on. The
+/// range is empty if there is none.
+pub type Unfinished<'a> = &'a dyn Fn(u64) -> Range<u64>;
+
+/// The messages of a queue that have copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Moved {
+    /// By the offset after the last message, which does not change while a run is processed.
+    runs: BTreeMap<u64, Run>,
+    /// The keys of the runs that have to be saved or removed.
+    changed: BTreeSet<u64>,
+    /// The first copy and the first offset that [`Moved::forget_deleted`] has kept. Not saved.
+    kept_from: [u64; 2],
+}
+
+/// Consecutive messages with consecutive copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Run {
+    /// The offset of the first message.
+    pub start: u64,
+    /// The offset of its copy.
+    pub copy: u64,
+}
+
+impl Run {
+    /// Returns the part from `offset` on.
+    fn from(self, offset: u64) -> Self {
+        Self { start: offset, copy: self.copy + (offset - self.start) }
+    }
+}
+
+/// Consecutive messages, with the offset of the first copy if they have consecutive copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    pub offsets: Range<u64>,
+    pub copy: Option<u64>,
+}
+
+impl Piece {
+    /// Returns the offsets of the copies.
+    pub fn copies(&self) -> Option<Range<u64>> {
+        self.copy.map(|copy| copy..copy + (self.offsets.end - self.offsets.start))
+    }
+}
+
+/// Where a read finds the message at an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// In its queue, like all later ones.
+    Queue,
+    /// In its queue, like the later ones before this offset.
+    QueueUntil(u64),
+    /// In the copy at this offset.
+    Copy(u64),
+}
+
+/// Returns the queue that has the copies of all cursors.
+pub fn copies(engine: &Engine) -> Option<&Arc<ConsumeQueue>> {
+    engine.queues().find(MOVED_TOPIC, 0)
+}
+
+impl Moved {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Returns the offset after the last message with a copy, or 0. In a backup, the queue may end
+    /// earlier, because it has none of the originals.
+    #[inline]
+    pub fn end(&self) -> u64 {
+        self.runs.last_key_value().map_or(0, |(&end, _)| end)
+    }
+
+    /// Returns the offset below which only copies are left of a queue with these bounds.
+    pub fn originals_from(&self, bounds: Bounds) -> u64 {
+        if bounds.max.get() < self.end() { self.end() } else { bounds.min.get() }
+    }
+
+    /// Returns the first run that ends after `offset`, with its end.
+    fn run_from(&self, offset: u64) -> Option<(u64, Run)> {
+        self.runs.range((Excluded(offset), Unbounded)).next().map(|(&end, &run)| (end, run))
+    }
+
+    #[inline]
+    pub fn place(&self, offset: u64) -> Place {
+        if self.is_empty() {
+            return Place::Queue;
+        }
+        match self.run_from(offset) {
+            Some((_, run)) if run.start <= offset => Place::Copy(run.from(offset).copy),
+            Some((_, run)) => Place::QueueUntil(run.start),
+            None => Place::Queue,
+        }
+    }
+
+    pub fn contains(&self, offset: u64) -> bool {
+        matches!(self.place(offset), Place::Copy(_))
+    }
+
+    /// Returns the unfinished messages `within` a range, in order.
+    pub fn pieces(&self, within: Range<u64>, unfinished: Unfinished<'_>) -> Vec<Piece> {
+        let mut pieces: Vec<Piece> = Vec::new();
+        let mut at = within.start;
+        while at < within.end {
+            let Range { start, end } = unfinished(at);
+            if start >= end.min(within.end) {
+                break;
+            }
+            let (copy, limit) = match self.run_from(start) {
+                Some((limit, run)) if run.start <= start => (Some(run.from(start).copy), limit),
+                Some((_, run)) => (None, run.start),
+                None => (None, u64::MAX),
+            };
+            at = end.min(limit).min(within.end);
+            match pieces.last_mut() {
+                Some(last)
+                    if last.offsets.end == start && last.copies().map(|all| all.end) == copy =>
+                {
+                    last.offsets.end = at;
+                }
+                _ => pieces.push(Piece { offsets: start..at, copy }),
+            }
+        }
+        pieces
+    }
+
+    /// Records the latest copy of a message.
+    pub fn insert(&mut self, offset: u64, copy: u64) {
+        self.remove(offset..offset + 1);
+        let mut run = Run { start: offset, copy };
+        if let Some(&before) = self.runs.get(&offset)
+            && before.from(offset) == run
+        {
+            run = before;
+            self.set(offset, None);
+        }
+        self.set(offset + 1, Some(run));
+    }
+
+    /// Forgets the copies of these messages.
+    pub fn remove(&mut self, offsets: Range<u64>) {
+        while let Some((end, run)) = self.run_from(offsets.start)
+            && run.start.max(offsets.start) < offsets.end
+        {
+            self.set(end, (offsets.end < end).then(|| run.from(offsets.end)));
+            if run.start < offsets.start {
+                self.set(offsets.start, Some(run));
+            }
+        }
+    }
+
+    fn set(&mut self, end: u64, run: Option<Run>) {
+        match run {
+            Some(run) => self.runs.insert(end, run),
+            None => self.runs.remove(&end),
+        };
+        self.changed.insert(end);
+    }
+
+    /// Replaces each run by the part that `kept` returns, given all its offsets.
+    fn retain(&mut self, kept: impl Fn(Range<u64>, Run) -> Range<u64>) {
+        let mut removed = Vec::new();
+        for (&end, &run) in &self.runs {
+            let kept = kept(run.start..end, run);
+            removed.extend([run.start..kept.start.min(end), kept.end..end]);
+        }
+        for offsets in removed.into_iter().filter(|offsets| !offsets.is_empty()) {
+            self.remove(offsets);
+        }
+    }
+
+    /// Forgets the runs that have no unfinished message.
+    pub fn forget_finished(&mut self, unfinished: Unfinished<'_>) {
+        self.retain(|offsets, _| {
+            let first = unfinished(offsets.start);
+            let is_needed = !first.is_empty() && first.start < offsets.end;
+            if is_needed { offsets } else { offsets.end..offsets.end }
+        });
+    }
+
+    /// Forgets the copies that retention has deleted, and those of a queue whose topic was deleted.
+    #[inline]
+    pub fn forget_deleted(&mut self, engine: &Engine, (topic, queue): (&str, u32)) {
+        if self.is_empty() {
+            return;
+        }
+        let first_copy = copies(engine).map_or(0, |copies| copies.bounds().min.get());
+        let first = engine.queues().find(topic, queue).map_or(0, |queue| queue.deleted_below());
+        if self.kept_from != [first_copy, first] {
+            self.kept_from = [first_copy, first];
+            self.retain(|offsets, run| {
+                let start = offsets.start.saturating_add(first_copy.saturating_sub(run.copy));
+                start.max(first)..offsets.end
+            });
+        }
+    }
+
+    /// Forgets the copies from `end` on, whose offsets will be assigned again. Returns true if
+    /// there were any.
+    pub fn truncate(&mut self, end: u64) -> bool {
+        let before = self.runs.clone();
+        self.retain(|offsets, run| {
+            offsets.start..offsets.end.min(run.start.saturating_add(end.saturating_sub(run.copy)))
+        });
+        self.runs != before
+    }
+
+    /// Adds a run that was saved. Returns `None` if it is invalid.
+    #[must_use]
+    pub fn load(&mut self, end: u64, run: Run) -> Option<()> {
+        let is_free = self.run_from(run.start).is_none_or(|(_, next)| end <= next.start);
+        let is_in_range = end.max(run.copy) <= i64::MAX.unsigned_abs();
+        (run.start < end && is_free && is_in_range).then(|| {
+            self.runs.insert(end, run);
+        })
+    }
+
+    #[inline]
+    pub fn is_changed(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// Returns the runs that have to be saved by their keys, and `None` for those to be removed.
+    pub fn changes(&self) -> impl Iterator<Item = (u64, Option<Run>)> {
+        self.changed.iter().map(|end| (*end, self.runs.get(end).copied()))
+    }
+
+    /// Returns the keys that the journal may have.
+    pub fn saved_keys(&self) -> impl Iterator<Item = u64> {
+        self.changed
+            .iter()
+            .filter(|end| !self.runs.contains_key(end))
+            .chain(self.runs.keys())
+            .copied()
+    }
+
+    #[inline]
+    pub fn set_saved(&mut self) {
+        if self.is_changed() {
+            self.changed.clear();
+        }
+    }
+
+    /// Records that the journal has no run.
+    pub fn set_unsaved(&mut self) {
+        self.changed = self.runs.keys().copied().collect();
+    }
+}
+
+/// Reads a queue as if its moved messages were still there. `read` reads the queue itself, and
+/// `is_wanted` is the filter that it applies. The batch never passes over a moved message.
+#[inline]
+pub fn read_at(
+    engine: &Engine,
+    queue: (&str, u32),
+    (from, place): (QueueOffset, Place),
+    is_wanted: &dyn Fn(&MessageView<'_>) -> bool,
+    read: impl FnOnce() -> Result<Batch>,
+) -> Result<Batch> {
+    let mut missing = None;
+    let end = match place {
+        Place::Queue => return read(),
+        Place::QueueUntil(end) => QueueOffset::new(end),
+        Place::Copy(copy) => {
+            let batch = read_copy(engine, QueueOffset::new(copy), queue, from, is_wanted)?;
+            if matches!(batch.status(), ReadStatus::Found | ReadStatus::NoMatch) {
+                return Ok(batch);
+            }
+            // The original may still exist.
+            missing = Some(batch);
+            from + 1
+        }
+    };
+    let mut batch = read()?;
+    end_batch(&mut batch, end);
+    match missing {
+        Some(missing) if batch.status() == ReadStatus::TooSmall => Ok(missing),
+        _ => Ok(batch),
+    }
+}
+
+/// Like [`read_at`], for callers that have not locked the cursor. The message may be moved and
+/// deleted meanwhile, so this asks for its place again afterwards.
+pub fn read_unlocked(
+    engine: &Engine,
+    queue: (&str, u32),
+    (from, place): (QueueOffset, &dyn Fn() -> Place),
+    is_wanted: &dyn Fn(&MessageView<'_>) -> bool,
+    read: &dyn Fn() -> Result<Batch>,
+) -> Result<Batch> {
+    loop {
+        let before = place();
+        let outcome = read_at(engine, queue, (from, before), is_wanted, read);
+        if place() == before {
+            return outcome;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_agree_with_a_map_of_single_messages() {
+        let mut rng = fastrand::Rng::with_seed(0);
+        let mut moved = Moved::default();
+        let mut model = BTreeMap::new();
+        let mut journal = BTreeMap::new();
+        let mut next_copy = 0;
+        for _ in 0..500 {
+            let start = rng.u64(..40);
+            let offsets = start..start + rng.u64(..8);
+            match rng.u32(..8) {
+                0 => {
+                    next_copy -= rng.u64(..=next_copy.min(5));
+                    moved.truncate(next_copy);
+                    model.retain(|_, copy| *copy < next_copy);
+                }
+                1 | 2 => {
+                    model.retain(|offset, _| !offsets.contains(offset));
+                    moved.remove(offsets);
+                }
+                _ => {
+                    for offset in offsets {
+                        moved.insert(offset, next_copy);
+                        model.insert(offset, next_copy);
+                        next_copy += 1;
+                    }
+                }
+            }
+            journal.extend(moved.changes());
+            moved.set_saved();
+            let mut loaded = Moved::default();
+            for (&end, run) in &journal {
+                run.inspect(|&run| loaded.load(end, run).unwrap());
+            }
+            let mut found = BTreeMap::new();
+            for piece in loaded.pieces(0..50, &|at| at..u64::MAX) {
+                found.extend(piece.offsets.clone().zip(piece.copies().unwrap_or_default()));
+            }
+            assert_eq!(found, model);
+        }
+    }
+}

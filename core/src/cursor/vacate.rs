@@ -1,0 +1,397 @@
+//! Moves unfinished jobs and dead letters out of old segments (decision 99).
+//!
+//! A move appends copies, and then saves their offsets with the cursors. A crash in between leaves
+//! copies that nothing refers to. The originals are held until the journal is durable.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::directory::retention::{Holder, Reason};
+use spanlog_engine::engine::append::log_changes_ending;
+use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::IndexEntry;
+use spanlog_engine::log::{LogState, Term};
+use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, date_record};
+use spanlog_engine::read::{MOVED_TOPIC, ReadLimits, can_copy, copy_overhead, read_queue};
+use spanlog_engine::record::Message;
+
+use crate::cursor::entry::Entry;
+use crate::cursor::hold::letter_age_ms;
+use crate::cursor::moved::{Moved, Piece, copies};
+use crate::cursor::name::dead_letter_topic;
+use crate::cursor::progress::Progress;
+use crate::cursor::state::CursorState;
+use crate::cursor::view::DelayedCounts;
+use crate::journal::Journal;
+
+/// More jobs and letters than this are a backlog in any store. A move lists them in memory.
+const MAX_MOVED: u64 = 1 << 20;
+
+/// What the cursors remember of their last move.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LastMove {
+    /// An earlier opening or leader may have made one.
+    #[default]
+    Unknown,
+    /// The records from this position on were moved, but the log may lack the change of the cursors.
+    Unlogged(Position),
+    /// The same, and the log has that change before `end`.
+    Logged { from: Position, end: Position },
+    /// No failover can undo it.
+    Confirmed,
+}
+
+impl LastMove {
+    /// Adds a move of the records from `from` on.
+    pub fn add(&mut self, engine: &Engine, from: Position) {
+        let earlier = if *self == Self::Unknown { None } else { self.confirm(engine) };
+        *self = Self::Unlogged(from.min(earlier.unwrap_or(from)));
+    }
+
+    /// Returns the position from which a failover could need the originals again.
+    pub fn confirm(&mut self, engine: &Engine) -> Option<Position> {
+        if *self == Self::Unknown {
+            let is_open = ends_with_copy(engine).unwrap_or(true);
+            *self = if is_open { Self::Unlogged(Position::ZERO) } else { Self::Confirmed };
+        }
+        if let Self::Unlogged(from) = *self {
+            match log_move(engine, from) {
+                Ok(end) => *self = Self::Logged { from, end },
+                Err(error) => log::debug!("cannot log the places of moved jobs yet: {error}"),
+            }
+        }
+        match *self {
+            Self::Logged { from, end } if engine.log().acknowledged_end() < end => Some(from),
+            // Without followers, the journal's file is enough.
+            Self::Unlogged(from) => engine.log().acks().are_required().then_some(from),
+            _ => {
+                *self = Self::Confirmed;
+                None
+            }
+        }
+    }
+}
+
+/// Copies the changes of the cursors to the log, where followers and backups find them.
+fn log_move(engine: &Engine, from: Position) -> Result<Position> {
+    log_changes_ending(engine, from)?;
+    let end = engine.log().appended();
+    engine.log().flush_to(end)?;
+    engine.publish_appended()?;
+    Ok(end)
+}
+
+/// Returns true if no acknowledged change of the journal follows the last copy.
+fn ends_with_copy(engine: &Engine) -> Result<bool> {
+    let Some(copies) = copies(engine) else { return Ok(false) };
+    if copies.has_unindexed() {
+        return Ok(true);
+    }
+    let last = QueueOffset::new(copies.bounds().max.get().saturating_sub(1));
+    let Some(position) = copies.position_from(last)? else { return Ok(false) };
+    let Some(changes) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(true) };
+    Ok(changes.first_at(position)? >= changes.bounds().max.get())
+}
+
+/// A queue of a cursor's topic, or its dead letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Queue(u32),
+    Letters,
+}
+
+impl Lane {
+    /// Returns the topic and the number of the queue with the originals.
+    fn queue(self, entry: &Entry) -> (String, u32) {
+        match self {
+            Self::Queue(id) => (entry.topic.to_string(), id),
+            Self::Letters => (dead_letter_topic(&entry.name), 0),
+        }
+    }
+
+    fn moved(self, state: &mut CursorState) -> &mut Moved {
+        match self {
+            Self::Queue(id) => &mut state.queues.entry(id).or_default().moved,
+            Self::Letters => &mut state.moved_letters,
+        }
+    }
+}
+
+/// A message that a cursor needs.
+#[derive(Clone, Copy, Debug)]
+struct Job {
+    /// The position of its latest copy, or else its own.
+    position: Position,
+    /// The length of a new copy.
+    cost: u64,
+    /// The index of the cursor.
+    cursor: usize,
+    lane: Lane,
+    offset: u64,
+    copy: Option<u64>,
+}
+
+/// The cursors that have few unfinished jobs and dead letters.
+pub struct FewJobs<'a> {
+    engine: &'a Engine,
+    journal: &'a Journal,
+    entries: Vec<Arc<Entry>>,
+    /// The space that their copies take.
+    bytes: u64,
+    /// The jobs that [`Movable::add_to`] has found, in the order of the log.
+    jobs: Vec<Job>,
+    term: Term,
+    /// Called with the first position that was moved, and whether the cursors were saved.
+    finish: Box<dyn Fn(Position, bool) + 'a>,
+}
+
+impl<'a> FewJobs<'a> {
+    /// Selects cursors, the smallest first, while their messages take at most half of the log. So
+    /// a pass through the log copies no more than it frees, and a backlog stays where it is.
+    pub fn select(
+        engine: &'a Engine,
+        journal: &'a Journal,
+        mut all: Vec<Arc<Entry>>,
+        finish: Box<dyn Fn(Position, bool) + 'a>,
+    ) -> Self {
+        let term = engine.log().acks().term();
+        let mut few =
+            Self { engine, journal, entries: Vec::new(), bytes: 0, jobs: Vec::new(), term, finish };
+        if engine.log().status().state() != LogState::Writable {
+            return few;
+        }
+        // A limit in bytes is one on the traffic since the oldest job.
+        all.retain(|entry| {
+            let state = entry.state();
+            state.holds() && state.hold_bytes.is_none() && can_copy(engine, &entry.topic)
+        });
+        let mut loads = Vec::new();
+        for entry in all {
+            match load(engine, &entry) {
+                Ok((_, 0)) => {}
+                Ok((bytes, count)) => loads.push((bytes, count, entry)),
+                Err(error) => log::debug!("cannot count the jobs of {}: {error}", entry.name),
+            }
+        }
+        loads.sort_by_key(|&(bytes, ..)| bytes);
+        let snapshot = engine.log().snapshot();
+        let log_bytes: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
+        let mut by_topic = BTreeMap::new();
+        let mut total = 0;
+        for (bytes, count, entry) in loads {
+            // The cursors of a topic share their copies.
+            let shared = by_topic.get(&entry.topic).copied().unwrap_or(0);
+            if few.bytes - shared + bytes <= log_bytes / 2 && total + count <= MAX_MOVED {
+                few.bytes += bytes - shared;
+                total += count;
+                by_topic.insert(Arc::clone(&entry.topic), bytes);
+                few.entries.push(entry);
+            }
+        }
+        few
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Removes the holders of these cursors.
+    pub fn remove_from(&self, holders: &mut Vec<Holder>) {
+        let mut keys: Vec<_> = self.entries.iter().map(|entry| entry.key()).collect();
+        keys.sort_unstable();
+        holders.retain(|holder| match &holder.reason {
+            Reason::KeptForCursor { topic, cursor } => {
+                keys.binary_search(&(Arc::clone(topic), Arc::clone(cursor))).is_err()
+            }
+            _ => true,
+        });
+    }
+
+    /// Copies the record of `jobs`, which is the same for all, unless it is too old for each. Adds
+    /// the offset of the copy to `moves`, or `None` for a job that is given up.
+    fn copy(&self, jobs: &[Job], moves: &mut Vec<(Job, Option<u64>)>) -> Result<()> {
+        let engine = self.engine;
+        let job = jobs[0];
+        let (topic, queue) = job.lane.queue(&self.entries[job.cursor]);
+        let source = if job.copy.is_some() { (MOVED_TOPIC, 0) } else { (&*topic, queue) };
+        let offset = QueueOffset::new(job.copy.unwrap_or(job.offset));
+        let batch = read_queue(engine, source, offset, ReadLimits::new().max_messages(1))?;
+        let Some(stored) = batch.get(0).filter(|stored| stored.position() == job.position) else {
+            let error = Error::new(ErrorKind::Gone, "the record of an unfinished job is missing");
+            return Err(error.with_offset(job.position.get()));
+        };
+        if self.journal.term() != 0 {
+            // Another node may have the intact record, but would get the corrupt copy.
+            stored.decode_verified()?;
+        }
+        let view = stored.decode()?;
+        let (record, stored_ms) = match job.copy {
+            Some(_) => (view.stored_body(), view.born_ms()),
+            None => (view.bytes(), view.store_ms()),
+        };
+        let (stored_ms, age_ms) = date_record(engine, job.position, stored_ms);
+        let mut copy = None;
+        for &job in jobs {
+            if self.max_age_ms(job).is_some_and(|most| age_ms > most) {
+                moves.push((job, None));
+                continue;
+            }
+            if copy.is_none() {
+                let mut message = Message::new(MOVED_TOPIC, 0, record);
+                message.born_ms = Some(stored_ms);
+                copy = Some(engine.write_ending(&message, job.position)?.queue_offset.get());
+            }
+            moves.push((job, copy));
+        }
+        Ok(())
+    }
+
+    /// Returns the age from which a job is not moved again. Its segment no longer tells its age.
+    fn max_age_ms(&self, job: Job) -> Option<u64> {
+        let state = self.entries[job.cursor].state();
+        match job.lane {
+            Lane::Letters if state.is_redriving => None,
+            Lane::Letters => Some(letter_age_ms(self.engine)),
+            // An original would remain held, until its whole segment has that age.
+            Lane::Queue(_) => job.copy.and(state.hold_age_ms),
+        }
+    }
+
+    /// Saves the moves of one cursor, all or none.
+    fn save(&self, entry: &Entry, moves: &[(Job, Option<u64>)]) -> Result<()> {
+        let mut state = entry.state();
+        if self.engine.log().acks().term() != self.term {
+            return Err(Error::new(ErrorKind::Unreplicated, "the leader has changed meanwhile"));
+        }
+        let mut before = BTreeMap::new();
+        let mut dead_from = state.dead_from;
+        for &(job, copy) in moves {
+            let moved = job.lane.moved(&mut state);
+            before.entry(job.lane).or_insert_with(|| moved.clone());
+            match copy {
+                Some(copy) => moved.insert(job.offset, copy),
+                // The earlier letters are older still.
+                None if job.lane == Lane::Letters => dead_from = dead_from.max(job.offset + 1),
+                None => moved.remove(job.offset..job.offset + 1),
+            }
+        }
+        if let Err(error) = entry.save(&mut state) {
+            // Otherwise each acknowledgement would need room for these changes too.
+            for (lane, moved) in before {
+                *lane.moved(&mut state) = moved;
+            }
+            return Err(error);
+        }
+        entry.set_dead_from(&mut state, dead_from)
+    }
+}
+
+impl Movable for FewJobs<'_> {
+    fn version(&self) -> u64 {
+        self.bytes
+    }
+
+    fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
+        for (cursor, entry) in self.entries.iter().enumerate() {
+            let lanes = entry.view(self.engine).queue_ids().into_iter().map(Lane::Queue);
+            for lane in lanes.chain([Lane::Letters]) {
+                visit_lane(self.engine, entry, lane, limit, &mut |job| {
+                    self.jobs.push(Job { cursor, ..job });
+                })?;
+            }
+        }
+        self.jobs.sort_by_key(|job| job.position);
+        for same in self.jobs.chunk_by(|one, next| one.position == next.position) {
+            occupancy.add(same[0].position, same[0].cost);
+        }
+        Ok(())
+    }
+
+    fn move_before(&mut self, end: Position, max_bytes: u64) -> Result<bool> {
+        let jobs = &self.jobs[..self.jobs.partition_point(|job| job.position < end)];
+        let Some(first) = jobs.first() else { return Ok(false) };
+        // Copies are of no use unless the cursors can be saved.
+        self.entries.iter().try_for_each(|entry| entry.save(&mut entry.state()))?;
+        self.journal.flush()?;
+        let mut moves = Vec::new();
+        let mut bytes = 0;
+        for same in jobs.chunk_by(|one, next| one.position == next.position) {
+            match self.copy(same, &mut moves) {
+                Ok(()) => bytes += same[0].cost,
+                Err(error) if moves.is_empty() => return Err(error),
+                // Deleting the segments that are empty by now may make room for more.
+                Err(_) => break,
+            }
+            if bytes >= max_bytes || self.engine.is_closed() {
+                break;
+            }
+        }
+        moves.sort_by_key(|(job, _)| job.cursor);
+        let mut outcome = Ok(true);
+        for moves in moves.chunk_by(|one, next| one.0.cursor == next.0.cursor) {
+            if let Err(error) = self.save(&self.entries[moves[0].0.cursor], moves) {
+                outcome = Err(error);
+            }
+        }
+        (self.finish)(first.position, outcome.is_ok());
+        outcome
+    }
+}
+
+/// Returns the space that copies of a cursor's jobs and letters would take, and their number.
+fn load(engine: &Engine, entry: &Entry) -> Result<(u64, u64)> {
+    let report = entry.view(engine).report(&DelayedCounts::new())?;
+    let count = report.lag.messages + report.counts.dead;
+    let mut bytes = report.lag.bytes + report.lag.messages * copy_overhead(engine);
+    if report.counts.dead > 0 && count <= MAX_MOVED {
+        visit_lane(engine, entry, Lane::Letters, Position::MAX_STORED, &mut |job| {
+            bytes += job.cost
+        })?;
+    }
+    Ok((bytes, count))
+}
+
+/// Calls `visit` with the messages of a lane that the cursor needs before `limit`.
+fn visit_lane(
+    engine: &Engine,
+    entry: &Entry,
+    lane: Lane,
+    limit: Position,
+    visit: &mut dyn FnMut(Job),
+) -> Result<()> {
+    let (topic, id) = lane.queue(entry);
+    let originals = engine.queues().find(&topic, id);
+    let overhead = copy_overhead(engine);
+    for piece in pieces(engine, entry, lane)? {
+        let queue = if piece.copy.is_some() { copies(engine) } else { originals };
+        let Some(queue) = queue else { continue };
+        let offsets = piece.copies().unwrap_or(piece.offsets.clone());
+        let from = QueueOffset::new(offsets.start).max(queue.bounds().min);
+        let to = QueueOffset::new(offsets.end).min(queue.bounds().max).max(from);
+        queue.visit(from, to, &mut |at: QueueOffset, found: Option<IndexEntry>| {
+            let Some(found) = found.filter(|found| !found.is_filler()) else { return };
+            if (engine.log().start()..limit).contains(&found.position) {
+                let copy = piece.copy.map(|_| at.get());
+                let cost = u64::from(found.size) + if copy.is_some() { 0 } else { overhead };
+                let offset = piece.offsets.start + (at.get() - offsets.start);
+                visit(Job { position: found.position, cost, cursor: 0, lane, offset, copy });
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn pieces(engine: &Engine, entry: &Entry, lane: Lane) -> Result<Vec<Piece>> {
+    let Lane::Queue(id) = lane else {
+        return entry.view(engine).with_letters(|letters, state| {
+            state.moved_letters.pieces(0..u64::MAX, &|at| letters.first_from(at))
+        });
+    };
+    let state = entry.state();
+    let unused = Progress::default();
+    let progress = state.queues.get(&id).unwrap_or(&unused);
+    Ok(progress.moved.pieces(0..u64::MAX, &|at| progress.unfinished_from(at)))
+}

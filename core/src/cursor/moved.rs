@@ -317,47 +317,51 @@ pub fn read_unlocked(
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
-    #[test]
-    fn runs_agree_with_a_map_of_single_messages() {
-        let mut rng = fastrand::Rng::with_seed(0);
-        let mut moved = Moved::default();
-        let mut model = BTreeMap::new();
-        let mut journal = BTreeMap::new();
-        let mut next_copy = 0;
-        for _ in 0..500 {
-            let start = rng.u64(..40);
-            let offsets = start..start + rng.u64(..8);
-            match rng.u32(..8) {
-                0 => {
-                    next_copy -= rng.u64(..=next_copy.min(5));
-                    moved.truncate(next_copy);
-                    model.retain(|_, copy| *copy < next_copy);
-                }
-                1 | 2 => {
-                    model.retain(|offset, _| !offsets.contains(offset));
-                    moved.remove(offsets);
-                }
-                _ => {
-                    for offset in offsets {
-                        moved.insert(offset, next_copy);
-                        model.insert(offset, next_copy);
-                        next_copy += 1;
+    proptest! {
+        #[test]
+        fn saved_runs_agree_with_a_map_of_single_messages(
+            steps in prop::collection::vec((0..8, 0..40_u64, 0..8_u64), 0..30),
+        ) {
+            let mut moved = Moved::default();
+            let mut model = BTreeMap::new();
+            let mut journal = BTreeMap::new();
+            let mut next_copy = 0;
+            for (kind, start, len) in steps {
+                let offsets = start..start + len;
+                match kind {
+                    0 => {
+                        next_copy -= len.min(next_copy);
+                        moved.truncate(next_copy);
+                        model.retain(|_, copy| *copy < next_copy);
+                    }
+                    1 | 2 => {
+                        model.retain(|offset, _| !offsets.contains(offset));
+                        moved.remove(offsets);
+                    }
+                    _ => {
+                        for offset in offsets {
+                            moved.insert(offset, next_copy);
+                            model.insert(offset, next_copy);
+                            next_copy += 1;
+                        }
                     }
                 }
+                journal.extend(moved.changes());
+                moved.set_saved();
             }
-            journal.extend(moved.changes());
-            moved.set_saved();
             let mut loaded = Moved::default();
-            for (&end, run) in &journal {
-                run.inspect(|&run| loaded.load(end, run).unwrap());
+            for (end, run) in journal {
+                prop_assert!(run.is_none_or(|run| loaded.load(end, run).is_some()));
             }
             let mut found = BTreeMap::new();
             for piece in loaded.pieces(0..50, &|at| at..u64::MAX) {
                 found.extend(piece.offsets.clone().zip(piece.copies().unwrap_or_default()));
             }
-            assert_eq!(found, model);
+            prop_assert_eq!(found, model);
         }
     }
 }

@@ -7,6 +7,7 @@ use super::Guarantee::Jobs;
 use super::guarantees::{Checked, Stop, ensure};
 use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
+use super::moved::number;
 use super::view::View;
 use super::world::World;
 
@@ -50,10 +51,6 @@ impl Listing {
     fn numbers(&self, state: JobState) -> Vec<usize> {
         self.jobs[state as usize].iter().map(number).collect()
     }
-}
-
-fn number(job: &JobReport) -> usize {
-    job.text[..6].parse().expect("a body starts with its number")
 }
 
 /// Returns true if all jobs can be read, and none is deleted to make room for a record.

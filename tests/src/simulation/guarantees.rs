@@ -8,6 +8,7 @@ use self::Guarantee::{
     Survival,
 };
 use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State};
+use super::moved::check_moved;
 use super::view::View;
 use super::world::World;
 use super::{Fault, listed};
@@ -204,18 +205,21 @@ impl World {
 
     /// Checks that the saved cursor has all unfinished jobs before it, and no finished one.
     fn check_lag(&mut self, reader: &Store, view: &View) -> Checked {
-        let model = &self.model;
         let cursors = reader.cursors()?;
+        let cursor = cursors.iter().find(|cursor| cursor.name == CURSOR);
+        let moved = cursor.map_or(Ok(0), |cursor| check_moved(self, cursor))?;
+        let model = &self.model;
         let is_job =
             |sent: &&Sent| model.queues[sent.queue].0 == JOBS && sent.place(model.start).is_some();
         let jobs = || model.messages.iter().filter(is_job);
-        let Some(cursor) = cursors.iter().find(|cursor| cursor.name == CURSOR) else {
+        let Some(cursor) = cursor else {
             ensure!(Jobs, jobs().all(|job| job.ack < Ack::Saved), "the cursor was lost");
             return Ok(());
         };
-        let least = jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64;
+        let least =
+            jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64 + moved;
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
-        let most = (most + view.redriven.len()) as u64;
+        let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
         if lag > most && lag <= most + view.unused_jobs && self.model.has_unused_offsets() {
             self.excuse("counts-include-unused-offsets");

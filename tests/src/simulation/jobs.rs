@@ -213,7 +213,8 @@ fn check_lease(world: &World, job: Job, outcome: spanlog::Result<()>, ack: Ack) 
     let message = &world.model.messages[number];
     // Another delivery may have finished it, or retention may have deleted it.
     let is_spent = world.cursor_options.max_attempts.is_some_and(|most| message.attempts >= most);
-    let is_over = ack > Ack::No || is_spent || message.may_expire || message.is_abandoned;
+    let may_be_deleted = message.may_expire && !message.is_moved;
+    let is_over = ack > Ack::No || is_spent || may_be_deleted || message.is_abandoned;
     if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::LeaseLost) {
         ensure!(Jobs, is_over || message.lease != Some(job.lease), "job {number} lost its lease");
         return Ok(false);

@@ -31,6 +31,7 @@ mod liveness;
 mod loss;
 mod maintenance;
 mod model;
+mod moved;
 mod moves;
 mod operations;
 mod overlap;

@@ -111,6 +111,8 @@ pub struct Sent {
     pub has_met_loss: bool,
     /// True if its topic was deleted while the journal may have been unable to record that.
     pub may_return_in_backup: bool,
+    /// True if the cursor has had it as a job after its segment was deleted.
+    pub is_moved: bool,
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.
     pub attempts: u32,
@@ -256,6 +258,7 @@ impl Model {
             twin_fault: None,
             has_met_loss: false,
             may_return_in_backup: false,
+            is_moved: false,
             ack: Ack::No,
             attempts: 0,
             lease: None,
@@ -389,6 +392,8 @@ impl Model {
         self.durable = 0;
         for message in &mut self.messages {
             message.is_abandoned |= message.kind != Kind::Plain;
+            // The model does not know where the copies are.
+            message.is_moved = false;
             // The log may start earlier afterwards, without its expired messages.
             let is_lost = |place: Place| {
                 place.position < self.start || place.position < range.end && range.start < place.end
@@ -430,6 +435,7 @@ impl Model {
             // The copy's cursor may have passed messages that the original had deleted.
             let is_open = message.ack == Ack::No && message.place(self.start).is_some();
             message.ack = if is_open { Ack::No } else { Ack::Maybe };
+            message.is_moved = false;
             message.settle(state);
         }
         self.offsets.iter_mut().for_each(BTreeMap::clear);

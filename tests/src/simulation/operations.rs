@@ -12,6 +12,7 @@ use spanlog::{Durability, Error, ErrorKind, Message, Position, QueueOffset, Rece
 use super::Guarantee::{Answers, Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, Sent, State};
+use super::moved::keeping_jobs;
 use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
@@ -115,9 +116,9 @@ impl Operation {
             Self::Prepare => prepare(world),
             Self::Decide => decide(world),
             Self::SetState => state::update(world),
-            Self::Trim => space::keeping_jobs(world, trim),
-            Self::Clean => space::keeping_jobs(world, wait_and_clean),
-            Self::Overflow => space::keeping_jobs(world, space::overflow),
+            Self::Trim => keeping_jobs(world, trim),
+            Self::Clean => keeping_jobs(world, wait_and_clean),
+            Self::Overflow => keeping_jobs(world, space::overflow),
             Self::DeleteTopic => delete_topic(world),
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
@@ -529,6 +530,7 @@ fn delete_topic(world: &mut World) -> Checked {
         }
         message.ack = message.ack.min(Ack::Maybe);
         message.id_ms = None;
+        message.is_moved = false;
     }
     world.snapshot = None;
     world.model.deleted_topics += 1;

@@ -9,9 +9,10 @@ use spanlog::internal::{INDEX_ENTRY_BYTES, IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
-use super::Guarantee::{FullDisk, Jobs, Liveness, Space};
+use super::Guarantee::{FullDisk, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, CURSOR, DEAD_LETTERS, JOBS, STATE_KEYS};
+use super::model::{DEAD_LETTERS, STATE_KEYS};
+use super::moved::check_few_jobs_keep_nothing;
 use super::operations::append;
 use super::world::World;
 use crate::small_store::files;
@@ -24,31 +25,6 @@ const APPENDS: usize = 12;
 
 /// The topic whose messages complete the last segment of a run.
 const FILLER: &str = "filler";
-
-/// Runs an operation that may delete segments, and checks that it deletes no unfinished job.
-pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
-    let held = first_held_job(world)?;
-    let outcome = operation(world);
-    if let Some(position) = held {
-        world.check_guarantees()?;
-        let start = world.model.start;
-        ensure!(Jobs, start <= position, "the job at {position} is deleted, up to {start}");
-    }
-    outcome
-}
-
-/// Returns the position of the first job that a cursor holds for certain.
-fn first_held_job(world: &mut World) -> Checked<Option<u64>> {
-    let cursors = world.owner().cursors()?;
-    if !cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none()) {
-        return Ok(None);
-    }
-    let start = world.model.start;
-    let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);
-    let jobs = world.model.of_topic(JOBS);
-    let open = jobs.filter(|job| job.ack == Ack::No && !job.is_abandoned && job.attempts < most);
-    Ok(open.filter_map(|job| job.place(start)).map(|place| place.position).min())
-}
 
 /// Gives the store a capacity that it is about to reach, and appends while no time passes and no
 /// task runs. Then removes the capacity, after which the next append must succeed.
@@ -87,7 +63,7 @@ fn append_or_be_refused(world: &mut World) -> Checked {
     // A segment may expire while calls wait for a frozen disk.
     let has_waited = world.clock.now_ms() > began_ms;
     ensure!(Liveness, count == 0 || has_waited, "{count} segments may be deleted, but: {error}");
-    Ok(())
+    if has_waited { Ok(()) } else { check_few_jobs_keep_nothing(world) }
 }
 
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.

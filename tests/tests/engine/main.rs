@@ -20,6 +20,7 @@ mod losses;
 mod many_queues;
 mod missing_segments;
 mod moments;
+mod moved_jobs;
 mod moves;
 mod new_queues;
 mod offsets;

@@ -53,22 +53,6 @@ fn failing_jobs_do_not_keep_a_store_full() {
 }
 
 #[test]
-fn pressure_deletes_no_dead_letter() {
-    let options = bare_options().segment_size(1 << 16).queue_file_size(20_000).key_index(false);
-    let store = open(&Arc::new(MemDisk::new()), options.capacity(4 << 20)).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
-    for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
-        cursor.dead_letter(job.lease(), None).unwrap();
-    }
-    assert_eq!(cursor.counts().unwrap().dead, 1);
-    for _ in 0..200 {
-        store.append(&Message::new("other", 0, &[1; 20_000])).unwrap();
-    }
-    known_fault("pressure-deletes-dead-letters", cursor.counts().unwrap().dead == 1);
-}
-
-#[test]
 fn an_id_is_known_although_its_message_was_deleted_on_a_full_disk() {
     let disk = Arc::new(MemDisk::new());
     // Too small for the journal.

@@ -1,0 +1,303 @@
+//! Unfinished jobs and dead letters that cleaning moves out of old segments.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::internal::disk::MemDisk;
+use spanlog::jobs::{JobState, Seek};
+use spanlog::read::{KeyQuery, TagFilter};
+use spanlog::repair::StoreCopy;
+use spanlog::{
+    Cursor, CursorOptions, ErrorKind, Lease, Message, Options, QueueOffset, ReadLimits, Store,
+};
+use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const SEGMENT_BYTES: u64 = 1 << 16;
+const MOVED_TOPIC: &str = "rmq_sys_moved";
+
+fn options() -> Options {
+    bare_options().segment_size(SEGMENT_BYTES).queue_file_size(2000).key_index(false)
+}
+
+fn new_store(options: Options) -> (Arc<MemDisk>, Store) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options).unwrap();
+    (disk, store)
+}
+
+fn workers(store: &Store) -> Cursor {
+    store.cursor(TOPIC, "workers", CursorOptions::new().visibility(HOUR)).unwrap()
+}
+
+fn put(store: &Store, jobs: &[&str]) {
+    for job in jobs {
+        store.append(&Message::new(TOPIC, 0, job.as_bytes()).tags(job).keys(&["key"])).unwrap();
+    }
+}
+
+/// Appends about `segments` segments of another topic.
+fn traffic(store: &Store, segments: usize) {
+    for _ in 0..3 * segments {
+        store.append(&Message::new("other", 0, &[1; 20_000])).unwrap();
+    }
+}
+
+/// Has all segments that exist now deleted.
+fn pass(store: &Store) {
+    let end = store.watermarks().unwrap().appended;
+    traffic(store, 3);
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap() >= end);
+}
+
+/// Returns the bodies and attempts of the jobs that are due, and their leases.
+fn take(cursor: &Cursor) -> (Vec<String>, Vec<Lease>) {
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    assert_eq!(delivery.missed(), []);
+    let mut jobs = Vec::new();
+    for job in &delivery {
+        let body = job.decode_verified().unwrap().stored_body();
+        jobs.push(format!("{}{}", String::from_utf8_lossy(body), job.attempt()));
+    }
+    (jobs, delivery.iter().map(|job| job.lease()).collect())
+}
+
+fn listed(store: &Store, state: JobState) -> Vec<String> {
+    let jobs = store.jobs(TOPIC, "workers", state, usize::MAX).unwrap();
+    assert_eq!(store.job_counts(TOPIC, "workers").unwrap().of(state), jobs.len() as u64);
+    jobs.into_iter().map(|job| job.text).collect()
+}
+
+fn copies(store: &Store) -> u64 {
+    store.bounds(MOVED_TOPIC, 0).unwrap().unwrap_or_default().max.get()
+}
+
+/// Leaves `a` finished, `b` dead, `c` running, `d` delayed, `e` returned and `f` new. Returns the
+/// lease of `c`.
+fn one_in_each_state(store: &Store, cursor: &Cursor) -> Lease {
+    put(store, &["a", "b", "c", "d", "e"]);
+    let (_, leases) = take(cursor);
+    cursor.ack(leases[0]).unwrap();
+    cursor.dead_letter(leases[1], Some("bad")).unwrap();
+    cursor.nack(leases[3], HOUR, None).unwrap();
+    cursor.nack(leases[4], Duration::ZERO, None).unwrap();
+    put(store, &["f"]);
+    leases[2]
+}
+
+/// Checks the jobs of [`one_in_each_state`] in a store whose workers have ended.
+fn check_reopened(store: &Store) {
+    assert_eq!(listed(store, JobState::Dead), ["b"]);
+    assert_eq!(listed(store, JobState::Delayed), ["d"]);
+    put(store, &["g"]);
+    let cursor = workers(store);
+    let mut jobs = Vec::new();
+    for _ in 0..3 {
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+        jobs.extend(delivery.iter().map(|job| (job.queue_offset().get(), job.attempt())));
+    }
+    assert_eq!(jobs, [(2, 2), (4, 2), (5, 1), (6, 1)]);
+}
+
+#[test]
+fn a_forgotten_job_keeps_its_record_and_stops_no_topic() {
+    let (_, store) = new_store(options().capacity(4 << 20));
+    let cursor = workers(&store);
+    let receipt = store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    let record = store.get(receipt.position).unwrap().to_vec();
+    let lag = cursor.lag().unwrap();
+    traffic(&store, 200);
+    assert!((2..20).contains(&copies(&store)), "one copy for each pass through the capacity");
+    assert_eq!((cursor.lag().unwrap().messages, cursor.lag().unwrap().bytes), (1, lag.bytes));
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    let job = delivery.iter().next().unwrap();
+    assert_eq!((job.bytes(), job.position()), (&record[..], receipt.position));
+}
+
+#[test]
+fn jobs_keep_their_states_through_many_moves() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    let running = one_in_each_state(&store, &cursor);
+    let all = || JobState::ALL.map(|state| store.jobs(TOPIC, "workers", state, 9).unwrap());
+    let before = all();
+    for _ in 0..50 {
+        pass(&store);
+    }
+    assert_eq!(all(), before);
+    assert_eq!(listed(&store, JobState::Running), ["c"]);
+    cursor.ack(running).unwrap();
+    let (jobs, leases) = take(&cursor);
+    assert_eq!(jobs, ["e2", "f1"]);
+    cursor.ack(leases[0]).unwrap();
+    cursor.dead_letter(leases[1], None).unwrap();
+    assert_eq!(listed(&store, JobState::Dead), ["b", "f"]);
+    assert_eq!(store.purge(TOPIC, "workers", JobState::Delayed).unwrap(), 1);
+    pass(&store);
+    assert_eq!(store.redrive(TOPIC, "workers", Some(1)).unwrap(), 1);
+    assert_eq!(store.purge(TOPIC, "workers", JobState::Dead).unwrap(), 1);
+    pass(&store);
+    assert_eq!(listed(&store, JobState::Ready), ["b"]);
+    assert_eq!(store.purge(TOPIC, "workers", JobState::Ready).unwrap(), 1);
+    let count = copies(&store);
+    pass(&store);
+    assert_eq!(copies(&store), count, "finished jobs are not moved");
+}
+
+#[test]
+fn a_moved_job_becomes_a_dead_letter_after_its_last_attempt() {
+    let (_, store) = new_store(options());
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().max_attempts(1)).unwrap();
+    put(&store, &["a"]);
+    let (_, leases) = take(&cursor);
+    pass(&store);
+    cursor.nack(leases[0], Duration::ZERO, None).unwrap();
+    assert!(take(&cursor).0.is_empty());
+    assert_eq!(listed(&store, JobState::Dead), ["a"]);
+}
+
+#[test]
+fn only_the_cursors_that_need_a_job_see_its_copy() {
+    let (_, store) = new_store(options().key_index(true));
+    let done = store.cursor(TOPIC, "done", CursorOptions::new()).unwrap();
+    let ordered = store.cursor(TOPIC, "ordered", CursorOptions::new().ordered(true)).unwrap();
+    let tags = CursorOptions::new().tags(TagFilter::parse("b || c").unwrap());
+    let filtered = store.cursor(TOPIC, "filtered", tags).unwrap();
+    put(&store, &["a", "b"]);
+    take(&done).1.into_iter().for_each(|lease| done.ack(lease).unwrap());
+    pass(&store);
+    assert_eq!(copies(&store), 2, "the cursors share the copies");
+    put(&store, &["c"]);
+    assert_eq!(take(&done).0, ["c1"]);
+    assert_eq!(take(&filtered).0, ["b1", "c1"]);
+    assert_eq!(take(&workers(&store)).0, ["c1"]);
+    for expected in ["a1", "b1", "c1"] {
+        let (jobs, leases) = take(&ordered);
+        assert_eq!(jobs, [expected]);
+        ordered.ack(leases[0]).unwrap();
+    }
+    assert_eq!(store.query(TOPIC, "key", &KeyQuery::new()).unwrap().len(), 1);
+    assert_eq!(store.bounds(TOPIC, 0).unwrap().unwrap().min.get(), 2);
+    assert_eq!(store.topics().unwrap().len(), 2);
+}
+
+#[test]
+fn moved_jobs_survive_crashes_and_rebuilt_queues() {
+    let (disk, store) = new_store(options());
+    let cursor = workers(&store);
+    one_in_each_state(&store, &cursor);
+    pass(&store);
+    check_reopened(&open(&Arc::new(disk.kill()), options()).unwrap());
+    cursor.close().unwrap();
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    check_reopened(&open(&disk, options()).unwrap());
+}
+
+#[test]
+fn a_backup_has_the_moved_jobs() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    one_in_each_state(&store, &cursor);
+    pass(&store);
+    let (disk, backup) = new_store(options());
+    let mut copy = StoreCopy::new(&store, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    backup.close().unwrap();
+    let open_backup = || open(&Arc::new(disk.kill()), options()).unwrap();
+    assert_eq!(listed(&open_backup(), JobState::Ready), ["c", "e", "f"]);
+    assert_eq!(take(&workers(&open_backup())).0, ["c2", "e2", "f1"]);
+    check_reopened(&open_backup());
+    let restored = open_backup();
+    pass(&restored);
+    check_reopened(&restored);
+}
+
+#[test]
+fn seeking_keeps_the_moved_jobs_from_its_target_on() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    one_in_each_state(&store, &cursor);
+    pass(&store);
+    for seek in [Seek::Start, Seek::Time { time_ms: 0 }] {
+        cursor.seek(seek).unwrap();
+        assert_eq!(take(&cursor).0, ["c1", "d1", "e1", "f1"]);
+    }
+    cursor.close().unwrap();
+    let offset = Seek::Offset { queue: 0, offset: QueueOffset::new(4) };
+    store.reset_cursor(TOPIC, "workers", offset).unwrap();
+    store.copy_cursor(TOPIC, "workers", "twin").unwrap();
+    store.delete_cursor(TOPIC, "workers").unwrap();
+    pass(&store);
+    assert_eq!(take(&store.cursor(TOPIC, "twin", CursorOptions::new()).unwrap()).0, ["e1", "f1"]);
+}
+
+#[test]
+fn deleting_a_topic_deletes_its_moved_jobs() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    one_in_each_state(&store, &cursor);
+    pass(&store);
+    store.delete_topic(TOPIC, true).unwrap();
+    let count = copies(&store);
+    pass(&store);
+    assert_eq!(copies(&store), count);
+    assert!(take(&cursor).0.is_empty());
+    assert!(listed(&store, JobState::Dead).is_empty());
+}
+
+#[test]
+fn a_backlog_is_an_ordinary_full_store() {
+    let (_, store) = new_store(options().capacity(4 << 20));
+    let cursor = workers(&store);
+    let job = Message::new(TOPIC, 0, &[1; 5000]);
+    for _ in 0..200 {
+        while store.append(&job).is_ok() {}
+        assert_eq!(store.append(&job).unwrap_err().kind(), ErrorKind::Full);
+        for job in &cursor.poll(ReadLimits::new().max_messages(5), Duration::ZERO).unwrap() {
+            cursor.ack(job.lease()).unwrap();
+        }
+    }
+    assert_eq!(copies(&store), 0);
+}
+
+/// Each of the two would take the other's records for space that a move frees.
+#[test]
+fn jobs_and_delayed_messages_that_fill_a_store_together_are_not_rotated() {
+    let (_, store) = new_store(options().capacity(4 << 20));
+    let _cursor = workers(&store);
+    let delayed = Message::new("later", 0, &[1; 6000]).delay(HOUR);
+    let job = Message::new(TOPIC, 0, &[1; 4000]);
+    while store.append(&delayed).and_then(|_| store.append(&job)).is_ok() {}
+    assert!(store.watermarks().unwrap().appended.get() < 8 << 20);
+}
+
+#[test]
+fn pressure_deletes_no_dead_letter() {
+    let (_, store) = new_store(options().capacity(4 << 20));
+    let cursor = workers(&store);
+    put(&store, &["job"]);
+    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+    traffic(&store, 70);
+    assert_eq!(listed(&store, JobState::Dead), ["job"]);
+}
+
+/// A copy is in a young segment, however old its message is.
+#[test]
+fn moves_extend_neither_the_retention_of_letters_nor_hold_age() {
+    let clock = fixed_clock();
+    let options = options().retention(10 * HOUR);
+    let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().hold_age(5 * HOUR)).unwrap();
+    put(&store, &["dead"]);
+    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+    put(&store, &["job"]);
+    for hours in 1..=11 {
+        clock.advance(3_600_000);
+        pass(&store);
+        assert_eq!(listed(&store, JobState::Ready).len(), usize::from(hours <= 5), "{hours}");
+        assert_eq!(listed(&store, JobState::Dead).len(), usize::from(hours < 10), "{hours}");
+    }
+    assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().missed().len(), 1);
+}

@@ -2894,7 +2894,7 @@ export type Reason =
   | 'kept_not_oldest'
   /** Kept: its directory is read-only. */
   | 'kept_read_only'
-  /** Kept: a cursor with a hold has not acknowledged all of its records. */
+  /** Kept: it has unfinished jobs or dead letters of a cursor, which were not moved. */
   | 'kept_for_cursor'
   /** Kept: the journal cannot be read, so any record may be an unfinished job. */
   | 'kept_for_unreadable_cursors'

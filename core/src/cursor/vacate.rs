@@ -36,7 +36,7 @@ pub enum LastMove {
     /// An earlier opening or leader may have made one.
     #[default]
     Unknown,
-    /// The records from this position on were moved, but the log may lack the change of the cursors.
+    /// The records from this position on were moved. The log may lack the change of the cursors.
     Unlogged(Position),
     /// The same, and the log has that change before `end`.
     Logged { from: Position, end: Position },

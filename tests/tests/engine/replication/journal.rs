@@ -154,3 +154,21 @@ fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
     let offsets: Vec<_> = poll().unwrap().iter().map(|job| job.queue_offset().get()).collect();
     assert_eq!(offsets, [2]);
 }
+
+/// No append follows the move, which would also copy the cursor's changes to the log.
+#[test]
+fn a_moved_job_survives_a_failover() {
+    let (_, [leader, second, third], _link) = trio(true);
+    let cursor = leader.cursor("mails", "workers", CursorOptions::new()).unwrap();
+    let job = leader.append(&Message::new("mails", 0, b"job")).unwrap();
+    cursor.close().unwrap();
+    append(&leader, 0..60);
+    assert!(leader.trim(leader.watermarks().unwrap().appended).unwrap() > job.position);
+    wait_for_copy(&third, &leader);
+    wait_for(&third, |_| third.watermarks().unwrap().start > job.position);
+    leader.close().unwrap();
+    elect(&third, 2, &[&second]);
+    let cursor = third.cursor("mails", "workers", CursorOptions::new()).unwrap();
+    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    assert_eq!(jobs.iter().map(|job| job.position()).collect::<Vec<_>>(), [job.position]);
+}

@@ -197,14 +197,12 @@ fn redrive_in_a_full_store_loses_no_letter() {
         world.append(1, 5000);
         world.fail(1);
     }
-    // Until retention is about to reach the letters.
-    while world.counts()[3] == 100 {
+    // Until retention has reached some of the letters.
+    while world.store.bounds("%DLQ%workers", 0).unwrap().unwrap().min.get() < 30 {
         world.store.append(&Message::new("other", 0, &[0; 5000])).unwrap();
     }
-    let dead = world.counts()[3];
-    assert!(dead > 50, "{dead} letters are left");
-    assert_eq!(world.cursor.redrive(None).unwrap(), dead);
-    assert_eq!(world.counts(), [dead, 0, 0, 0]);
+    assert_eq!(world.cursor.redrive(None).unwrap(), 100);
+    assert_eq!(world.counts(), [100, 0, 0, 0]);
 }
 
 /// Regression: dead letters are larger than their jobs, and those without room were discarded.

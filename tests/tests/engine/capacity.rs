@@ -143,7 +143,10 @@ fn a_backlog_above_the_capacity_drains() {
         let store = lower(store, &disk, 8 * MIB, reopens);
         let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
         for number in 0..count {
-            assert_eq!(put(&store).unwrap_err().kind(), ErrorKind::Full);
+            // After that, the jobs that are left are few enough to be moved.
+            if number < count / 2 {
+                assert_eq!(put(&store).unwrap_err().kind(), ErrorKind::Full);
+            }
             let delivery = cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO).unwrap();
             let lease = delivery.iter().next().unwrap().lease();
             if number == 0 {

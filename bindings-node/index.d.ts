@@ -1087,6 +1087,43 @@ export class Store {
    */
   deleteTopic(topic: string, options?: { force?: boolean }): Promise<void>;
   /**
+   * Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+   * deleted. Without limits, this removes them.
+   *
+   * Messages that are older than the retention expire in the next round of cleaning, and are no
+   * longer returned. The first unfinished job of a queue keeps itself and all later messages.
+   * **Their space returns only with whole segments**: when the oldest one has no other messages, or
+   * the retention of the store deletes it.
+   *
+   * An append that would exceed the quota fails with `Full`, and its error has the topic. Each
+   * message counts with the length of its record, also while it is delayed or prepared, until it is
+   * deleted, or is both finished and older than the retention of the topic.
+   *
+   * @param topic The topic.
+   * @param options.retentionMs The age at which its messages expire; with 0, as soon as they are
+   * finished. The retention of the store applies too.
+   * @param options.quota Maximum length of its messages, in bytes. 0 means no limit. Default: 0.
+   * @throws `SPANLOG_INVALID` if the topic is invalid or a system topic, a topic of dead letters
+   * would get a quota, or the store was opened read-only.
+   * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
+   * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
+   * @throws `SPANLOG_CORRUPT` if the journal is corrupt.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_UNREPLICATED` if the change cannot be saved.
+   * It may be in force; call again.
+   */
+  setTopicLimits(topic: string, options?: { retentionMs?: number; quota?: number }): Promise<void>;
+  /**
+   * Returns the space and the limits of the topics that have messages or limits, largest first.
+   *
+   * In a store with thousands of queues, the largest topics are searched only among those with the
+   * most messages. With the option `shared`, a read-only store asks the owner.
+   *
+   * @param topic The only topic to report. Without it, all topics are considered.
+   * @param options.maxTopics Maximum number of topics. Default: 100.
+   * @throws Any error of {@link Store.cursors}.
+   */
+  topicUsage(topic?: string, options?: { maxTopics?: number }): Promise<TopicReport[]>;
+  /**
    * Makes this store the leader. Does nothing if it is the leader already.
    *
    * In a `group`, this is a planned switchover: the leader completes its appends and hands over,
@@ -2183,6 +2220,8 @@ export class SpanlogError extends Error {
   readonly limit?: bigint;
   /** Range of the log that is offline, corrupt or deleted. */
   readonly range?: Range;
+  /** With `SPANLOG_FULL`, the topic whose quota has refused an append. */
+  readonly topic?: string;
   /** The operating system's error number, if a call to it failed. */
   readonly errno?: number;
 }
@@ -2880,6 +2919,8 @@ export type Reason =
   | 'expired'
   /** Deleted before it expired, because the disks or the capacity are full. */
   | 'forced'
+  /** Deleted: all its messages have expired by the retention of their topics. */
+  | 'topics_expired'
   /** Deleted: the caller has trimmed the log. */
   | 'trimmed'
   /** Deleted: the store is a follower, and its leader has deleted the segment. */
@@ -3121,6 +3162,34 @@ export interface SegmentReport {
   held: boolean;
   /** True if retention has deleted it. Its disk space is freed when nothing uses it. */
   deleted: boolean;
+}
+
+/** The space that a topic takes in the log, and its limits. */
+export interface TopicReport {
+  /** Name of the topic. */
+  topic: string;
+  /** Number of messages that can be read. */
+  messages: number;
+  /** Length of these messages, plus `parkedBytes`. */
+  bytes: number;
+  /** Length of its delayed and prepared messages. */
+  parkedBytes: number;
+  /**
+   * Length of the messages that cursors hold: in each queue, those from the first unfinished job
+   * on.
+   */
+  heldBytes: number;
+  /** The cursor that holds the most, if any holds a message. */
+  heldBy?: string;
+  /**
+   * The part of `bytes` that counts against a quota: all but the finished messages that are older
+   * than `retentionMs`.
+   */
+  countedBytes: number;
+  /** The quota of the topic, if it has one. */
+  quotaBytes?: number;
+  /** The retention of the topic in milliseconds, if it has one. */
+  retentionMs?: number;
 }
 
 /** Result of a verification. */

@@ -330,6 +330,12 @@ SPANLOG_API const char *spanlog_error_message(const spanlog_error *error);
  */
 SPANLOG_API const char *spanlog_error_path(const spanlog_error *error);
 
+/**
+ * Returns the topic whose quota has caused SPANLOG_STATUS_FULL, or NULL if there is another cause.
+ * It is valid until the object is freed.
+ */
+SPANLOG_API const char *spanlog_error_topic(const spanlog_error *error);
+
 /** Returns the operating system's error number (`errno`), or 0 if no system call failed. */
 SPANLOG_API int32_t spanlog_error_errno(const spanlog_error *error);
 
@@ -2324,6 +2330,56 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_rebalance(
  */
 SPANLOG_API spanlog_status spanlog_store_moves(
     spanlog_store *store, spanlog_report **report, spanlog_error **error);
+
+/**
+ * Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+ * deleted. Without limits, this removes them.
+ *
+ * Messages that are older than the retention expire in the next round of cleaning, and are no
+ * longer returned. The first unfinished job of a queue keeps itself and all later messages.
+ * **Their space returns only with whole segments**: when the oldest one has no other messages, or
+ * the retention of the store deletes it.
+ *
+ * An append that would exceed the quota fails with `Full`, and its error has the topic. Each
+ * message counts with the length of its record, also while it is delayed or prepared, until it is
+ * deleted, or is both finished and older than the retention of the topic.
+ *
+ * Arguments:
+ * - `topic`: the topic.
+ * - `retention_ms`: the age at which its messages expire; with 0, as soon as they are finished.
+ *   The retention of the store applies too. With -1, the option of the store applies.
+ * - `quota`: maximum length of its messages, in bytes. 0 means no limit.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic, a topic of dead letters would
+ *   get a quota, or the store was opened read-only.
+ * - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
+ * - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
+ * - SPANLOG_STATUS_CORRUPT: the journal is corrupt.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_UNREPLICATED: the change cannot be
+ *   saved. It may be in force; call again.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_set_topic_limits(
+    spanlog_store *store, const char *topic, int64_t retention_ms, uint64_t quota,
+    spanlog_error **error);
+
+/**
+ * Returns the space and the limits of the topics that have messages or limits, largest first.
+ *
+ * In a store with thousands of queues, the largest topics are searched only among those with the
+ * most messages. With the option `shared`, a read-only store asks the owner.
+ *
+ * Arguments:
+ * - `topic`: the only topic to report. Without it, all topics are considered. Can be NULL.
+ * - `max_topics`: maximum number of topics.
+ * - `report`: receives the result. Its JSON text is an array of TopicReport.
+ *
+ * Errors:
+ * - Any error of spanlog_store_cursors().
+ */
+SPANLOG_API spanlog_status spanlog_store_topic_usage(
+    spanlog_store *store, const char *topic, size_t max_topics, spanlog_report **report,
+    spanlog_error **error);
 
 /* 9. State, deleting, names of topics, log messages =========================================== */
 

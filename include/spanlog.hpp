@@ -47,6 +47,7 @@ public:
           status_(status), errno_(spanlog_error_errno(error)) {
         std::uint64_t number = 0;
         if (const char *path = spanlog_error_path(error)) path_ = path;
+        if (const char *topic = spanlog_error_topic(error)) topic_ = topic;
         if (spanlog_error_offset(error, &number)) offset_ = number;
         if (spanlog_error_limit(error, &number)) limit_ = number;
         std::pair<std::uint64_t, std::uint64_t> range;
@@ -63,6 +64,8 @@ public:
     /// Returns the path of the affected file or directory, or an empty string.
     const std::string &path() const & noexcept { return path_; }
     std::string path() const && { return path_; }
+    /// Returns the topic whose quota has refused an append, or an empty string.
+    std::string topic() const { return topic_; }
     /// Returns the byte offset in the file or in the invalid argument, or the position in the log.
     std::optional<std::uint64_t> offset() const noexcept { return offset_; }
     /// Returns the limit that was exceeded. With SPANLOG_STATUS_GONE it is the position or offset
@@ -79,7 +82,7 @@ private:
     spanlog_status status_;
     int errno_;
     bool retriable_ = false, fatal_ = false;
-    std::string path_;
+    std::string path_, topic_;
     std::optional<std::uint64_t> offset_, limit_;
     std::optional<std::pair<std::uint64_t, std::uint64_t>> range_;
 };
@@ -1295,6 +1298,24 @@ public:
         call([&](auto error) {
             return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), force,
                                               error);
+        });
+    }
+    /// Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+    /// deleted. Without limits, this removes them. See spanlog_store_set_topic_limits().
+    void set_topic_limits(const std::string &topic,
+                          std::optional<std::chrono::milliseconds> retention = std::nullopt,
+                          std::uint64_t quota = 0) {
+        call([&](auto error) {
+            return spanlog_store_set_topic_limits(store_.get(), detail::without_nul(topic),
+                                                  retention ? retention->count() : -1, quota,
+                                                  error);
+        });
+    }
+    /// Returns the space and the limits of the topics that have messages or limits, largest first.
+    /// The result is JSON text. See spanlog_store_topic_usage().
+    std::string topic_usage(const char *topic = nullptr, std::size_t max_topics = 100) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_topic_usage(store_.get(), topic, max_topics, report, error);
         });
     }
     /// Makes this store the leader. Does nothing if it is the leader already. See

@@ -10,7 +10,7 @@ const BIGINTS = ['offset', 'limit'];
 
 /** An error of the Rust core. */
 class SpanlogError extends Error {
-  constructor({ kind, message, path, range, errno, ...numbers }) {
+  constructor({ kind, message, path, range, topic, errno, ...numbers }) {
     super(message);
     this.code = `SPANLOG_${kind.toUpperCase()}`;
     if (path != null) this.path = path;
@@ -20,6 +20,7 @@ class SpanlogError extends Error {
     if (range != null) {
       this.range = addToJson({ start: BigInt(range.start), end: BigInt(range.end) });
     }
+    if (topic != null) this.topic = topic;
     if (errno != null) this.errno = errno;
   }
 
@@ -30,7 +31,7 @@ class SpanlogError extends Error {
   toJSON() {
     return pickFields(
       this,
-      ['name', 'code', 'message', 'path', 'offset', 'limit', 'range', 'errno'],
+      ['name', 'code', 'message', 'path', 'offset', 'limit', 'range', 'topic', 'errno'],
     );
   }
 }

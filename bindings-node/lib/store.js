@@ -504,6 +504,21 @@ class Store {
     await this.#callAsync('deleteTopic', { topic, force });
   }
 
+  async setTopicLimits(topic, options) {
+    const { retentionMs, quota } =
+      checkOptions('setTopicLimits', options, fields('retentionMs quota'));
+    await this.#callAsync('setTopicLimits', {
+      topic,
+      retentionMs: retentionMs === undefined ? null : toDuration('retentionMs', retentionMs),
+      quota,
+    });
+  }
+
+  async topicUsage(topic, options) {
+    const { maxTopics } = checkOptions('topicUsage', options, fields('maxTopics'));
+    return this.#callAsync('topicUsage', { topic, maxTopics });
+  }
+
   async promote(options) {
     const { force } = checkOptions('promote', options, fields('force'));
     await this.#callAsync('promote', { force });

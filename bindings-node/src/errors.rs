@@ -27,6 +27,7 @@ pub fn error_to_json(error: &Error) -> Value {
         "range": error.range().map(|range| json!({
             "start": digits(range.start), "end": digits(range.end),
         })),
+        "topic": error.topic(),
         "errno": error.raw_os_error(),
     })
 }

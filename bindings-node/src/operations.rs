@@ -46,6 +46,8 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("moves", moves),
     ("trim", trim),
     ("deleteTopic", delete_topic),
+    ("setTopicLimits", set_topic_limits),
+    ("topicUsage", topic_usage),
     ("promote", promote),
     ("replication", replication),
 ];
@@ -207,6 +209,19 @@ fn delete_topic(store: &Store, args: &Arguments) -> Result<Value> {
     let topic = args.required("topic")?.text()?;
     let force = args.get("force").map_or(Ok(false), Field::boolean)?;
     Ok(json!(store.delete_topic(topic, force)?))
+}
+
+fn set_topic_limits(store: &Store, args: &Arguments) -> Result<Value> {
+    let topic = args.required("topic")?.text()?;
+    let retention = args.get("retentionMs").map(Field::duration).transpose()?;
+    let quota = args.get("quota").map_or(Ok(0), Field::integer)?;
+    Ok(json!(store.set_topic_limits(topic, retention, quota)?))
+}
+
+fn topic_usage(store: &Store, args: &Arguments) -> Result<Value> {
+    let topic = args.get("topic").map(Field::text).transpose()?;
+    let max_topics = args.get("maxTopics").map_or(Ok(100), Field::count)?;
+    Ok(json!(store.topic_usage(topic, max_topics)?))
 }
 
 fn promote(store: &Store, args: &Arguments) -> Result<Value> {

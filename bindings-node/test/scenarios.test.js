@@ -90,6 +90,7 @@ class World {
       path: error.path && this.relative(error.path),
       offset: error.offset,
       limit: error.limit,
+      topic: error.topic,
     };
   }
 }

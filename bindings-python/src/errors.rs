@@ -55,6 +55,7 @@ fn create<'py>(py: Python<'py>, error: &spanlog::Error) -> PyResult<Bound<'py, P
         let class = py.import("builtins")?.getattr("range")?;
         details.set_item("range", class.call1((range.start, range.end))?)?;
     }
+    details.set_item("topic", error.topic())?;
     details.set_item("errno", error.raw_os_error())?;
     function.bind(py).call1((error.kind().name(), error.to_string(), details))
 }

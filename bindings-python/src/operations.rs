@@ -15,8 +15,8 @@ use crate::time::duration;
 
 mod arguments {
     crate::arguments::arguments! {
-        backup before force key manual max_messages min_age name path retention role state time
-        topic
+        backup before force key manual max_messages max_topics min_age name path quota retention
+        role state time topic
     }
 }
 
@@ -672,6 +672,70 @@ impl Store {
         #[pyo3(from_py_with = arguments::force)] force: bool,
     ) -> PyResult<()> {
         self.detached(py, |store| store.delete_topic(topic, force))
+    }
+
+    /// Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+    /// deleted. Without limits, this removes them.
+    ///
+    /// Messages that are older than the retention expire in the next round of cleaning, and are no
+    /// longer returned. The first unfinished job of a queue keeps itself and all later messages.
+    /// **Their space returns only with whole segments**: when the oldest one has no other messages,
+    /// or the retention of the store deletes it.
+    ///
+    /// An append that would exceed the quota fails with `Full`, and its error has the topic. Each
+    /// message counts with the length of its record, also while it is delayed or prepared, until it
+    /// is deleted, or is both finished and older than the retention of the topic.
+    ///
+    /// Args:
+    ///     topic: The topic.
+    ///     retention: The age at which its messages expire; with 0, as soon as they are finished.
+    ///         The retention of the store applies too. In seconds. Default: None.
+    ///     quota: Maximum length of its messages, in bytes. 0 means no limit. Default: 0.
+    ///
+    /// Raises:
+    ///     InvalidError: The topic is invalid or a system topic, a topic of dead letters would get
+    ///         a quota, or the store was opened read-only.
+    ///     NotLeaderError: The store is a follower.
+    ///     OfflineError: The end of the log may be in an offline directory.
+    ///     CorruptError: The journal is corrupt.
+    ///     StorageError, FullError, UnreplicatedError: The change cannot be saved. It may be in
+    ///         force; call again.
+    ///     ClosedError: The store was closed.
+    #[pyo3(signature = (topic, *, retention=None, quota=0))]
+    fn set_topic_limits(
+        &self,
+        py: Python<'_>,
+        #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::retention)] retention: Option<f64>,
+        #[pyo3(from_py_with = arguments::quota)] quota: u64,
+    ) -> PyResult<()> {
+        let retention = retention.map(|time| duration("retention", time)).transpose()?;
+        self.detached(py, |store| store.set_topic_limits(topic, retention, quota))
+    }
+
+    /// Returns the space and the limits of the topics that have messages or limits, largest first.
+    ///
+    /// In a store with thousands of queues, the largest topics are searched only among those with
+    /// the most messages. With the option `shared`, a read-only store asks the owner.
+    ///
+    /// Args:
+    ///     topic: The only topic to report. Without it, all topics are considered. Default: None.
+    ///     max_topics: Maximum number of topics. Default: 100.
+    ///
+    /// Returns:
+    ///     A list of TopicReport.
+    ///
+    /// Raises:
+    ///     SpanlogError: Any error of cursors.
+    ///     ClosedError: The store was closed.
+    #[pyo3(signature = (topic=None, *, max_topics=100))]
+    fn topic_usage<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::topic)] topic: Option<&str>,
+        #[pyo3(from_py_with = arguments::max_topics)] max_topics: usize,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.topic_usage(topic, max_topics))?)
     }
 
     /// Makes this store the leader. Does nothing if it is the leader already.

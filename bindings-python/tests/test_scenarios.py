@@ -115,6 +115,7 @@ class World:
             operation(step)
         error = caught.value
         place = {"offset": error.offset, "limit": error.limit, "path": self.relative(error.path)}
+        place["topic"] = error.topic
         assert mismatch(step["error"], {"code": error.kind, **place}, "error") is None
 
     def relative(self, path: str | None) -> str | None:

@@ -11,14 +11,14 @@ use spanlog_args::failure::Failure;
 use crate::{
     append, bench, clean, config, copy, cursors, delete_topic, destroy, disks, dump, generate,
     import, inspect, parked, query, queue, read, recover, repair, replication, rocketmq, serve,
-    state, verify,
+    state, topics, verify,
 };
 
 /// The headings of the help, and the commands under each.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Set up and watch a store", &["init", "config", "inspect", "disks"]),
     ("Write and read messages", &["append", "import", "read", "query"]),
-    ("Manage what programs keep in a store", &["cursors", "parked", "state"]),
+    ("Manage what programs keep in a store", &["topics", "cursors", "parked", "state"]),
     ("Delete", &["clean", "delete-topic", "destroy"]),
     ("Back up, check and repair", &["copy", "verify", "recover", "repair", "dump"]),
     ("Work with other machines", &["serve", "replication", "rocketmq"]),
@@ -53,7 +53,7 @@ Exit codes:
    2  invalid command line
    3  invalid       an argument, option or configuration is invalid, or the store does not exist
    4  too_large     a message exceeds a size limit
-   5  full          no writable directory has enough free space
+   5  full          no writable directory has enough free space, or a topic is at its quota
    6  gone          the range was deleted by retention
    7  offline       a directory or a range of the log is missing
    8  foreign       a directory belongs to another store
@@ -71,7 +71,7 @@ Exit codes:
 Errors are written to standard error, as text or with --json as one object:
   {\"error\":{\"kind\",\"message\",\"path\",\"offset\",\"limit\",\"range\"}}
 `kind` is a name from the list above, `usage`, `interrupted` or `other`. Fields that do not apply
-are null.";
+are null. The error of a quota also has `topic`.";
 
 /// Append to, read, inspect, clean and repair a message store: one commit log over several disks,
 /// in the file format of Apache RocketMQ.
@@ -112,6 +112,8 @@ pub enum Command {
     Read(read::ReadArgs),
     /// Find messages by key, ID, tag or position
     Query(query::QueryArgs),
+    /// List the space that topics take; set their retention and quota
+    Topics(topics::TopicsArgs),
     /// List and change named consumers, their jobs and their dead letters
     Cursors(cursors::CursorsArgs),
     /// List and decide delayed messages and open transactions

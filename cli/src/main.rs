@@ -41,7 +41,9 @@ mod serve;
 mod state;
 mod status;
 mod table;
+mod topics;
 mod totals;
+mod unlimited;
 mod verify;
 
 use std::process::ExitCode;
@@ -84,6 +86,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Query(args) => query::run(args, output),
         Command::Cursors(args) => cursors::run(args, output),
         Command::Parked(args) => parked::run(args, output),
+        Command::Topics(args) => topics::run(args, output),
         Command::State(args) => state::run(args, output),
         Command::Clean(args) => clean::run(args, output),
         Command::DeleteTopic(args) => delete_topic::run(args, output),

@@ -26,7 +26,9 @@ use crate::cursor::{
 };
 use crate::delay::ParkedMessage;
 use crate::handle::Store;
-use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
+use crate::host::{
+    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, TopicReport, Watermarks,
+};
 use crate::options::Options;
 use crate::replication::{Assignment, Replication};
 
@@ -727,6 +729,71 @@ table::operations! {
     #[sharing(once)]
     #[bindings(blocking)]
     fn delete_topic(topic: &str, #[named] force: bool = false) -> ();
+
+    // Limits of topics
+
+    /// Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+    /// deleted. Without limits, this removes them.
+    ///
+    /// Messages that are older than the retention expire in the next round of cleaning, and are no
+    /// longer returned. The first unfinished job of a queue keeps itself and all later messages.
+    /// **Their space returns only with whole segments**: when the oldest one has no other messages,
+    /// or the retention of the store deletes it.
+    ///
+    /// An append that would exceed the quota fails with `Full`, and its error has the topic. Each
+    /// message counts with the length of its record, also while it is delayed or prepared, until it
+    /// is deleted, or is both finished and older than the retention of the topic.
+    ///
+    /// # Arguments
+    /// - `topic`: the topic.
+    /// - `retention`: the age at which its messages expire; with 0, as soon as they are finished.
+    ///   The retention of the store applies too.
+    /// - `quota`: maximum length of its messages, in bytes. 0 means no limit.
+    ///
+    /// # Errors
+    /// - `Invalid`: the topic is invalid or a system topic, a topic of dead letters would get a
+    ///   quota, or the store was opened read-only.
+    /// - `NotLeader`: the store is a follower.
+    /// - `Offline`: the end of the log may be in an offline directory.
+    /// - `Corrupt`: the journal is corrupt.
+    /// - `Io`, `Full`, `Unreplicated`: the change cannot be saved. It may be in force; call again.
+    /// - `Closed`: the store was closed.
+    ///
+    /// # Examples
+    /// ```
+    /// use std::time::Duration;
+    /// use spanlog::{Message, Options, Store};
+    /// let dir = tempfile::tempdir().unwrap();
+    /// let store = Store::open(dir.path(), Options::new())?;
+    /// store.set_topic_limits("debug", Some(Duration::from_secs(3600)), 1000)?;
+    /// let error = store.append(&Message::new("debug", 0, &[0; 1000])).unwrap_err();
+    /// assert_eq!(error.topic(), Some("debug"));
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    #[bindings(blocking, must_use)]
+    fn set_topic_limits(
+        topic: &str,
+        #[named] retention: Option<Duration> = None,
+        #[named] quota: u64 = 0,
+    ) -> ();
+
+    /// Returns the space and the limits of the topics that have messages or limits, largest first.
+    ///
+    /// In a store with thousands of queues, the largest topics are searched only among those with
+    /// the most messages. With the option `shared`, a read-only store asks the owner.
+    ///
+    /// # Arguments
+    /// - `topic`: the only topic to report. Without it, all topics are considered.
+    /// - `max_topics`: maximum number of topics.
+    ///
+    /// # Errors
+    /// - Any error of [`Store::cursors`].
+    #[sharing(asks_owner)]
+    #[bindings(blocking, result = topics)]
+    fn topic_usage(
+        topic: Option<&str> = None,
+        #[named] max_topics: usize = 100,
+    ) -> Vec<TopicReport>;
 
     // Replication
 

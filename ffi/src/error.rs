@@ -38,6 +38,7 @@ struct Object {
     fault: Fault,
     message: CString,
     path: Option<CString>,
+    topic: Option<CString>,
 }
 
 static ERRORS: Table<Box<Object>> = Table::new(1, "error");
@@ -50,13 +51,14 @@ pub fn c_text(bytes: &[u8]) -> CString {
 
 /// Creates an error object.
 pub fn object(fault: Fault) -> Result<*mut spanlog_error> {
-    let (text, path) = match &fault {
-        Fault::Engine(error) => (error.to_string(), error.path()),
-        Fault::Panic(message) => (format!("internal: bug in spanlog: {message}"), None),
+    let (text, path, topic) = match &fault {
+        Fault::Engine(error) => (error.to_string(), error.path(), error.topic()),
+        Fault::Panic(message) => (format!("internal: bug in spanlog: {message}"), None, None),
     };
     let message = c_text(text.as_bytes());
     let path = path.map(|path| c_text(path.as_os_str().as_bytes()));
-    ERRORS.put(Box::new(Object { fault, message, path }))
+    let topic = topic.map(|topic| c_text(topic.as_bytes()));
+    ERRORS.put(Box::new(Object { fault, message, path, topic }))
 }
 
 /// Reads a property of an error. Returns `None` for NULL, a freed object or a panic.
@@ -100,6 +102,13 @@ pub extern "C" fn spanlog_error_message(error: *const spanlog_error) -> *const c
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_error_path(error: *const spanlog_error) -> *const c_char {
     call_or(std::ptr::null(), || ERRORS.get(error).ok()?.path.as_ref().map(|path| path.as_ptr()))
+}
+
+/// Returns the topic whose quota has caused SPANLOG_STATUS_FULL, or NULL if there is another cause.
+/// It is valid until the object is freed.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_error_topic(error: *const spanlog_error) -> *const c_char {
+    call_or(std::ptr::null(), || ERRORS.get(error).ok()?.topic.as_ref().map(|name| name.as_ptr()))
 }
 
 /// Returns the operating system's error number (`errno`), or 0 if no system call failed.

@@ -630,6 +630,77 @@ pub extern "C" fn spanlog_store_delete_topic(
     })
 }
 
+/// Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+/// deleted. Without limits, this removes them.
+///
+/// Messages that are older than the retention expire in the next round of cleaning, and are no
+/// longer returned. The first unfinished job of a queue keeps itself and all later messages.
+/// **Their space returns only with whole segments**: when the oldest one has no other messages, or
+/// the retention of the store deletes it.
+///
+/// An append that would exceed the quota fails with `Full`, and its error has the topic. Each
+/// message counts with the length of its record, also while it is delayed or prepared, until it is
+/// deleted, or is both finished and older than the retention of the topic.
+///
+/// Arguments:
+/// - `topic`: the topic.
+/// - `retention_ms`: the age at which its messages expire; with 0, as soon as they are finished.
+///   The retention of the store applies too. With -1, the option of the store applies.
+/// - `quota`: maximum length of its messages, in bytes. 0 means no limit.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic, a topic of dead letters would
+///   get a quota, or the store was opened read-only.
+/// - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
+/// - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
+/// - SPANLOG_STATUS_CORRUPT: the journal is corrupt.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_UNREPLICATED: the change cannot be
+///   saved. It may be in force; call again.
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_set_topic_limits(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    retention_ms: i64,
+    quota: u64,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let topic = topic.text("topic")?;
+        let retention = optional_duration(retention_ms, "retention_ms")?;
+        open.change(|store| store.set_topic_limits(topic, retention, quota))
+    })
+}
+
+/// Returns the space and the limits of the topics that have messages or limits, largest first.
+///
+/// In a store with thousands of queues, the largest topics are searched only among those with the
+/// most messages. With the option `shared`, a read-only store asks the owner.
+///
+/// Arguments:
+/// - `topic`: the only topic to report. Without it, all topics are considered. Can be NULL.
+/// - `max_topics`: maximum number of topics.
+/// - `report`: receives the result. Its JSON text is an array of TopicReport.
+///
+/// Errors:
+/// - Any error of spanlog_store_cursors().
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_topic_usage(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    max_topics: usize,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        let topic = topic.text_or_none("topic")?;
+        write(report, &open.change(|store| store.topic_usage(topic, max_topics))?)
+    })
+}
+
 /// Makes this store the leader. Does nothing if it is the leader already.
 ///
 /// In a `group`, this is a planned switchover: the leader completes its appends and hands over, and

@@ -67,6 +67,7 @@ static void call_with_null(void) {
     (void)spanlog_error_code(NULL);
     (void)spanlog_error_message(NULL);
     (void)spanlog_error_path(NULL);
+    (void)spanlog_error_topic(NULL);
     (void)spanlog_error_errno(NULL);
     (void)spanlog_error_offset(NULL, NULL);
     (void)spanlog_error_limit(NULL, NULL);
@@ -178,6 +179,8 @@ static void call_with_null(void) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_rebalance", spanlog_store_rebalance(NULL, &error), ANY_ERROR);
     check("spanlog_store_moves", spanlog_store_moves(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits(NULL, NULL, 0, 0, &error), ANY_ERROR);
+    check("spanlog_store_topic_usage", spanlog_store_topic_usage(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_update_state", spanlog_store_update_state(NULL, NULL, 0, NULL, 0, 0, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_set_state", spanlog_store_set_state(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_state", spanlog_store_state(NULL, NULL, NULL, 0, NULL, &error), ANY_ERROR);
@@ -198,6 +201,7 @@ static void call_with_freed_handles(struct handles freed) {
     (void)spanlog_error_code(freed.error);
     (void)spanlog_error_message(freed.error);
     (void)spanlog_error_path(freed.error);
+    (void)spanlog_error_topic(freed.error);
     (void)spanlog_error_errno(freed.error);
     (void)spanlog_error_offset(freed.error, &uint64_t_1);
     (void)spanlog_error_limit(freed.error, &uint64_t_1);
@@ -303,6 +307,8 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_rebalance", spanlog_store_rebalance(freed.store, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_moves", spanlog_store_moves(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits(freed.store, "t", 1, 1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_topic_usage", spanlog_store_topic_usage(freed.store, "t", 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_update_state", spanlog_store_update_state(freed.store, &spanlog_state_entry_1, 1, &spanlog_state_entry_1, 1, 1, 1, &bool_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_set_state", spanlog_store_set_state(freed.store, "t", &spanlog_bytes_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_state", spanlog_store_state(freed.store, "t", buffer, 1, &size_t_1, &error), SPANLOG_STATUS_CLOSED);
@@ -319,6 +325,7 @@ static void call_with_wrong_handles(struct handles handles) {
     (void)spanlog_error_code((void *)handles.store);
     (void)spanlog_error_message((void *)handles.store);
     (void)spanlog_error_path((void *)handles.store);
+    (void)spanlog_error_topic((void *)handles.store);
     (void)spanlog_error_errno((void *)handles.store);
     (void)spanlog_error_offset((void *)handles.store, &uint64_t_1);
     (void)spanlog_error_limit((void *)handles.store, &uint64_t_1);
@@ -424,6 +431,8 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_rebalance", spanlog_store_rebalance((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_moves", spanlog_store_moves((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits((void *)handles.batch, "t", 1, 1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_topic_usage", spanlog_store_topic_usage((void *)handles.batch, "t", 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_update_state", spanlog_store_update_state((void *)handles.batch, &spanlog_state_entry_1, 1, &spanlog_state_entry_1, 1, 1, 1, &bool_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_set_state", spanlog_store_set_state((void *)handles.batch, "t", &spanlog_bytes_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_state", spanlog_store_state((void *)handles.batch, "t", buffer, 1, &size_t_1, &error), SPANLOG_STATUS_INVALID);
@@ -440,6 +449,7 @@ static void call_with_handles_only(struct handles handles) {
     (void)spanlog_error_code(handles.error);
     (void)spanlog_error_message(handles.error);
     (void)spanlog_error_path(handles.error);
+    (void)spanlog_error_topic(handles.error);
     (void)spanlog_error_errno(handles.error);
     (void)spanlog_error_offset(handles.error, NULL);
     (void)spanlog_error_limit(handles.error, NULL);
@@ -535,6 +545,8 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_rebalance", spanlog_store_rebalance(handles.store, &error), ANY_STATUS);
     check("spanlog_store_moves", spanlog_store_moves(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits(handles.store, NULL, 0, 0, &error), ANY_STATUS);
+    check("spanlog_store_topic_usage", spanlog_store_topic_usage(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_update_state", spanlog_store_update_state(handles.store, NULL, 0, NULL, 0, 0, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_set_state", spanlog_store_set_state(handles.store, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_state", spanlog_store_state(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);

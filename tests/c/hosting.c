@@ -226,6 +226,25 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
             field(step, "force") ? cJSON_IsTrue(field(step, "force")) : false,
             error);
     }
+    if (IS("set_topic_limits")) {
+        return spanlog_store_set_topic_limits(
+            store,
+            text(step, "topic"),
+            field(step, "retention_ms") ? (int64_t)number(step, "retention_ms", 0) : -1,
+            field(step, "quota") ? number(step, "quota", 0) : 0,
+            error);
+    }
+    if (IS("topic_usage")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_topic_usage(
+            store,
+            text(step, "topic"),
+            field(step, "max_topics") ? number(step, "max_topics", 0) : 100,
+            &out,
+            error);
+        if (status >= 0) put_json(result, "topics", out);
+        return status;
+    }
     if (IS("promote")) {
         return spanlog_store_promote(
             store,

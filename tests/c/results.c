@@ -107,6 +107,8 @@ void put_error(cJSON *object, const spanlog_error *error) {
     cJSON_AddStringToObject(object, "code", spanlog_status_name(spanlog_error_code(error)));
     if (spanlog_error_offset(error, &value)) put_number(object, "offset", value);
     if (spanlog_error_limit(error, &value)) put_number(object, "limit", value);
+    const char *topic = spanlog_error_topic(error);
+    if (topic != NULL) cJSON_AddStringToObject(object, "topic", topic);
     put_path(object, spanlog_error_path(error));
 }
 

@@ -131,6 +131,7 @@ from .reports import (
     SegmentDecision,
     SegmentReport,
     Thresholds,
+    TopicReport,
     VerificationReport,
     Watermarks,
 )
@@ -198,6 +199,7 @@ __all__ = [
     "Store",
     "Thresholds",
     "TooLargeError",
+    "TopicReport",
     "UnreplicatedError",
     "UnresponsiveError",
     "VerificationReport",

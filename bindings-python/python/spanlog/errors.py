@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-_FIELDS = ("path", "offset", "limit", "range", "errno")
+_FIELDS = ("path", "offset", "limit", "range", "topic", "errno")
 
 
 class SpanlogError(Exception):
@@ -19,6 +19,7 @@ class SpanlogError(Exception):
         offset: Byte offset in the file, or position in the log, or None.
         limit: The limit that was exceeded, or None.
         range: Range of the log that is offline, corrupt or deleted, or None.
+        topic: The topic whose quota has refused an append, or None.
         errno: The operating system's error number if a call to it failed, or None.
     """
 
@@ -29,6 +30,7 @@ class SpanlogError(Exception):
     offset: int | None
     limit: int | None
     range: range | None
+    topic: str | None
     errno: int | None
 
     def __init__(self, text: str = "", **details: object) -> None:
@@ -64,7 +66,7 @@ class TooLargeError(SpanlogError, ValueError):
 class FullError(SpanlogError, OSError):
     """No space is left on the disks or in the queue, or a resource limit was reached.
 
-    Free or add space, then retry.
+    Free or add space, then retry. If `topic` is set, only that topic has reached its quota.
     """
 
     kind = "full"

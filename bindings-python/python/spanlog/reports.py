@@ -794,6 +794,7 @@ class ReaderStat:
 Reason = Literal[
     "expired",
     "forced",
+    "topics_expired",
     "trimmed",
     "deleted_by_leader",
     "kept_for_leader",
@@ -992,6 +993,35 @@ class SegmentReport:
 
 
 @dataclass(frozen=True, slots=True)
+class TopicReport:
+    """The space that a topic takes in the log, and its limits.
+
+    Attributes:
+        topic: Name of the topic.
+        messages: Number of messages that can be read.
+        bytes: Length of these messages, plus `parked_bytes`.
+        parked_bytes: Length of its delayed and prepared messages.
+        held_bytes: Length of the messages that cursors hold: in each queue, those from the first
+            unfinished job on.
+        held_by: The cursor that holds the most, if any holds a message.
+        counted_bytes: The part of `bytes` that counts against a quota: all but the finished
+            messages that are older than `retention_ms`.
+        quota_bytes: The quota of the topic, if it has one.
+        retention: The retention of the topic in seconds, if it has one.
+    """
+
+    topic: str
+    messages: int
+    bytes: int
+    parked_bytes: int
+    held_bytes: int
+    held_by: str | None
+    counted_bytes: int
+    quota_bytes: int | None
+    retention: float | None
+
+
+@dataclass(frozen=True, slots=True)
 class VerificationReport:
     """Result of a verification.
 
@@ -1039,6 +1069,7 @@ _TIMES = {
     "hold_age_ms": "hold_age",
     "lag_ms": "lag",
     "last_store_ms": "last_store_time",
+    "retention_ms": "retention",
     "store_ms": "store_time",
     "time_ms": "time",
     "to_ms": "to_time",

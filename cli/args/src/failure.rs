@@ -141,6 +141,8 @@ pub struct Failure {
     offset: Option<u64>,
     limit: Option<u64>,
     range: Option<Range<u64>>,
+    /// The topic whose quota is the cause.
+    topic: Option<Box<str>>,
     has_hint: bool,
 }
 
@@ -155,6 +157,7 @@ impl Failure {
             offset: None,
             limit: None,
             range: None,
+            topic: None,
             has_hint: true,
         }
     }
@@ -232,21 +235,31 @@ impl Failure {
     pub fn to_json(&self) -> serde_json::Value {
         let range =
             self.range.as_ref().map(|range| json!({"start": range.start, "end": range.end}));
-        json!({"error": {
+        let mut object = json!({"error": {
             "kind": self.cause.name(),
             "message": format!("{}{}", self.context, self.message),
             "path": self.path.as_ref().map(|path| path.to_string_lossy()),
             "offset": self.offset,
             "limit": self.limit,
             "range": range,
-        }})
+        }});
+        if let Some(topic) = &self.topic {
+            object["error"]["topic"] = json!(topic);
+        }
+        object
     }
 
     fn to_text(&self, is_queue: bool) -> String {
         let red = Style::new().bold().fg_color(Some(AnsiColor::Red.into()));
         let spelled = Self { message: with_flags(&self.message), ..self.clone() };
         let mut text = format!("{red}error:{red:#} {}", visible(&spelled.to_string()));
-        if let Some(hint) = self.cause.hint(is_queue).filter(|_| self.has_hint) {
+        let hint = match self.topic {
+            Some(_) => {
+                Some("`spanlog topics list` shows quotas, `spanlog topics config` sets them")
+            }
+            None => self.cause.hint(is_queue),
+        };
+        if let Some(hint) = hint.filter(|_| self.has_hint) {
             text += &format!("\n  hint: {hint}");
         }
         text
@@ -288,6 +301,7 @@ impl From<Error> for Failure {
             path: error.path().map(Box::from),
             offset: error.offset(),
             limit: error.limit(),
+            topic: error.topic().map(Box::from),
             range: error.range(),
             has_hint: true,
         }

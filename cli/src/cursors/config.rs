@@ -12,13 +12,11 @@ use super::name::CursorName;
 use crate::opening::Open;
 use crate::output::Output;
 use crate::table::Table;
+use crate::unlimited::{UNLIMITED, limit};
 
 const AFTER_HELP: &str = "\
 Options that are not given stay as they are. Running programs follow at once, and one that starts
 again with its old values undoes nothing. In JSON the output is that of `spanlog cursors list`.";
-
-/// The value of a limit that does not limit.
-const UNLIMITED: &str = "unlimited";
 
 /// The arguments of `spanlog cursors config`.
 #[derive(Args, Debug)]
@@ -52,10 +50,6 @@ pub struct ConfigArgs {
     ordered: Option<bool>,
     #[command(flatten)]
     cursor: CursorName,
-}
-
-fn limit<T, E>(text: &str, parse: fn(&str) -> Result<T, E>, unlimited: T) -> Result<T, E> {
-    if text == UNLIMITED { Ok(unlimited) } else { parse(text) }
 }
 
 /// Runs `spanlog cursors config`.

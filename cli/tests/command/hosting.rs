@@ -1,4 +1,4 @@
-//! Tests of `inspect metrics`, `clean --before`, `delete-topic` and `state`.
+//! Tests of `inspect metrics`, `clean --before`, `delete-topic`, `topics` and `state`.
 
 use crate::run::{Cli, run_with};
 
@@ -67,4 +67,22 @@ fn dump_shows_the_state() {
     store.set_state("raft/vote", Some(&[0x12, 0x34])).unwrap();
     let text = run_with(&["dump", &cli.text("store/.spanlog/journal")], b"").text();
     assert!(text.contains("raft/vote") && text.contains("1234"), "{text}");
+}
+
+#[test]
+fn the_limits_of_a_topic_are_changed_one_at_a_time() {
+    let cli = Cli::new();
+    cli.run("append --topic debug one").text();
+    cli.run("topics config --topic debug --quota 200B").text();
+    let report = cli.run("topics config --topic debug --retention 1h --json").object();
+    assert!(report["quota_bytes"] == 200 && report["retention_ms"] == 3_600_000, "{report}");
+    let error = cli.run("append --topic debug two --json").error(5);
+    assert!(error["topic"] == "debug" && error["limit"] == 200, "{error}");
+    cli.run("append --topic other two").text();
+    let list = cli.run("topics list").text();
+    assert!(list.contains("% of 200 B") && list.contains("other"), "{list}");
+    cli.run("topics config --topic debug --quota unlimited --retention 0s").text();
+    cli.run("append --topic debug two").text();
+    cli.run("clean --apply").text();
+    assert_eq!(cli.run("read --json").object()["topic"], "other");
 }

@@ -6,6 +6,7 @@ pub mod changes;
 mod close;
 mod configure;
 pub mod deletions;
+pub mod expirations;
 pub mod losses;
 
 use std::ops::Range;

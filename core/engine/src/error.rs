@@ -19,8 +19,8 @@ pub enum ErrorKind {
     Invalid,
     /// The message exceeds a size limit; nothing was written. Split the message or raise the limit.
     TooLarge,
-    /// No space is left on the disks or in the queue, or a resource limit was reached. Free or add
-    /// space, then retry.
+    /// No space is left on the disks, in the queue or in the quota of [`Error::topic`], or a
+    /// resource limit was reached. Free or add space, then retry.
     Full,
     /// The data was deleted by retention, or dropped because a queue was full. Continue reading at
     /// [`Error::start`].
@@ -108,6 +108,7 @@ struct Inner {
     offset: Option<u64>,
     limit: Option<u64>,
     range: Option<Range<u64>>,
+    topic: Option<String>,
     source: Option<io::Error>,
 }
 
@@ -126,6 +127,7 @@ impl Error {
             offset: None,
             limit: None,
             range: None,
+            topic: None,
             source: None,
         }))
     }
@@ -161,7 +163,7 @@ impl Error {
     /// Returns a copy, for an error that is reported more than once.
     #[doc(hidden)]
     pub fn duplicate(&self) -> Self {
-        let Inner { kind, message, path, offset, limit, range, source } = &*self.0;
+        let Inner { kind, message, path, offset, limit, range, topic, source } = &*self.0;
         let copy = |source: &io::Error| match source.raw_os_error() {
             Some(code) => io::Error::from_raw_os_error(code),
             None => io::Error::new(source.kind(), source.to_string()),
@@ -173,6 +175,7 @@ impl Error {
             offset: *offset,
             limit: *limit,
             range: range.clone(),
+            topic: topic.clone(),
             source: source.as_ref().map(copy),
         }))
     }
@@ -211,6 +214,14 @@ impl Error {
         self
     }
 
+    /// Sets the topic whose quota is the cause.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_topic(mut self, topic: &str) -> Self {
+        self.0.topic = Some(topic.to_owned());
+        self
+    }
+
     /// Returns the kind.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
@@ -245,6 +256,13 @@ impl Error {
     #[must_use]
     pub fn range(&self) -> Option<Range<u64>> {
         self.0.range.clone()
+    }
+
+    /// Returns the topic whose quota has refused an append. Only errors of kind [`ErrorKind::Full`]
+    /// have one. The store has space then, and [`Error::limit`] is the quota.
+    #[must_use]
+    pub fn topic(&self) -> Option<&str> {
+        self.0.topic.as_deref()
     }
 
     /// Returns the position at which reading can continue. Only errors of kind [`ErrorKind::Gone`]
@@ -302,21 +320,22 @@ impl std::error::Error for Error {
 #[doc(hidden)]
 impl Serialize for Error {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Inner { kind, message, path, offset, limit, range, source } = &*self.0;
+        let Inner { kind, message, path, offset, limit, range, topic, source } = &*self.0;
         let path = path.as_deref().map(Path::as_os_str);
         let source = source.as_ref().map(|source| (source.raw_os_error(), source.to_string()));
-        (kind, message, path, offset, limit, range, source).serialize(serializer)
+        (kind, message, path, offset, limit, range, topic, source).serialize(serializer)
     }
 }
 
 #[doc(hidden)]
 impl<'de> Deserialize<'de> for Error {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (kind, message, path, offset, limit, range, source) = Deserialize::deserialize(from)?;
+        let (kind, message, path, offset, limit, range, topic, source) =
+            Deserialize::deserialize(from)?;
         let path = Option::<OsString>::map(path, PathBuf::from);
         let source = Option::map(source, |(code, text): (Option<i32>, String)| {
             code.map_or_else(|| io::Error::other(text), io::Error::from_raw_os_error)
         });
-        Ok(Self(Box::new(Inner { kind, message, path, offset, limit, range, source })))
+        Ok(Self(Box::new(Inner { kind, message, path, offset, limit, range, topic, source })))
     }
 }

@@ -139,7 +139,7 @@ impl Cursors {
 
     /// Calls `read` with the cursors. If another process or node changes them, these are copies as
     /// of now, which must not be saved.
-    fn with_current<T>(&self, read: impl FnOnce(&Entries) -> T) -> Result<T> {
+    pub(super) fn with_current<T>(&self, read: impl FnOnce(&Entries) -> T) -> Result<T> {
         if self.journal.is_followed() {
             return Ok(read(&load_entries(&self.engine, &self.journal)?));
         }

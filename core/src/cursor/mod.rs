@@ -47,6 +47,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod time;
+mod unfinished;
 mod unflushed;
 mod view;
 
@@ -59,7 +60,7 @@ pub use entry::Entry;
 pub use jobs::{JobCounts, JobReport, JobState};
 pub use lease::Lease;
 pub use member::{Member, clean_reason};
-pub use name::check_name;
+pub use name::{check_name, is_dead_letter_topic};
 pub use options::CursorOptions;
 pub use progress::Progress;
 pub use purge::Appender;
@@ -67,5 +68,6 @@ pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use saved::{SavedCursors, decode_cursors, decode_value};
 pub use seek::Seek;
 pub use state::CursorState;
+pub use unfinished::{CursorsByTopic, Unfinished, UnfinishedJobs};
 pub use unflushed::Unflushed;
 pub use view::CursorView;

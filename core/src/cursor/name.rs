@@ -37,3 +37,8 @@ pub fn dead_letter_topic(name: &str) -> String {
     }
     format!("%DLQ%{kept}%{:08x}", checksum(name.as_bytes()))
 }
+
+/// Returns true if `topic` may be a result of [`dead_letter_topic`].
+pub fn is_dead_letter_topic(topic: &str) -> bool {
+    topic.starts_with("%DLQ%")
+}

@@ -49,8 +49,13 @@ pub fn write_delayed<T>(
     write(&parked)
 }
 
-/// Like [`Engine::write`], for the prepared message of the transaction `id`.
-pub fn prepare(engine: &Engine, message: &Message<'_>, id: &str) -> Result<Receipt> {
+/// Calls `write` with the record for the prepared message of the transaction `id`.
+pub fn prepare(
+    engine: &Engine,
+    message: &Message<'_>,
+    id: &str,
+    write: impl FnOnce(&[Message<'_>]) -> Result<Receipt>,
+) -> Result<Receipt> {
     engine.check_writable()?;
     if message.has_delay() {
         return Err(Error::new(ErrorKind::Invalid, "a prepared message cannot have a delay"));
@@ -66,7 +71,7 @@ pub fn prepare(engine: &Engine, message: &Message<'_>, id: &str) -> Result<Recei
         ("PGROUP", given("PGROUP").unwrap_or("spanlog")),
     ];
     let properties = parked_properties(engine, message, HALF_TOPIC, &added)?;
-    engine.write(&[parked(message, HALF_TOPIC, &properties)], Purpose::Message, false)
+    write(&[parked(message, HALF_TOPIC, &properties)])
 }
 
 /// Returns the properties of a message that is parked in `topic`. Fails if the message could

@@ -3,27 +3,66 @@
 
 use std::collections::BTreeMap;
 
+use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 
 use crate::delay::record::{destination, is_parked};
 use crate::delay::replay::read_parked;
 use crate::delay::requests::append_cancellation;
-use crate::delay::set::TIMER;
+use crate::delay::set::{HALF, TIMER, queue_of};
 use crate::delay::state::{Destination, ParkingState};
 
 impl ParkingState {
     /// Returns the number of delayed messages by topic and queue. Omits those that cannot be read,
     /// because monitoring has to work while a disk is offline.
     pub fn count_delayed(&mut self) -> BTreeMap<String, BTreeMap<u32, u64>> {
-        if let Err(error) = self.read_destinations() {
+        if let Err(error) = self.read_destinations(TIMER) {
             log::debug!("cannot count all delayed messages: {error}");
         }
         let mut counts = BTreeMap::<_, BTreeMap<_, _>>::new();
         for ((topic, queue), blocks) in &self.destinations.blocks {
-            let count = blocks.iter().map(|(_, bits)| u64::from(bits.count_ones())).sum();
-            counts.entry(topic.clone()).or_default().insert(*queue, count);
+            let delayed = blocks.iter().filter(|(block, _)| block.0 <= TIMER);
+            let count = delayed.map(|(_, bits)| u64::from(bits.count_ones())).sum();
+            if count > 0 {
+                counts.entry(topic.clone()).or_default().insert(*queue, count);
+            }
         }
         counts
+    }
+
+    /// Returns the length of the delayed and prepared records of `topic`, or of each topic. Like
+    /// [`ParkingState::count_delayed`], omits those that cannot be read.
+    pub fn parked_bytes(&mut self, topic: Option<&str>) -> Result<BTreeMap<String, u64>> {
+        if let Err(error) = self.read_destinations(HALF) {
+            log::debug!("cannot measure all parked messages: {error}");
+        }
+        let mut sums = BTreeMap::new();
+        let first = (topic.unwrap_or_default().to_owned(), 0);
+        for ((other, _), blocks) in self.destinations.blocks.range(first..) {
+            if topic.is_some_and(|topic| topic != other) {
+                break;
+            }
+            let sum: &mut u64 = sums.entry(other.clone()).or_default();
+            for &((lane, first), bits) in blocks {
+                let (name, id) = queue_of(lane);
+                let Some(queue) = self.engine.queues().find(name, id) else { continue };
+                let from = QueueOffset::new(first + u64::from(bits.trailing_zeros()));
+                let to = QueueOffset::new(first + u64::from(bits.ilog2()) + 1);
+                queue.visit(from, to, &mut |offset, entry| {
+                    if let Some(entry) = entry
+                        && bits >> (offset.get() - first) & 1 == 1
+                    {
+                        *sum += u64::from(entry.size);
+                    }
+                })?;
+            }
+        }
+        Ok(sums)
+    }
+
+    /// Returns the number of blocks that [`ParkingState::parked_bytes`] has to visit.
+    pub fn counted_blocks(&self) -> usize {
+        self.destinations.read.len()
     }
 
     /// Cancels the delayed messages for the selected queues of a topic, and adds each to `count`.
@@ -35,7 +74,7 @@ impl ParkingState {
         count: &mut u64,
     ) -> Result<()> {
         self.wait_acknowledged(self.last_copy_end)?;
-        self.read_destinations()?;
+        self.read_destinations(TIMER)?;
         let all = self.destinations.blocks.iter();
         let selected = all.filter(|((other, queue), _)| other == topic && is_selected(*queue));
         let blocks: Vec<_> = selected.flat_map(|(_, blocks)| blocks.iter().copied()).collect();
@@ -53,8 +92,9 @@ impl ParkingState {
         Ok(())
     }
 
-    /// Makes `destinations` agree with the set. Continues past blocks that cannot be read.
-    fn read_destinations(&mut self) -> Result<()> {
+    /// Makes `destinations` agree with the set, up to `last_lane`. Continues past blocks that
+    /// cannot be read.
+    fn read_destinations(&mut self, last_lane: u64) -> Result<()> {
         let mut outcome = self.refresh();
         let Self { engine, set, destinations, .. } = self;
         destinations.blocks.retain(|_, blocks| {
@@ -65,7 +105,7 @@ impl ParkingState {
             !blocks.is_empty()
         });
         destinations.read.retain(|block, _| set.bits(*block) != 0);
-        for block in set.blocks(0..=TIMER) {
+        for block in set.blocks(0..=last_lane) {
             let read = destinations.read.entry(block).or_default();
             let unread = set.bits(block) & !*read;
             if unread == 0 {

@@ -19,7 +19,8 @@ use crate::delay::{HALF, ParkedSet};
 use crate::describe::element::{Element, Elements, hex};
 use crate::describe::entries;
 use crate::journal::{
-    CURSORS, DELETED, IDS, POLICY, TABLE, decode_deletion, read_bytes, read_file, salvage,
+    CURSORS, DELETED, EXPIRED, IDS, LIMITS, Limits, POLICY, TABLE, decode_deletion,
+    decode_expiration, read_bytes, read_file, salvage,
 };
 use crate::queue::Meta;
 use crate::replication::read_membership;
@@ -70,7 +71,7 @@ pub fn describe_file(
         FileKind::Checkpoint => vec![checkpoint(whole("checkpoint"), &read()?)],
         FileKind::Watermarks => slots(path, &read()?, watermarks),
         FileKind::QueueMeta => slots(path, &read()?, queue_meta),
-        FileKind::OffsetTable | FileKind::Deletions => {
+        FileKind::OffsetTable | FileKind::Deletions | FileKind::Expirations => {
             let table =
                 |element, bytes: &[u8]| Some(offsets(element, &OffsetTable::decode(bytes)?));
             vec![decode(whole("offset table"), path, &read()?, table)]
@@ -265,6 +266,14 @@ fn add_entry(element: &mut Element, key: &str, value: &[u8]) -> Option<()> {
     if key.starts_with(DELETED) {
         let ((topic, queue), end) = decode_deletion(key, value)?;
         element.add("deleted", format!("{topic}/{queue}: below offset {end}"));
+    } else if key.starts_with(EXPIRED) {
+        let ((topic, queue), end) = decode_expiration(key, value)?;
+        element.add("expired", format!("{topic}/{queue}: below offset {end}"));
+    } else if let Some(topic) = key.strip_prefix(LIMITS) {
+        let Limits { retention_ms, quota_bytes } = Limits::decode(value)?;
+        let [retention, quota] =
+            [retention_ms, quota_bytes].map(|limit| limit.map_or("none".into(), |n| n.to_string()));
+        element.add("limits", format!("{topic}: retention_ms {retention}, quota_bytes {quota}"));
     } else if key == POLICY {
         element.add("policy", str::from_utf8(value).ok()?.trim_end().replace('\n', ", "));
     } else if key.starts_with(IDS) {

@@ -24,7 +24,8 @@ impl Store {
     ///   opened read-only. On a case-insensitive file system, also if the topic differs from
     ///   another one only in case.
     /// - `TooLarge`: the message exceeds a size limit.
-    /// - `Full`: no directory has space for the message.
+    /// - `Full`: no directory has space for the message, or it would exceed the
+    ///   [quota](Store::set_topic_limits) of its topic.
     /// - `Offline`: the end of the log may be in an offline directory, or too few followers were in
     ///   sync for `replication_timeout`.
     /// - `Io`: the message cannot be written.
@@ -139,7 +140,8 @@ impl Store {
     }
 
     /// Waits until there is space again after an append failed with `Full`. Returns false if
-    /// `timeout` elapsed, and true at once if no append has failed.
+    /// `timeout` elapsed, and true at once if no append has failed. The quota of a topic does not
+    /// count here: after an error with a [topic](crate::Error::topic), pause and try again.
     ///
     /// The space is not reserved, so the next append may fail again. It is found by
     /// [`Task::Probe`](crate::embedding::Task::Probe), which a background thread runs at least

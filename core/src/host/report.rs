@@ -100,6 +100,35 @@ pub struct QueueReport {
     pub failure: Option<String>,
 }
 
+/// The space that a topic takes in the log, and its limits.
+///
+/// Bytes are lengths of records, with their headers. They are estimates if a queue has more than
+/// 4,096 messages, or the topic more than 64 queues. The quota itself is enforced exactly.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicReport {
+    /// Name of the topic.
+    pub topic: String,
+    /// Number of messages that can be read.
+    pub messages: u64,
+    /// Length of these messages, plus `parked_bytes`.
+    pub bytes: u64,
+    /// Length of its delayed and prepared messages.
+    pub parked_bytes: u64,
+    /// Length of the messages that cursors hold: in each queue, those from the first unfinished job
+    /// on.
+    pub held_bytes: u64,
+    /// The cursor that holds the most, if any holds a message.
+    pub held_by: Option<String>,
+    /// The part of `bytes` that counts against a quota: all but the finished messages that are
+    /// older than `retention_ms`.
+    pub counted_bytes: u64,
+    /// The quota of the topic, if it has one.
+    pub quota_bytes: Option<u64>,
+    /// The retention of the topic in milliseconds, if it has one.
+    pub retention_ms: Option<u64>,
+}
+
 /// Complete state of a store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -14,8 +14,10 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
+use spanlog_engine::engine::expirations::save_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
@@ -32,6 +34,7 @@ use crate::journal::records::INCOMPLETE;
 use crate::journal::records::{Incoming, next_offset};
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
+use crate::journal::topics::{decode_expirations, expiration};
 use crate::journal::values::Values;
 use crate::options::Options;
 
@@ -80,6 +83,8 @@ pub struct Journal {
     flushing: Mutex<()>,
     /// The entry with the group's options that was last put into force. Held while they change.
     policy: Mutex<Vec<u8>>,
+    /// Held while the file of the expired messages is written.
+    expiring: Mutex<()>,
     /// Added to the log's term, or 0 without replication. Random, so that openings differ.
     first_term: AtomicU64,
 }
@@ -126,6 +131,7 @@ impl Journal {
             state: Mutex::new(state),
             flushing: Mutex::default(),
             policy: Mutex::default(),
+            expiring: Mutex::default(),
             first_term: AtomicU64::new(0),
         });
         engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
@@ -528,6 +534,7 @@ impl Journal {
         if self.is_incomplete() && !self.with(|state| Ok(state.is_incomplete()))? {
             self.flush()?;
         }
+        self.publish_expired();
         self.follow_policy()?;
         Ok(has_changed)
     }
@@ -541,12 +548,69 @@ impl Journal {
         // The engine saves the deletions at once, which must not put them ahead of other changes.
         self.flush()?;
         self.with(|state| state.merge_deletions(&self.engine, ends))?;
+        self.fit_expired()?;
         self.flush()
     }
 
-    /// Makes the map and the engine agree on the deleted topics.
+    /// Hides the messages of each queue below an offset. Read-only stores follow after
+    /// [`Journal::publish_expired`].
+    ///
+    /// # Errors
+    /// As [`Journal::write`].
+    pub fn expire(&self, ends: &[(&ConsumeQueue, u64)]) -> Result<()> {
+        self.with(|state| {
+            self.check_leading()?;
+            let mut changes = Vec::new();
+            for (queue, end) in ends {
+                changes.push(expiration(queue.topic(), queue.id(), *end));
+            }
+            state.write(&self.engine, &mut changes, true)?;
+            for (queue, end) in ends {
+                self.engine.queues().expire(queue, *end);
+            }
+            state.has_new_expirations = true;
+            Ok(())
+        })
+    }
+
+    /// Makes the engine and read-only stores hide exactly the messages that have expired according
+    /// to the map. After a failure, the next call tries again.
+    pub fn publish_expired(&self) {
+        let engine = &self.engine;
+        let _one_at_a_time = self.expiring.lock();
+        let taken = self.with(|state| {
+            // The queues do not have their true ends while that of the log is offline.
+            if engine.log().status().is(LogState::EndMissing)
+                || !std::mem::take(&mut state.has_new_expirations)
+            {
+                return Ok(None);
+            }
+            let ends = decode_expirations(state.content.values());
+            engine.queues().set_expired(&ends);
+            Ok(Some(ends))
+        });
+        let Ok(Some(ends)) = taken else { return };
+        // The file must not be ahead of the messages, or of the acknowledgements of their jobs.
+        let flushed = if ends.is_empty() { Ok(()) } else { self.flush() };
+        if let Err(error) = flushed.and_then(|()| save_expirations(engine, &ends)) {
+            log::debug!("read-only stores still return expired messages: {error}");
+            if let Ok(state) = self.state.lock().as_mut() {
+                state.has_new_expirations = true;
+            }
+        }
+    }
+
+    /// Updates the expired messages after the queues or the whole map have changed.
+    fn fit_expired(&self) -> Result<()> {
+        self.with(|state| state.fit_expirations(&self.engine))?;
+        self.publish_expired();
+        Ok(())
+    }
+
+    /// Makes the map and the engine agree on the deleted topics and the expired messages.
     fn hide_deleted(&self) -> Result<()> {
-        self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))
+        self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))?;
+        self.fit_expired()
     }
 
     /// Has the changes copied to the log even if nothing is appended, for followers.

@@ -17,8 +17,8 @@
 //! # Lock order
 //!
 //! `Journal::flushing`, then `Journal::state`, then the locks of the engine. Every append may take
-//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy` comes
-//! before all of these.
+//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy` or
+//! `Journal::expiring` comes before all of these.
 
 mod content;
 mod deletions;
@@ -35,6 +35,7 @@ mod state;
 mod successor;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod values;
 
 pub(crate) use content::Content;
@@ -46,4 +47,5 @@ pub(crate) use map::{CURSORS, IDS, Journal, source_of};
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use state::{journal_path, needed_capacity};
+pub(crate) use topics::{EXPIRED, LIMITS, Limits, decode_expiration};
 pub(crate) use values::Values;

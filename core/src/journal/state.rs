@@ -18,6 +18,7 @@ use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
 use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, gap, next_offset};
+use crate::journal::topics::{EXPIRED, decode_expirations, fit_expirations};
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -48,6 +49,8 @@ pub(super) struct State {
     pub needs_flush: bool,
     /// Another store has changed the deleted topics, and the engine does not know yet.
     pub has_new_deletions: bool,
+    /// The engine, or its file for read-only stores, may not know which messages have expired.
+    pub has_new_expirations: bool,
     /// In a store opened read-only: how far the file was read.
     seen: Option<Seen>,
 }
@@ -81,6 +84,7 @@ impl State {
     /// Continues at `moment` with a map that neither the file nor the log has.
     pub fn restart(&mut self, moment: Moment) {
         self.before_gap = None;
+        self.has_new_expirations = true;
         self.content.moment = moment;
         self.content.set_all_unlogged();
         self.incoming = Incoming::at(moment.next);
@@ -234,10 +238,21 @@ impl State {
         Ok(())
     }
 
+    /// Makes the map agree with the queues on which messages have expired, and hides those.
+    pub fn fit_expirations(&mut self, engine: &Engine) -> Result<()> {
+        let mut changes = fit_expirations(engine, self.content.values());
+        self.needs_flush |= !changes.is_empty();
+        self.write(engine, &mut changes, true)?;
+        engine.queues().set_expired(&decode_expirations(self.content.values()));
+        self.has_new_expirations = true;
+        Ok(())
+    }
+
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, before_gap, file, outgoing, incoming, has_new_deletions, .. } = self;
         let is_end_missing = engine.log().status().is(LogState::EndMissing);
+        let has_new_expirations = &mut self.has_new_expirations;
         let mut has_gap = false;
         incoming.read(engine, |group, next| {
             has_gap |= group.is_none();
@@ -252,6 +267,8 @@ impl State {
             let moment = Moment { position, next };
             *has_new_deletions |=
                 changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
+            *has_new_expirations |=
+                changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(EXPIRED));
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
                 && before_gap.is_none()

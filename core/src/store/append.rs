@@ -16,6 +16,7 @@ use crate::delay::prepare;
 use crate::delay::record::due_ms;
 use crate::store::LocalStore;
 use crate::store::id_records::Written;
+use crate::store::topics::Charge;
 use crate::store::writable::when_writable;
 
 impl LocalStore {
@@ -62,10 +63,10 @@ impl LocalStore {
         let new_id = self.engine.ids().next(self.engine.clock().now_ms());
         let id = messages[0].id.unwrap_or(new_id.as_str());
         let term = self.engine.log().acks().term();
-        let receipt = self.write_new(&messages, |messages| {
+        let receipt = self.write_new(&messages, |messages, charge| {
             let receipt = match self.find_prepared(&messages[0]) {
                 Some(receipt) => receipt,
-                None => prepare(&self.engine, &messages[0], id)?,
+                None => prepare(&self.engine, &messages[0], id, |half| charge.write(half, false))?,
             };
             Ok(vec![Written { receipt, queue: None }])
         })?;
@@ -96,7 +97,9 @@ impl LocalStore {
 
     #[inline]
     fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        if messages.iter().any(|one| one.has_delay() || one.ttl_ms != 0 || one.id.is_some()) {
+        if messages.iter().any(|one| one.has_delay() || one.ttl_ms != 0 || one.id.is_some())
+            || messages.first().is_some_and(|first| self.limited.has_quota(first.topic))
+        {
             return self.write_special(messages, durable);
         }
         when_writable(&self.engine, &self.cleaner, || {
@@ -104,13 +107,15 @@ impl LocalStore {
         })
     }
 
-    /// Like [`Engine::write`], for a batch with a delay, an id or a time to live.
+    /// Like [`Engine::write`], for a batch with a delay, an id, a time to live or a quota.
     #[cold]
     fn write_special(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         let topic = messages[0].topic;
-        self.write_new(messages, |messages| {
-            self.parking
-                .write(messages, |records| write_each(&self.engine, topic, records, durable))
+        self.write_new(messages, |messages, charge| {
+            self.parking.write(messages, |records| {
+                let batch = charge.write(records, durable)?;
+                Ok(describe_each(&self.engine, topic, records, batch))
+            })
         })
     }
 
@@ -119,10 +124,15 @@ impl LocalStore {
     fn write_new(
         &self,
         messages: &[Message<'_>],
-        write: impl Fn(&[Message<'_>]) -> Result<Vec<Written>>,
+        write: impl Fn(&[Message<'_>], &Charge<'_>) -> Result<Vec<Written>>,
     ) -> Result<Receipt> {
-        let write = |new: &[Message<'_>]| with_properties(self.engine.clock(), new, &write);
-        when_writable(&self.engine, &self.cleaner, || self.ids.write_new(messages, write))
+        let clock = self.engine.clock();
+        let write_charged = |charge: &Charge<'_>| {
+            self.ids
+                .write_new(messages, |new| with_properties(clock, new, |new| write(new, charge)))
+        };
+        let topic = messages[0].topic;
+        when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
     }
 
     /// Appends a record of another store. Only its position is changed; its queue continues after
@@ -181,14 +191,13 @@ fn with_properties<T>(
     write(&messages)
 }
 
-/// Like [`Engine::write`], but describes each record. Those that are not in `topic` are parked.
-fn write_each(
+/// Describes each record of a batch that was written. Those that are not in `topic` are parked.
+fn describe_each(
     engine: &Engine,
     topic: &str,
     records: &[Message<'_>],
-    durable: bool,
-) -> Result<Vec<Written>> {
-    let batch = engine.write(records, Purpose::Message, durable)?;
+    batch: Receipt,
+) -> Vec<Written> {
     let mut receipt = batch;
     let mut written = Vec::with_capacity(records.len());
     for record in records {
@@ -199,5 +208,5 @@ fn write_each(
         receipt.queue_offset += 1;
     }
     assert_eq!(receipt.end, batch.end, "the records of a batch have no gaps");
-    Ok(written)
+    written
 }

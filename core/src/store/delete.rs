@@ -37,6 +37,7 @@ impl LocalStore {
         }
         // Messages first: after a crash in between, a new cursor would deliver them again.
         self.cursors.clear(&cursors, || self.delete_messages(topic))?;
+        self.limited.forget_usage(topic);
         for cursor in cursors {
             match self.cursors.remove(topic, &cursor.name) {
                 // Its last handle removes it, or has just done so.

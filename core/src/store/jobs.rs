@@ -110,7 +110,9 @@ impl LocalStore {
         self.engine.log().status().check_not(LogState::Following)?;
         let appender = TermAppender { store: self, term: self.engine.log().acks().term() };
         let entry = self.settled_cursor(topic, name)?;
-        self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), &appender)
+        let outcome = self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), &appender);
+        self.limited.forget_usage(topic);
+        outcome
     }
 }
 

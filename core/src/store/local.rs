@@ -29,6 +29,7 @@ use crate::replication::{Grants, Replica, can_refetch, saved_group};
 use crate::store::deleted_ids::DeletedIds;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
+use crate::store::topics::LimitedTopics;
 use crate::store::writable::when_writable;
 
 /// How often the step that delivers looks whether there are enough followers again.
@@ -44,6 +45,7 @@ pub struct LocalStore {
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
     pub ids: Arc<Ids>,
+    pub(super) limited: Arc<LimitedTopics>,
     pub journal: Arc<Journal>,
     pub recovery: Recovery,
     /// The role of the store in its replication group.
@@ -140,6 +142,7 @@ impl LocalStore {
         let deleted_ids = Arc::new(DeletedIds::new(&engine, &journal));
         let grants = Arc::new(Grants::new(&engine));
         let mut cursors = None;
+        let mut limited = None;
         // Dead letters need the cleaner, which needs the cursors.
         let cleaner = Arc::new_cyclic(|cleaner| {
             let append = append_dead_letter(&engine, cleaner);
@@ -147,19 +150,22 @@ impl LocalStore {
             let count_delayed = Box::new(move || parked.lock().count_delayed());
             let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
             let cursors = cursors.insert(Arc::new(new));
+            let limited = limited.insert(Arc::new(LimitedTopics::new(&engine, &journal, cursors)));
             // In this order, a message that is delivered in between is held by one of the two.
             let holds: Vec<Arc<dyn Hold>> = vec![
                 parking.clone(),
                 cursors.clone(),
                 journal.clone(),
                 deleted_ids.clone(),
+                limited.clone(),
                 grants.clone(),
             ];
             Cleaner::new(&engine, holds)
         });
         let cursors = cursors.expect("created with the cleaner");
+        let limited = limited.expect("created with the cleaner");
         let ids = Arc::new(Ids::new(&engine, deleted_ids));
-        let set_fenced = set_fenced(&parking, &cursors, &ids);
+        let set_fenced = set_fenced(&parking, &cursors, &ids, &limited);
         Self {
             replica: Replica::new(&cleaner, grants, &engine, &journal, options, set_fenced),
             cleaner,
@@ -172,6 +178,7 @@ impl LocalStore {
             recovery,
             parking,
             ids,
+            limited,
             cursors,
             journal,
             engine,
@@ -346,13 +353,18 @@ fn set_fenced(
     parking: &Arc<Parking>,
     cursors: &Arc<Cursors>,
     ids: &Arc<Ids>,
+    limited: &Arc<LimitedTopics>,
 ) -> impl Fn(bool) + Send + Sync + use<> {
     let parking = Arc::clone(parking);
     let cursors = Arc::clone(cursors);
     let ids = Arc::clone(ids);
+    let limited = Arc::clone(limited);
     move |is_fenced| {
         if !is_fenced && let Err(error) = cursors.reload() {
             log::warn!("cannot load the cursors of the old leader: {error}");
+        }
+        if !is_fenced {
+            limited.reload();
         }
         parking.set_fenced(is_fenced);
         // A forced promotion, or a disk, may have lost messages that the cursors have passed.

@@ -31,6 +31,7 @@ impl LocalStore {
 
     pub(crate) fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
         self.engine.check_writable()?;
+        self.limited.expire_all(self.cleaner.note_clock_step());
         self.cleaner.clean(retention)
     }
 
@@ -41,6 +42,7 @@ impl LocalStore {
     ) -> Result<CleanPlan> {
         if max_segments > 0 {
             self.engine.check_writable()?;
+            self.limited.expire_all(self.cleaner.note_clock_step());
         }
         let (plan, _) = self.cleaner.clean_round(retention, max_segments)?;
         Ok(plan)

@@ -12,7 +12,8 @@
 //!    of the directories holds the last one while it waits for appends and flushes.
 //! 2. In a read-only store, `ReadOnlyView::seen`. In others, `Cleaner::deleting`. Or
 //!    `Losses::known`, while a removed directory lets the cursors continue.
-//! 3. The lock of `Ids`, then that of `DeletedIds` or of `Parking`.
+//! 3. The account of a topic, or another lock of `LimitedTopics`; the lock of `Ids`; then that of
+//!    `DeletedIds` or of `Parking`.
 //! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.
 
@@ -47,6 +48,7 @@ mod state;
 mod task;
 #[cfg(test)]
 mod tests;
+mod topics;
 #[cfg(test)]
 mod watch_tests;
 mod writable;

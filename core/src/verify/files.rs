@@ -8,6 +8,7 @@ use spanlog_engine::directory::{Policy, SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::engine::deletions::decode_deletions;
+use spanlog_engine::engine::expirations::decode_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
 use spanlog_engine::index::checkpoint::{Floors, OffsetTable, QueueName, decode_losses};
@@ -63,6 +64,11 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Deletions => {
             if let Some(bytes) = disk.read(path)? {
                 decode_deletions(&bytes, path)?;
+            }
+        }
+        FileKind::Expirations => {
+            if let Some(bytes) = disk.read(path)? {
+                decode_expirations(&bytes, path)?;
             }
         }
         FileKind::Losses => return losses(path, survey, log.end),

@@ -242,6 +242,7 @@ impl<'a> StoreCopy<'a> {
             // The target derives these from its records, its queue offsets and its journal.
             FileKind::Segment | FileKind::ConsumeQueue | FileKind::OffsetTable => Ok(()),
             FileKind::KeyIndex | FileKind::Catalogue | FileKind::Deletions => Ok(()),
+            FileKind::Expirations => Ok(()),
             FileKind::Watermarks | FileKind::Checkpoint | FileKind::Floors => Ok(()),
             // These describe the source itself.
             FileKind::Registry | FileKind::Label => Ok(()),

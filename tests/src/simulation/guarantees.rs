@@ -10,7 +10,7 @@ use self::Guarantee::{
 use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State};
 use super::view::View;
 use super::world::World;
-use super::{Fault, listed};
+use super::{Fault, listed, topics};
 use crate::known_faults::known_fault;
 
 listed! {
@@ -164,12 +164,15 @@ impl World {
             message.may_expire |=
                 message.place(0).is_some() && (is_forced || age_ms >= retention_ms);
         }
+        topics::note_expiry(&mut self.model, &self.cursor_options, true_ms + self.drift_ms);
     }
 
     /// Checks that a fault explains an error.
     pub fn check_error_has_cause(&mut self, error: &Error) -> Checked {
         self.note(format!("  {error}"));
         let has_cause = match error.kind() {
+            // The operation that appends to the topic with a quota handles its refusals.
+            _ if error.topic().is_some() => false,
             ErrorKind::Full => self.may_be_full(),
             ErrorKind::Offline => self.may_fail() || self.past_faults.contains(&Fault::FrozenDisk),
             ErrorKind::Io | ErrorKind::Poisoned => self.may_fail(),
@@ -204,8 +207,10 @@ impl World {
 
     /// Checks that the saved cursor has all unfinished jobs before it, and no finished one.
     fn check_lag(&mut self, reader: &Store, view: &View) -> Checked {
-        let model = &self.model;
         let cursors = reader.cursors()?;
+        self.model.are_jobs_held =
+            cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none());
+        let model = &self.model;
         let is_job =
             |sent: &&Sent| model.queues[sent.queue].0 == JOBS && sent.place(model.start).is_some();
         let jobs = || model.messages.iter().filter(is_job);
@@ -313,8 +318,9 @@ impl Model {
             _ => None,
         };
         let redriven = view.redriven.iter().map(|&(number, at)| (&self.messages[number], at));
-        let all: Vec<(&Sent, u64)> =
-            self.messages.iter().zip(&view.messages).filter_map(stored).chain(redriven).collect();
+        let pairs = self.messages.iter().zip(&view.messages).enumerate();
+        let shown = pairs.filter(|(number, _)| !view.hidden.contains(number)).map(|(_, pair)| pair);
+        let all: Vec<(&Sent, u64)> = shown.filter_map(stored).chain(redriven).collect();
         for &(message, position) in &all {
             let record = store.get(Position::new(position))?;
             let body =

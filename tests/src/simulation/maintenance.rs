@@ -218,7 +218,7 @@ pub fn back_up_while_busy(world: &mut World) -> Checked {
     for (number, state) in before.messages.iter().enumerate() {
         let copy = copied.messages[number];
         let is_kept = matches!(state, State::Stored(_)) && *state == after.messages[number];
-        let is_copied = matches!(copy, State::Stored(_));
+        let is_copied = matches!(copy, State::Stored(_)) || after.hidden.contains(&number);
         ensure!(Guarantee::Backup, is_copied || !is_kept, "the backup lacks message {number}");
     }
     let is_moment = states.contains(&copied.state);
@@ -310,6 +310,8 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
         let is_same = match pair {
             (State::Stored(stored), State::Stored(copy)) => stored.offset == copy.offset,
             (State::Absent, State::Stored(_)) => message.may_expire,
+            // The model does not know its place in the copy.
+            (_, State::Absent) if original.hidden.contains(&number) => true,
             (state, copy) => state == copy,
         };
         let is_right = is_same || message.is_abandoned;

@@ -103,6 +103,8 @@ pub struct Sent {
     pub was_due: bool,
     /// True once retention or a caller had a reason to delete it.
     pub may_expire: bool,
+    /// True once the retention of its topic had a reason to hide it.
+    pub may_be_hidden: bool,
     /// True if it was parked in a log of which a part was destroyed, so its state is unknown.
     pub is_abandoned: bool,
     /// The known fault that may have stored it a second time.
@@ -213,6 +215,10 @@ pub struct Model {
     pub has_lost_unsaved: bool,
     /// True once the store was replaced by a copy of its backup.
     pub is_copy: bool,
+    /// The topics that may have had a retention of their own.
+    pub brief_topics: BTreeSet<&'static str>,
+    /// True if a cursor held all unfinished jobs when the store was last read.
+    pub are_jobs_held: bool,
     /// Number of attempts to delete a topic.
     pub deleted_topics: u64,
 }
@@ -252,6 +258,7 @@ impl Model {
             stored_ms: 0,
             was_due: false,
             may_expire: false,
+            may_be_hidden: false,
             is_abandoned: false,
             twin_fault: None,
             has_met_loss: false,
@@ -426,7 +433,9 @@ impl Model {
     /// Continues with a copy of the store, in which everything is durable and has a new position.
     /// `next` has the lowest offset that each queue may assign.
     pub fn adopt(&mut self, view: &View, next: &[u64]) {
-        for (message, &state) in self.messages.iter_mut().zip(&view.messages) {
+        for (number, message) in self.messages.iter_mut().enumerate() {
+            let is_hidden = view.hidden.contains(&number);
+            let state = if is_hidden { State::Absent } else { view.messages[number] };
             // The copy's cursor may have passed messages that the original had deleted.
             let is_open = message.ack == Ack::No && message.place(self.start).is_some();
             message.ack = if is_open { Ack::No } else { Ack::Maybe };

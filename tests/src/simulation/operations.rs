@@ -16,7 +16,7 @@ use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
     Fault, administration, health, ids, jobs, listed, loss, maintenance, moves, policy, space,
-    state,
+    state, topics,
 };
 
 listed! {
@@ -62,6 +62,8 @@ listed! {
         Overflow,
         /// Deletes a topic.
         DeleteTopic,
+        /// Gives a topic a retention, and appends to one with a quota.
+        LimitTopics,
         /// Changes a saved option.
         Configure,
         /// Adds or removes a directory, or changes its role.
@@ -119,6 +121,7 @@ impl Operation {
             Self::Clean => space::keeping_jobs(world, wait_and_clean),
             Self::Overflow => space::keeping_jobs(world, space::overflow),
             Self::DeleteTopic => delete_topic(world),
+            Self::LimitTopics => space::keeping_jobs(world, topics::limit),
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
             Self::Move => moves::keeping_retiring(world, moves::move_segments),

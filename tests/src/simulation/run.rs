@@ -120,6 +120,7 @@ fn step(world: &mut World, operation: Operation, fault: Option<Fault>) -> Checke
     world.coverage.count_step();
     world.scheduler.begin_step();
     if let Some(fault) = fault {
+        world.has_had_wrong_clock |= fault.is_of_clock();
         fault.begin(world);
     }
     let active = world.faults.clone();

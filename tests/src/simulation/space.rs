@@ -13,6 +13,7 @@ use super::Guarantee::{FullDisk, Jobs, Liveness, Space};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, CURSOR, DEAD_LETTERS, JOBS, STATE_KEYS};
 use super::operations::append;
+use super::topics::LIMITED;
 use super::world::World;
 use crate::small_store::files;
 
@@ -164,7 +165,7 @@ fn delete_everything(world: &mut World) -> Checked {
         update = update.set(key, None);
     }
     store.update_state(&update)?;
-    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS]) {
+    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS, LIMITED]) {
         store.delete_topic(topic, true)?;
     }
     // Longer than any id is remembered.

@@ -22,6 +22,8 @@ pub struct View {
     pub end: u64,
     /// The state of each message of the model.
     pub messages: Vec<State>,
+    /// Those that have expired with their topic. They count as stored while the log has them.
+    pub hidden: BTreeSet<usize>,
     /// The bounds of each queue of the model.
     pub bounds: Vec<Bounds>,
     /// The number of offsets without a message between the bounds of the queues of jobs.
@@ -63,8 +65,23 @@ impl View {
             Ok(())
         })?;
         view.add_parked(store, model)?;
+        view.add_hidden(model);
         view.state = read_state(store)?;
         Ok(view)
+    }
+
+    fn add_hidden(&mut self, model: &Model) {
+        for (number, sent) in model.messages.iter().enumerate() {
+            if sent.may_be_hidden
+                && self.messages[number] == State::Absent
+                && let Some(place) = sent.place(self.start)
+                && place.end <= self.end
+                && place.offset < self.bounds[sent.queue].min.get()
+            {
+                self.messages[number] = State::Stored(place);
+                self.hidden.insert(number);
+            }
+        }
     }
 
     fn add(&mut self, model: &Model, queue: usize, stored: &Stored<'_>) -> Checked {
@@ -113,7 +130,7 @@ impl View {
 }
 
 /// Calls `each` for all messages of a queue, and returns its bounds.
-fn visit(
+pub fn visit(
     store: &Store,
     topic: &str,
     queue: u32,

@@ -60,6 +60,8 @@ pub struct World {
     pub skew_ms: i64,
     /// How much older a message may seem because of steps of the clock that a store cannot notice.
     pub drift_ms: i64,
+    /// True once the clock has had a fault, after which messages may expire late.
+    pub has_had_wrong_clock: bool,
     /// Set by the first fault of the clock: how far it has stepped ahead. That is added to
     /// `drift_ms` only when the store is reopened, or the clock has another fault.
     pub ahead_ms: Option<i64>,
@@ -138,6 +140,7 @@ impl World {
             clock,
             skew_ms: 0,
             drift_ms: 0,
+            has_had_wrong_clock: false,
             ahead_ms: None,
             may_lack_ids: false,
             victims: Vec::new(),

@@ -41,6 +41,7 @@ mod simulation;
 mod slow_disks;
 mod space;
 mod state_file;
+mod topic_limits;
 mod unexpected_files;
 mod unfreed;
 mod unindexed;

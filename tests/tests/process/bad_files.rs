@@ -52,6 +52,9 @@ fn create_store(root: &Path) -> Result<()> {
     }
     store.append(&Message::new("orders", 0, b"later").delay(Duration::from_secs(86_400)))?;
     store.delete_topic("deleted", false)?;
+    store.append(&Message::new("brief", 0, b"tea"))?;
+    store.set_topic_limits("brief", Some(Duration::ZERO), 0)?;
+    store.clean(None)?;
     let without_hold = CursorOptions::new().hold_bytes(0);
     store.cursor("orders", "billing", without_hold)?.close()?;
     store.set_state("color", Some(b"blue"))?;

@@ -16,9 +16,11 @@ type Record = &'static [(usize, &'static str)];
 const BASELINE: &str = "when the figure was first recorded";
 
 const LOCKS_OF_THE_ENGINE: Record = &[(61, BASELINE)];
-const KINDS_OF_FILES: Record = &[(24, BASELINE)];
+const KINDS_OF_FILES: Record =
+    &[(24, BASELINE), (1, "read-only stores learn of expired messages without the journal")];
 const OPTIONS: Record = &[(74, BASELINE)];
-const C_FUNCTIONS: Record = &[(129, BASELINE)];
+const C_FUNCTIONS: Record =
+    &[(129, BASELINE), (3, "topics have limits, a report, and errors of their own")];
 
 /// A type with more methods does several jobs.
 const MAX_METHODS: usize = 70;

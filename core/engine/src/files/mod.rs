@@ -79,6 +79,9 @@ pub const PARKED: &str = "parked";
 /// The queue offsets at which topics were deleted, under `.spanlog/`.
 pub const DELETIONS: &str = "deleted";
 
+/// The queue offsets below which messages have expired with their topics, under `.spanlog/`.
+pub(crate) const EXPIRATIONS: &str = "expired";
+
 /// The role of a replicated store and the epochs of its log, under `.spanlog/`.
 pub const REPLICATION: &str = "replication";
 

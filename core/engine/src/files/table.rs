@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, FLOORS, JOURNAL, KEYS, LOCK,
-    LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE,
-    SAVED, SOCKET, WATERMARKS,
+    ABORT, ACKNOWLEDGED, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, EXPIRATIONS, FLOORS,
+    JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY,
+    REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, is_not_found};
 use crate::error::Result;
@@ -48,6 +48,8 @@ pub enum FileKind {
     Journal,
     /// The queue offsets at which topics were deleted.
     Deletions,
+    /// The queue offsets below which messages have expired by the retention of their topics.
+    Expirations,
     /// The role of a replicated store.
     Replication,
     /// The position up to which a replicated log is acknowledged.
@@ -149,6 +151,7 @@ impl StoreFile {
         private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
         private(FileKind::Losses, &[LOSSES], IfBad::Rebuilt),
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
+        private(FileKind::Expirations, &[EXPIRATIONS], IfBad::Rebuilt),
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
         private(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
         private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),

@@ -79,6 +79,11 @@ pub trait Hold: Send + Sync {
         None
     }
 
+    /// Returns a position before which all messages have expired by the retention of their topics.
+    fn expired_end(&self) -> Position {
+        Position::ZERO
+    }
+
     /// Called before each round of the background step selects its segments.
     fn begin_round(&self, _cleaner: &Cleaner, _now_ms: i64) {}
 
@@ -430,6 +435,7 @@ impl Cleaner {
             local_hour,
             manual,
             trim,
+            expired_end: self.holds.iter().map(|hold| hold.expired_end()).max().unwrap_or_default(),
             leader_start,
             appended: engine.log.appended(),
             options,

@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
+use crate::index::consume_queue::Queues;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
@@ -82,10 +83,12 @@ impl Default for KeyQuery {
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
     engine.index_topic(topic)?;
-    query_in(engine, topic, key, query, Position::ZERO..Position::MAX_STORED)
+    let finder = || Finder::new(engine, topic, key, *query, Queues::is_hidden);
+    run_query(engine, &finder, Position::ZERO..Position::MAX_STORED)
 }
 
 /// Like [`query`], but may omit the records that do not begin in `range` or are not indexed.
+/// Includes those that have expired by the retention of their topic: their ids still count.
 pub fn query_in(
     engine: &Engine,
     topic: &str,
@@ -93,19 +96,27 @@ pub fn query_in(
     query: &KeyQuery,
     range: Range<Position>,
 ) -> Result<Batch> {
-    if query.max_messages == 0 {
+    run_query(engine, &|| Finder::new(engine, topic, key, *query, Queues::is_deleted), range)
+}
+
+fn run_query<'a>(
+    engine: &Engine,
+    new_finder: &dyn Fn() -> Finder<'a>,
+    range: Range<Position>,
+) -> Result<Batch> {
+    let mut finder = new_finder();
+    if finder.query.max_messages == 0 {
         let text = "max_messages is 0: it must be at least 1";
         return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
     }
     if lacks_keys(engine, range.end) {
         engine.add_deferred_keys();
     }
-    let mut finder = Finder::new(engine, topic, key, *query);
     match finder.find(&range) {
         Err(error) if finder.is_index_damaged => {
             log::warn!("rebuilding the key index: {error}");
             Checkpointer::new(engine).rebuild_keys()?;
-            finder = Finder::new(engine, topic, key, *query);
+            finder = new_finder();
             finder.find(&range)?;
         }
         found => found?,
@@ -156,11 +167,14 @@ fn find_by_position(
         _ => return Ok(batch),
     };
     let Ok(view) = MessageView::parse(batch.reader.bytes(span)) else { return Ok(batch) };
-    if view.topic() == topic && view.store_host() == host && !engine.queues.is_deleted(&view) {
+    if view.topic() == topic && view.store_host() == host && !engine.queues.is_hidden(&view) {
         batch.push(span);
     }
     Ok(batch)
 }
+
+/// Returns true for a message that a lookup omits.
+type IsOmitted = fn(&Queues, &MessageView<'_>) -> bool;
 
 /// A lookup.
 struct Finder<'a> {
@@ -168,6 +182,7 @@ struct Finder<'a> {
     topic: &'a str,
     key: &'a str,
     query: KeyQuery,
+    is_omitted: IsOmitted,
     batch: Batch,
     /// The oldest record checked so far. Only older ones are still checked.
     oldest: Position,
@@ -175,10 +190,16 @@ struct Finder<'a> {
 }
 
 impl<'a> Finder<'a> {
-    fn new(engine: &'a Engine, topic: &'a str, key: &'a str, query: KeyQuery) -> Self {
+    fn new(
+        engine: &'a Engine,
+        topic: &'a str,
+        key: &'a str,
+        query: KeyQuery,
+        is_omitted: IsOmitted,
+    ) -> Self {
         let batch = no_match(engine);
         let oldest = Position::new(u64::MAX);
-        Self { engine, topic, key, query, batch, oldest, is_index_damaged: false }
+        Self { engine, topic, key, query, is_omitted, batch, oldest, is_index_damaged: false }
     }
 
     fn find(&mut self, range: &Range<Position>) -> Result<()> {
@@ -206,7 +227,7 @@ impl<'a> Finder<'a> {
         (from_ms..=to_ms).contains(&view.store_ms())
             && view.topic() == self.topic
             && kind.matches(view, self.key)
-            && !self.engine.queues.is_deleted(view)
+            && !(self.is_omitted)(&self.engine.queues, view)
     }
 
     /// Checks every record in a range, and adds the newest ones that match.

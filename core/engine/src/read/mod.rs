@@ -4,6 +4,7 @@
 //! no append, except while a new segment is added to the list of segments. A [`Batch`] owns its
 //! mappings: it stays valid after its segments are deleted or the store is closed.
 
+mod age;
 mod batch;
 mod filtered;
 mod lookup;
@@ -12,6 +13,7 @@ mod read_only;
 mod seek_time;
 mod watch;
 
+pub use age::Cutoff;
 pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
 pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_in};

@@ -22,6 +22,7 @@ use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
 use crate::engine::deletions::load_deletions;
+use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{load_losses, losses_path};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
@@ -90,6 +91,8 @@ struct Seen {
     last_file: (Position, u64),
     /// The content of the list of deleted topics when it was last loaded.
     deletions: Option<Vec<u8>>,
+    /// The same for the list of expired messages.
+    expirations: Option<Vec<u8>>,
     /// The inode and the length of the files that change when segments are lost or restored.
     loss_files: [Option<(u64, u64)>; 2],
     /// The [`stamp`] of the registry when the directories were last listed.
@@ -105,6 +108,7 @@ impl ReadOnlyView {
             scan: Scan::new(log.snapshot(), log.appended()),
             last_file: (Position::ZERO, 0),
             deletions: None,
+            expirations: None,
             loss_files: [None; 2],
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
         };
@@ -125,11 +129,12 @@ impl ReadOnlyView {
         let mut seen = self.seen.lock();
         let before = self.extent();
         let has_deletions = load_deletions(&self.engine, &mut seen.deletions)?;
+        let has_expirations = load_expirations(&self.engine, &mut seen.expirations)?;
         retry_reading(|| self.follow_losses(&mut seen))?;
         retry_reading(|| self.catch_up(&mut seen))?;
         retry_reading(|| self.follow_directories(&mut seen))?;
         self.engine.notify_waiters();
-        Ok(has_deletions || self.extent() != before)
+        Ok(has_deletions || has_expirations || self.extent() != before)
     }
 
     /// Polls the writer in the background while any caller waits, until the store is closed.

@@ -17,6 +17,7 @@ use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::changes::Unlogged;
 use crate::engine::deletions::recover_deletions;
+use crate::engine::expirations::load_expirations;
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{
@@ -479,6 +480,7 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
         log.leave_sick_disks(stuck)?;
     }
     recover_deletions(engine)?;
+    load_expirations(engine, &mut None)?;
     if !is_read_only && !log.status.is(LogState::EndMissing) {
         // On a full disk this may fail until cleaning frees space; the next append tries again.
         if let Err(error) = log.ensure_last_segment() {

@@ -154,3 +154,23 @@ fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
     let offsets: Vec<_> = poll().unwrap().iter().map(|job| job.queue_offset().get()).collect();
     assert_eq!(offsets, [2]);
 }
+
+#[test]
+fn a_follower_hides_expired_messages_and_enforces_quotas_once_it_leads() {
+    let [leader, follower, third] = group().map(|machine| machine.open());
+    elect(&leader, 1, &[&follower]);
+    let message = Message::new("brief", 0, &[0; 500]);
+    leader.append(&message).unwrap();
+    leader.set_topic_limits("brief", Some(Duration::ZERO), 0).unwrap();
+    leader.clean(None).unwrap();
+    leader.set_topic_limits("brief", None, 1000).unwrap();
+    leader.append(&message).unwrap();
+    wait_for_copy(&follower, &leader);
+    wait_for(&follower, |_| follower.bounds("brief", 0).unwrap().unwrap().min.get() == 1);
+    assert_eq!(follower.topic_usage(None, 9).unwrap(), leader.topic_usage(None, 9).unwrap());
+    let error = follower.set_topic_limits("brief", None, 0).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::NotLeader);
+    drop(leader);
+    elect(&follower, 2, &[&third]);
+    assert_eq!(follower.append(&message).unwrap_err().topic(), Some("brief"));
+}

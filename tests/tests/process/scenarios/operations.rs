@@ -48,6 +48,8 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("moves", moves),
     ("trim", trim),
     ("delete_topic", delete_topic),
+    ("set_topic_limits", set_topic_limits),
+    ("topic_usage", topic_usage),
     ("promote", promote),
     ("replication", replication),
 ];
@@ -216,6 +218,20 @@ fn delete_topic(store: &Store, step: &Value, _: &Path) -> Result<Value> {
     let topic = text(step, "topic");
     let force = if step["force"].is_null() { false } else { step["force"] == true };
     store.delete_topic(topic, force).map(|response| json!(response))
+}
+
+fn set_topic_limits(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let topic = text(step, "topic");
+    let retention = step["retention_ms"].as_u64().map(Duration::from_millis);
+    let quota = if step["quota"].is_null() { 0 } else { number(step, "quota", 0) };
+    store.set_topic_limits(topic, retention, quota).map(|response| json!(response))
+}
+
+fn topic_usage(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let topic = step["topic"].as_str();
+    let max_topics =
+        if step["max_topics"].is_null() { 100 } else { number(step, "max_topics", 0) as usize };
+    store.topic_usage(topic, max_topics).map(|response| json!({ "topics": response }))
 }
 
 fn promote(store: &Store, step: &Value, _: &Path) -> Result<Value> {

@@ -109,5 +109,6 @@ pub fn error(error: &Error, world: &Path) -> Value {
         "path": error.path().map(|path| relative(path, world)),
         "offset": error.offset(),
         "limit": error.limit(),
+        "topic": error.topic(),
     })
 }

@@ -7,7 +7,7 @@ use crate::options::{Options, millis};
 
 /// If the clock has advanced by this much more than the retention time without a trace in the log,
 /// it has probably jumped.
-const JUMP_MS: u64 = 365 * 24 * 3_600_000;
+pub(crate) const JUMP_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The dates of all segments.
 #[derive(Debug)]

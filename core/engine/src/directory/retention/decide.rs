@@ -62,6 +62,8 @@ pub struct Round<'a> {
     /// The caller no longer needs the records before this position. At a follower, the leader has
     /// released them.
     pub trim: Position,
+    /// All messages before this position have expired by the retention of their topics.
+    pub expired_end: Position,
     /// At a follower, the start of its leader's log.
     pub leader_start: Option<Position>,
     /// The end of the log.
@@ -88,7 +90,8 @@ impl Round<'_> {
     ///   set. Their number per round is limited. The space of each deleted segment counts as free,
     ///   so no more are deleted than necessary. The cleaner keeps them while earlier deletions
     ///   have freed nothing: see [`Reason::KeptFreesNothing`].
-    /// * Segments that end at or before [`Round::trim`] are deleted at any age.
+    /// * Segments that end at or before [`Round::trim`] or [`Round::expired_end`] are deleted at
+    ///   any age.
     /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
     /// * A follower ignores ages. It deletes the segments before [`Round::leader_start`], and while
     ///   [`Evaluation::force`] is set, those before [`Round::trim`].
@@ -126,6 +129,8 @@ impl Round<'_> {
             } else {
                 let reason = if segment.base + segment.len <= self.trim {
                     Reason::Trimmed
+                } else if segment.base + segment.len <= self.expired_end {
+                    Reason::TopicsExpired
                 } else {
                     self.decide_by_age_and_usage(stored_ms, deletes_expired, forced)
                 };

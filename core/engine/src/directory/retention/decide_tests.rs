@@ -45,6 +45,7 @@ fn at_five() -> Round<'static> {
         local_hour: 5,
         manual: false,
         trim: Position::ZERO,
+        expired_end: Position::ZERO,
         leader_start: None,
         appended: Position::MAX_STORED,
         options,

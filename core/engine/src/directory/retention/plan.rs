@@ -40,6 +40,8 @@ pub enum Reason {
         /// Age of the segment, if known.
         age_ms: Option<u64>,
     },
+    /// Deleted: all its messages have expired by the retention of their topics.
+    TopicsExpired,
     /// Deleted: the caller has trimmed the log.
     Trimmed,
     /// Deleted: the store is a follower, and its leader has deleted the segment.
@@ -103,6 +105,9 @@ impl Reason {
                     None => "age unknown".to_owned(),
                 };
                 ("forced", format!("deleted before it expired: disks are full, {age}"))
+            }
+            Self::TopicsExpired => {
+                ("topics_expired", "deleted: its messages have expired by topic".to_owned())
             }
             Self::Trimmed => ("trimmed", "deleted: the log was trimmed".to_owned()),
             Self::DeletedByLeader => {
@@ -186,9 +191,11 @@ impl Reason {
     #[must_use]
     pub fn deletes(&self) -> bool {
         match self {
-            Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed | Self::DeletedByLeader => {
-                true
-            }
+            Self::Expired { .. }
+            | Self::Forced { .. }
+            | Self::TopicsExpired
+            | Self::Trimmed
+            | Self::DeletedByLeader => true,
             Self::KeptForLeader
             | Self::KeptUnacknowledged
             | Self::KeptLast

@@ -24,7 +24,7 @@ pub fn is_out_of_resources(error: &Error) -> bool {
 
 /// Returns true if the operation failed for lack of space, and not at a limit of the process.
 pub(crate) fn lacks_space(error: &Error) -> bool {
-    error.kind() == ErrorKind::Full && !is_out_of_resources(error)
+    error.kind() == ErrorKind::Full && error.topic().is_none() && !is_out_of_resources(error)
 }
 
 /// Returns the value, or `None` if the operation failed.

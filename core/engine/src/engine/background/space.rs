@@ -94,7 +94,8 @@ impl Engine {
     /// Called with the error of an append.
     #[cold]
     pub fn count_refusal(&self, error: &Error) {
-        if error.kind() == ErrorKind::Full {
+        // The quota of a topic says nothing about the space of the store.
+        if error.kind() == ErrorKind::Full && error.topic().is_none() {
             count(&self.log.counters.refused_appends, 1);
             // If the thresholds are not the reason, the append needs a new or grown segment.
             let needs_segment = !self.directories.is_full();

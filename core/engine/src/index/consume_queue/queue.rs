@@ -2,6 +2,7 @@
 
 mod delete;
 mod end;
+mod expire;
 mod missing;
 mod open;
 mod restore;
@@ -54,6 +55,8 @@ pub struct ConsumeQueue {
     max: AtomicU64,
     /// Messages below this offset were deleted with their topic.
     deleted_below: AtomicU64,
+    /// Messages below this offset have expired by the retention of their topic.
+    expired_below: AtomicU64,
     /// The first lost message, if it is before `min`: a rebuild finds no trace of it. Otherwise
     /// `u64::MAX`.
     lost_from: AtomicU64,
@@ -118,6 +121,7 @@ impl ConsumeQueue {
             min_until: AtomicU64::new(0),
             max: AtomicU64::new(bounds.max.get()),
             deleted_below: AtomicU64::new(0),
+            expired_below: AtomicU64::new(0),
             lost_from: AtomicU64::new(u64::MAX),
             lost_until: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
@@ -176,11 +180,11 @@ impl ConsumeQueue {
     pub fn bounds(&self) -> Bounds {
         let Bounds { min, max } = self.entry_bounds();
         let min = min.min(QueueOffset::new(self.lost_from.load(Ordering::Acquire)));
-        Bounds { min: QueueOffset::new(self.deleted_below()).clamp(min, max), max }
+        Bounds { min: QueueOffset::new(self.hidden_below()).clamp(min, max), max }
     }
 
-    /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted with their topic, and
-    /// no lost ones before the first entry.
+    /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted or have expired with
+    /// their topic, and no lost ones before the first entry.
     pub(crate) fn entry_bounds(&self) -> Bounds {
         let max = self.max.load(Ordering::Acquire);
         let min = self.min.load(Ordering::Acquire).min(max);

@@ -56,6 +56,8 @@ pub struct Queues {
     pub(super) has_flush_failed: AtomicBool,
     /// A file has become inaccessible, and may lack entries.
     pub(super) has_lost_file: AtomicBool,
+    /// See [`Queues::has_expired`].
+    pub(super) has_expired: AtomicBool,
 }
 
 /// The queues whose new entries still need work, by the kind of work.
@@ -145,6 +147,7 @@ impl Queues {
             syncing: Mutex::default(),
             has_flush_failed: AtomicBool::new(false),
             has_lost_file: AtomicBool::new(false),
+            has_expired: AtomicBool::new(false),
         }
     }
 

@@ -1,0 +1,126 @@
+//! What the cursors of a topic have not finished. The retention of the topic spares it, and its
+//! quota counts it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use spanlog_engine::base::sync::MutexGuard;
+use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
+
+use crate::cursor::cursors::Cursors;
+use crate::cursor::entry::{Entries, Entry};
+use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
+use crate::cursor::state::CursorState;
+
+/// All cursors, for a report on many topics.
+#[derive(Debug)]
+pub struct CursorsByTopic(Entries);
+
+/// The locked cursors that hold messages of one topic.
+pub struct Unfinished<'a> {
+    cursors: Vec<(&'a Entry, MutexGuard<'a, CursorState>)>,
+    /// If the topic has dead letters that are being sent back, the first of them.
+    redriven_from: Option<u64>,
+}
+
+/// The jobs of one queue that a cursor has not finished.
+#[derive(Debug)]
+pub struct UnfinishedJobs {
+    /// All jobs from this offset on.
+    pub from: u64,
+    /// Earlier ones, which were delivered.
+    pub pending: BTreeSet<u64>,
+}
+
+impl Cursors {
+    /// Calls `visit` with the cursors of a topic. None is created or changed meanwhile.
+    pub fn with_unfinished<T>(
+        &self,
+        topic: &str,
+        visit: impl FnOnce(Unfinished<'_>) -> Result<T>,
+    ) -> Result<T> {
+        self.with_current(|entries| visit(Unfinished::of(entries, topic)))?
+    }
+
+    /// Like [`Cursors::all_current`], for [`Unfinished::lock`].
+    pub fn by_topic(&self) -> Result<CursorsByTopic> {
+        self.with_current(|entries| CursorsByTopic(entries.clone()))
+    }
+}
+
+impl<'a> Unfinished<'a> {
+    /// Locks the cursors of a topic.
+    pub fn lock(cursors: &'a CursorsByTopic, topic: &str) -> Self {
+        Self::of(&cursors.0, topic)
+    }
+
+    fn of(entries: &'a Entries, topic: &str) -> Self {
+        let mut redriven_from = None;
+        if is_dead_letter_topic(topic) {
+            for entry in entries.values().filter(|one| dead_letter_topic(&one.name) == topic) {
+                let state = entry.state();
+                if state.is_redriving {
+                    redriven_from = Some(state.dead_from.min(redriven_from.unwrap_or(u64::MAX)));
+                }
+            }
+        }
+        let mut cursors = Vec::new();
+        for (_, entry) in entries.range((Arc::from(topic), Arc::from(""))..) {
+            if &*entry.topic != topic {
+                break;
+            }
+            let state = entry.state();
+            if state.holds() {
+                cursors.push((&**entry, state));
+            }
+        }
+        Self { cursors, redriven_from }
+    }
+
+    /// Writes the progress to the journal, if an earlier attempt has failed.
+    pub fn save(&mut self) -> Result<()> {
+        self.cursors.iter_mut().try_for_each(|(entry, state)| entry.save(state))
+    }
+
+    /// Returns the first offset of a queue that is still needed, or `u64::MAX` if no cursor holds
+    /// the queue.
+    pub fn floor(&self, queue: &ConsumeQueue) -> u64 {
+        let floor = self.slowest(queue).map_or(u64::MAX, |(floor, _)| floor);
+        floor.min(self.redriven_from.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the first offset of a queue that a cursor needs, and the name of that cursor.
+    pub fn slowest(&self, queue: &ConsumeQueue) -> Option<(u64, &'a str)> {
+        self.cursors.iter().map(|&(entry, ref state)| (floor_of(state, queue), &*entry.name)).min()
+    }
+
+    /// Returns the unfinished jobs of a queue, among which all from `end` on count.
+    pub fn jobs(&self, queue: u32, end: u64) -> UnfinishedJobs {
+        let mut jobs = UnfinishedJobs { from: end, pending: BTreeSet::new() };
+        for (_, state) in &self.cursors {
+            if let Some(progress) = state.queues.get(&queue) {
+                jobs.from = jobs.from.min(progress.next());
+                jobs.pending.extend(progress.pending().range(..end).map(|(offset, _)| offset));
+            } else if !state.fixed_queues {
+                jobs.from = 0;
+            }
+        }
+        jobs.pending.retain(|offset| *offset < jobs.from);
+        jobs
+    }
+}
+
+/// Returns the first offset that a cursor still needs. Jobs that have left the queue do not count.
+fn floor_of(state: &CursorState, queue: &ConsumeQueue) -> u64 {
+    match state.queues.get(&queue.id()) {
+        // It returns to the lost jobs that it has skipped, once they are restored.
+        Some(progress) if progress.has_lost() => 0,
+        Some(progress) => match progress.pending().range(queue.bounds().min.get()..).next() {
+            Some((&offset, _)) => offset.min(progress.next()),
+            None => progress.next(),
+        },
+        None if state.fixed_queues => u64::MAX,
+        None => 0,
+    }
+}

@@ -1,0 +1,165 @@
+//! The report on the space of topics. Its cost does not grow with the number of messages, and it
+//! opens a limited number of queues.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, estimate_bytes};
+use spanlog_engine::read::retry_reading;
+use spanlog_engine::record::is_system_topic;
+
+use crate::cursor::{CursorsByTopic, Unfinished};
+use crate::host::TopicReport;
+use crate::journal::Limits;
+use crate::store::LocalStore;
+use crate::store::topics::usage::{bytes_of, first_young};
+
+/// Number of queues of a topic that are measured. The others are assumed to be alike.
+const MAX_QUEUES_OF_TOPIC: usize = 64;
+
+/// The largest topics are searched among the first ones that have this many queues.
+const MAX_QUEUES: usize = 2048;
+
+/// A topic that has not been measured yet.
+#[derive(Debug, Default)]
+struct Candidate {
+    limits: Limits,
+    /// Its queues with messages.
+    queues: Vec<Arc<ConsumeQueue>>,
+    messages: u64,
+    parked_bytes: u64,
+}
+
+impl LocalStore {
+    pub(crate) fn topic_usage(
+        &self,
+        topic: Option<&str>,
+        max_topics: usize,
+    ) -> Result<Vec<TopicReport>> {
+        self.engine.check_open()?;
+        let mut reports = self.measure_topics(topic, max_topics)?;
+        reports.truncate(max_topics);
+        Ok(reports)
+    }
+
+    /// Measures `topic`, or else at least `min_topics` of the topics. The largest comes first.
+    pub(in crate::store) fn measure_topics(
+        &self,
+        topic: Option<&str>,
+        min_topics: usize,
+    ) -> Result<Vec<TopicReport>> {
+        self.engine.index_if_possible();
+        let mut candidates = Vec::from_iter(self.candidates(topic)?);
+        candidates.sort_by_key(|(_, one)| Reverse((one.messages, one.parked_bytes)));
+        let cursors = self.cursors.by_topic()?;
+        // Topics with a quota have a budget of their own, since a small one can be full too.
+        let mut measured_queues = [0; 2];
+        let mut reports = Vec::new();
+        for (name, mut candidate) in candidates {
+            let measured =
+                &mut measured_queues[usize::from(candidate.limits.quota_bytes.is_some())];
+            if *measured >= MAX_QUEUES && reports.len() >= min_topics {
+                continue;
+            }
+            candidate.queues.sort_by_key(|queue| Reverse(messages_of(queue)));
+            candidate.queues.truncate(MAX_QUEUES_OF_TOPIC);
+            *measured += candidate.queues.len().max(1);
+            reports.push(retry_reading(|| self.report_on(&name, &candidate, &cursors))?);
+        }
+        reports.sort_by_cached_key(|report| (Reverse(report.bytes), report.topic.clone()));
+        Ok(reports)
+    }
+
+    /// Returns `topic` or all topics, as far as they have messages or limits. Opens no queue.
+    fn candidates(&self, topic: Option<&str>) -> Result<BTreeMap<String, Candidate>> {
+        let mut found = BTreeMap::<String, Candidate>::new();
+        let queues = match topic {
+            Some(topic) => self.engine.queues().of_topic(topic),
+            None => self.engine.queues().all(),
+        };
+        for queue in queues {
+            let messages = messages_of(&queue);
+            if messages > 0 && !is_system_topic(queue.topic()) {
+                let candidate = found.entry(queue.topic().to_owned()).or_default();
+                candidate.messages += messages;
+                candidate.queues.push(queue);
+            }
+        }
+        for (name, bytes) in retry_reading(|| self.parking.lock().parked_bytes(topic))? {
+            found.entry(name).or_default().parked_bytes = bytes;
+        }
+        self.journal.read(|values| {
+            let mut add = |name: &str, limits| {
+                if limits != Limits::default() {
+                    found.entry(name.to_owned()).or_default().limits = limits;
+                }
+            };
+            match topic {
+                Some(name) => add(name, Limits::of(values, name)),
+                None => Limits::all(values).for_each(|(name, limits)| add(name, limits)),
+            }
+        })?;
+        Ok(found)
+    }
+
+    fn report_on(
+        &self,
+        name: &str,
+        candidate: &Candidate,
+        cursors: &CursorsByTopic,
+    ) -> Result<TopicReport> {
+        let Candidate { limits, queues, messages, parked_bytes } = candidate;
+        let cutoff = self.limited.cutoff(*limits, self.cleaner.note_clock_step());
+        let mut measured = 0;
+        let mut bytes = 0;
+        let mut counted_bytes = 0;
+        let mut held_bytes = 0;
+        let mut held_by = None;
+        let mut most_held = 0;
+        for queue in queues {
+            let young = first_young(&self.engine, queue, cutoff);
+            let unfinished = Unfinished::lock(cursors, name);
+            let counted = unfinished.jobs(queue.id(), young);
+            let slowest = unfinished.slowest(queue);
+            drop(unfinished);
+            let bounds = queue.bounds();
+            let estimate =
+                |from: u64| estimate_bytes(queue, from.max(bounds.min.get())..bounds.max.get());
+            measured += bounds.max.since(bounds.min);
+            bytes += estimate(0)?;
+            counted_bytes += bytes_of(queue, &counted, |offsets| estimate(offsets.start))?;
+            let Some((floor, cursor)) = slowest else { continue };
+            let held = estimate(floor)?;
+            held_bytes += held;
+            if held > most_held {
+                most_held = held;
+                held_by = Some(cursor.to_string());
+            }
+        }
+        let scale = |bytes: u64| {
+            if queues.len() < MAX_QUEUES_OF_TOPIC {
+                return bytes;
+            }
+            let scaled = u128::from(bytes) * u128::from(*messages) / u128::from(measured.max(1));
+            u64::try_from(scaled).unwrap_or(u64::MAX)
+        };
+        Ok(TopicReport {
+            topic: name.to_owned(),
+            messages: *messages,
+            bytes: scale(bytes).saturating_add(*parked_bytes),
+            parked_bytes: *parked_bytes,
+            held_bytes: scale(held_bytes),
+            held_by,
+            counted_bytes: scale(counted_bytes).saturating_add(*parked_bytes),
+            quota_bytes: limits.quota_bytes,
+            retention_ms: limits.retention_ms,
+        })
+    }
+}
+
+fn messages_of(queue: &ConsumeQueue) -> u64 {
+    let bounds = queue.bounds();
+    bounds.max.since(bounds.min)
+}

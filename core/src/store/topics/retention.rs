@@ -1,0 +1,143 @@
+//! The retention of topics. Each round of cleaning hides the messages that have expired, and
+//! deletes the oldest segments if they have no others.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::retention::Holder;
+use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::error::Result;
+use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
+use spanlog_engine::maintenance::loss::offline_positions;
+use spanlog_engine::read::Cutoff;
+
+use crate::delay::record::is_parking_topic;
+use crate::store::topics::limited::{LimitedTopics, Topic};
+
+/// Number of topics whose messages one round searches. Writers may be waiting for it.
+const ROUND_TOPICS: usize = 10_000;
+
+impl LimitedTopics {
+    /// Hides the expired messages of all topics.
+    pub fn expire_all(&self, now_ms: i64) {
+        self.expire_after(None, usize::MAX, now_ms);
+    }
+
+    /// Hides the expired messages of the topics after `last`. Returns the topic at which it has
+    /// stopped, if `max_topics` have had messages to search.
+    fn expire_after(
+        &self,
+        mut last: Option<Arc<str>>,
+        max_topics: usize,
+        now_ms: i64,
+    ) -> Option<Arc<str>> {
+        let mut searched = 0;
+        while let Some((name, topic)) = self.after(last.as_deref()) {
+            if searched == max_topics {
+                return last;
+            }
+            if let Some(cutoff) = self.cutoff(topic.limits, now_ms)
+                && topic.oldest_ms.fetch_min(now_ms, Ordering::Relaxed) <= cutoff.time_ms
+            {
+                searched += 1;
+                // The next round tries again.
+                if let Err(error) = self.expire(&name, &topic, cutoff, now_ms) {
+                    log::debug!("the messages of topic {name} cannot expire yet: {error}");
+                }
+            }
+            last = Some(name);
+        }
+        self.journal.publish_expired();
+        None
+    }
+
+    /// Hides the messages of a topic that precede both `cutoff` and the first unfinished job of
+    /// their queue. Does nothing unless this store makes the changes.
+    fn expire(&self, name: &str, topic: &Topic, cutoff: Cutoff, now_ms: i64) -> Result<()> {
+        let engine = &*self.engine;
+        if self.journal.is_followed() || engine.log().status().is(LogState::EndMissing) {
+            return Ok(());
+        }
+        engine.index_topic(name)?;
+        let queues = engine.queues().of_topic(name);
+        let mut oldest_ms = now_ms;
+        let mut ends = Vec::new();
+        let mut outcome = Ok(());
+        for queue in &queues {
+            // Messages that are not visible yet have an unknown age.
+            if queue.has_unindexed() {
+                oldest_ms = i64::MIN;
+            }
+            match cutoff.first_young(engine, queue) {
+                Ok((end, young_ms)) => {
+                    oldest_ms = oldest_ms.min(young_ms);
+                    ends.push((&**queue, end));
+                }
+                Err(error) => outcome = Err(error),
+            }
+        }
+        ends.retain(|(queue, end)| queue.bounds().min.get() < *end);
+        if !ends.is_empty() {
+            self.cursors.with_unfinished(name, |mut unfinished| {
+                // First, so that no crash brings back a job whose message has expired.
+                unfinished.save()?;
+                for (queue, end) in &mut ends {
+                    let floor = unfinished.floor(queue);
+                    if floor < *end {
+                        *end = floor;
+                        oldest_ms = i64::MIN;
+                    }
+                }
+                ends.retain(|(queue, end)| queue.bounds().min.get() < *end);
+                if ends.is_empty() { Ok(()) } else { self.journal.expire(&ends) }
+            })?;
+        }
+        outcome?;
+        topic.oldest_ms.store(oldest_ms, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl Hold for LimitedTopics {
+    fn holders(&self) -> Vec<Holder> {
+        Vec::new()
+    }
+
+    fn begin_round(&self, cleaner: &Cleaner, _now_ms: i64) {
+        let mut last = self.expired_up_to.lock();
+        *last = self.expire_after(last.take(), ROUND_TOPICS, cleaner.note_clock_step());
+        if last.is_some() {
+            self.engine.directories().shortage().request_round();
+        }
+    }
+
+    fn expired_end(&self) -> Position {
+        let engine = &*self.engine;
+        // The queues may lack the messages of an offline directory.
+        if !engine.queues().has_expired() || !offline_positions(engine).is_empty() {
+            return Position::ZERO;
+        }
+        let snapshot = engine.log().snapshot();
+        let Some(oldest) = snapshot.segments().first() else { return Position::ZERO };
+        // First, because the queues have no later records.
+        let mut end = engine.indexed();
+        for queue in engine.queues().all() {
+            let bounds = queue.bounds();
+            // The records of these topics have holds of their own.
+            let is_held = queue.topic() == JOURNAL_TOPIC || is_parking_topic(queue.topic());
+            if is_held || bounds.min == bounds.max {
+                continue;
+            }
+            match queue.next_entry(bounds.min.get(), bounds.min.get() + 1) {
+                Ok(Some((_, first))) if first.position >= oldest.end() => {
+                    end = end.min(first.position);
+                }
+                // The message is in the oldest segment, or may be restored to it.
+                _ => return Position::ZERO,
+            }
+        }
+        end
+    }
+}

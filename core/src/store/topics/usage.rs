@@ -1,0 +1,60 @@
+//! What counts against the quota of a topic: the records of its messages, until they are both older
+//! than its retention and finished.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, Sizes, sum_bytes};
+use spanlog_engine::read::Cutoff;
+
+use crate::cursor::UnfinishedJobs;
+
+/// What is known about the bytes of a topic with a quota.
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    /// The last measurement, plus the appends since. Nothing is ever subtracted: the topic is
+    /// measured again when this reaches the quota.
+    pub bytes: Option<u64>,
+    /// The end of the last of these appends.
+    pub end: Position,
+    /// When a costly measurement has ended in a refusal, by the steady clock.
+    pub refused_ms: Option<i64>,
+    /// The sums of long queues.
+    pub sizes: BTreeMap<u32, Sizes>,
+    /// The [`Engine::losses_version`] to which they belong.
+    pub losses_version: u64,
+}
+
+impl Account {
+    /// Discards the results of all measurements.
+    pub fn forget(&mut self) {
+        self.bytes = None;
+        self.sizes.clear();
+    }
+}
+
+/// Returns the offset of the first message that is younger than the retention of its topic. A
+/// message whose age cannot be read counts as young.
+pub(super) fn first_young(engine: &Engine, queue: &ConsumeQueue, cutoff: Option<Cutoff>) -> u64 {
+    match cutoff.map(|cutoff| cutoff.first_young(engine, queue)) {
+        Some(Ok((offset, _))) => offset,
+        Some(Err(_)) | None => 0,
+    }
+}
+
+/// Returns the bytes of the `jobs` that a queue still has. `sum` measures consecutive offsets.
+pub(super) fn bytes_of(
+    queue: &ConsumeQueue,
+    jobs: &UnfinishedJobs,
+    sum: impl FnOnce(Range<u64>) -> Result<u64>,
+) -> Result<u64> {
+    let bounds = queue.bounds();
+    let mut bytes = sum(jobs.from.max(bounds.min.get())..bounds.max.get())?;
+    for &offset in jobs.pending.range(bounds.min.get()..) {
+        bytes += sum_bytes(queue, offset..offset + 1)?;
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,118 @@
+//! The limits of topics. Any topic of the model may get a retention. Only a further one has a
+//! quota, so a refusal of any other topic is a violation.
+
+use std::time::Duration;
+
+use spanlog::{CursorOptions, Message, Store};
+
+use super::Guarantee::{Deletion, FullDisk};
+use super::guarantees::{Checked, ensure};
+use super::model::{Ack, JOBS, Model};
+use super::view::visit;
+use super::world::{HOUR_MS, World};
+
+/// The topic with a quota.
+pub const LIMITED: &str = "limited";
+
+const QUOTA: u64 = 5000;
+
+/// The retention of all topics that have one.
+const RETENTION: Duration = Duration::from_millis(HOUR_MS.unsigned_abs());
+
+/// More than a record has besides its body.
+const MAX_HEADER_BYTES: u64 = 250;
+
+/// Sets limits, and checks their effect.
+pub fn limit(world: &mut World) -> Checked {
+    if world.rng.bool() { fill_quota(world) } else { expire_topic(world) }
+}
+
+/// Notes the messages that the retention of their topic may hide by `latest_ms`, in true time.
+pub fn note_expiry(model: &mut Model, cursor: &CursorOptions, latest_ms: i64) {
+    for sent in &mut model.messages {
+        let topic = model.queues[sent.queue].0;
+        let is_old = sent.place(0).is_some() && latest_ms - sent.stored_ms >= HOUR_MS;
+        let is_open = sent.ack == Ack::No
+            && !sent.is_abandoned
+            && cursor.max_attempts.is_none_or(|most| sent.attempts < most);
+        let is_held = topic == JOBS && model.are_jobs_held && is_open;
+        if model.brief_topics.contains(topic) && is_old && !is_held {
+            sent.may_be_hidden = true;
+            sent.may_expire = true;
+            sent.ack = sent.ack.max(Ack::Maybe);
+        }
+    }
+}
+
+/// Returns true if the store can tell the age of each message.
+fn knows_ages(world: &World) -> bool {
+    !world.may_fail()
+        && !world.may_be_full()
+        && !world.model.has_lost_records
+        && !world.has_had_wrong_clock
+}
+
+fn expire_topic(world: &mut World) -> Checked {
+    let topic = world.rng.choice(world.model.topics()).expect("the model has a queue");
+    world.note(format!("  {topic} gets a retention"));
+    world.model.brief_topics.insert(topic);
+    world.any_store().set_topic_limits(topic, Some(RETENTION), 0)?;
+    let time_ms = [1000, HOUR_MS / 2, HOUR_MS][world.rng.usize(..3)];
+    world.wait(time_ms);
+    let cutoff_ms = world.clock.now_ms() - HOUR_MS;
+    world.any_store().clean(None)?;
+    world.check_guarantees()?;
+    let may_be_held = topic == JOBS && world.cursor_options.hold_bytes != Some(0);
+    if !knows_ages(world) || may_be_held {
+        return Ok(());
+    }
+    let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
+    for &(_, queue) in world.model.queues.iter().filter(|(name, _)| *name == topic) {
+        visit(&reader, topic, queue, |stored| {
+            let is_right = stored.decode()?.store_ms() > cutoff_ms;
+            ensure!(Deletion, is_right, "{topic}/{queue} returns {}", stored.queue_offset());
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+fn fill_quota(world: &mut World) -> Checked {
+    world.any_store().set_topic_limits(LIMITED, Some(RETENTION), QUOTA)?;
+    for _ in 0..world.rng.usize(1..6) {
+        let body = vec![0; world.rng.usize(..2500)];
+        let len = body.len() as u64;
+        let message = Message::new(LIMITED, world.rng.u32(..2), &body);
+        let most = bytes_after(world.owner(), world.clock.now_ms() - HOUR_MS)?;
+        let outcome = world.any_store().append(&message);
+        world.note(format!("  {len} bytes to {LIMITED}, which has {most}: {outcome:?}"));
+        match outcome {
+            Err(error) if error.topic() == Some(LIMITED) => {
+                let is_right = most + len + MAX_HEADER_BYTES > QUOTA || !knows_ages(world);
+                ensure!(FullDisk, is_right, "{LIMITED} has {most} bytes, but: {error}");
+            }
+            outcome => {
+                outcome?;
+                let bytes = bytes_after(world.owner(), world.clock.now_ms() - HOUR_MS)?;
+                let is_right = bytes <= QUOTA || !knows_ages(world);
+                ensure!(FullDisk, is_right, "{LIMITED} has {bytes} bytes, above its quota");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the length of the records of that topic that were stored after `cutoff_ms`.
+fn bytes_after(store: &Store, cutoff_ms: i64) -> Checked<u64> {
+    let mut bytes = 0;
+    for queue in 0..2 {
+        visit(store, LIMITED, queue, |stored| {
+            let record = stored.decode()?;
+            if record.store_ms() > cutoff_ms {
+                bytes += u64::from(record.size());
+            }
+            Ok(())
+        })?;
+    }
+    Ok(bytes)
+}

@@ -2423,6 +2423,20 @@ export interface DirectoryReport {
   segmentBytes: number;
 }
 
+/** The space that the files of a store take, by kind. All but the segments are in the root. */
+export interface FileSpace {
+  /** The segments of the log, in bytes. */
+  logBytes: number;
+  /** The consume queues, with their directories. */
+  queueBytes: number;
+  /** The key index. */
+  keyBytes: number;
+  /** The journal, which has the cursors and the state. */
+  journalBytes: number;
+  /** The other files in `.spanlog`, most of which are reserves for a full disk. */
+  otherBytes: number;
+}
+
 /** A finding of a verification: what is wrong, and where. */
 export interface Finding {
   /** The type of the finding. */
@@ -2523,6 +2537,8 @@ export interface Inspection {
   segmentSize: number;
   /** Space that the files of the store take, in bytes. The holes of segments do not count. */
   storeBytes: number;
+  /** That space by kind of file. */
+  files: FileSpace;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
   /** The part of `storeBytes` that the entries of the indexes take. They are in the root. */
@@ -2682,6 +2698,8 @@ export interface Metrics {
   isPoisoned: boolean;
   /** Space that the files of the store take, in bytes. The holes of segments do not count. */
   storeBytes: number;
+  /** That space by kind of file. */
+  files: FileSpace;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
   /** Number of messages that were ever appended to queues. */
@@ -2690,6 +2708,8 @@ export interface Metrics {
   appendedBytes: number;
   /** Number of appends that failed for lack of space. A batch counts once. */
   refusedAppends: number;
+  /** Number of appends that the quota of their topic has refused. They are not among those. */
+  quotaRefusals: number;
   /** Number of messages that reads and lookups returned. */
   readMessages: number;
   /** Total length of the records that reads and lookups returned, in bytes. */
@@ -2729,6 +2749,13 @@ export interface Metrics {
   cursors: CursorReport[];
   /** The directories with their disk usage. */
   directories: DirectoryReport[];
+  /** The disk of the root. */
+  rootDisk: DirectoryReport;
+  /**
+   * The 20 largest topics, followed by the 20 others that are closest to their quotas. Empty if the
+   * topics cannot be measured.
+   */
+  topics: TopicReport[];
   /** The role and the progress of a store that is replicated. */
   replication?: Replication;
 }

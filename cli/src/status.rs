@@ -11,7 +11,8 @@ use humantime::{format_duration, parse_duration};
 use indicatif::HumanBytes;
 use spanlog::config::Role;
 use spanlog::report::{
-    CleanPlan, CursorReport, DeletedSegment, Inspection, Metrics, MoveReport, Observer, Replication,
+    CleanPlan, CursorReport, DeletedSegment, Inspection, Metrics, MoveReport, Observer,
+    Replication, TopicReport,
 };
 use spanlog::{Error, ErrorKind, Options};
 use spanlog_args::failure::{Cause, Failure, Outcome};
@@ -103,6 +104,11 @@ impl Reports {
     /// Returns the cursors, if they could be read.
     pub fn cursors(&self) -> &[CursorReport] {
         self.metrics.as_ref().map_or(&[], |metrics| &metrics.cursors)
+    }
+
+    /// Returns the largest topics and those near their quotas, if they could be measured.
+    pub fn topics(&self) -> &[TopicReport] {
+        self.metrics.as_ref().map_or(&[], |metrics| &metrics.topics)
     }
 
     /// Returns the moves between directories. Only the owner knows them.

@@ -1,6 +1,7 @@
 //! The space of a store, summed over its disks.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -91,6 +92,71 @@ pub fn deletes_when_full(reports: &Reports) -> bool {
     }
     let is_limit = |bytes| Some(bytes) == Totals::of(reports).headroom_bytes;
     reports.deletes_early() && capacity_headroom(reports).is_none_or(is_limit)
+}
+
+/// What will be full first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstFull<'a> {
+    /// The option `capacity`.
+    Capacity,
+    /// The disk of the root, which the indexes fill.
+    Root(&'a Path),
+    /// The disk with the least room for segments. The log continues on the others.
+    Directory(&'a Path),
+}
+
+impl<'a> FirstFull<'a> {
+    /// Returns `None` if no writable disk could be measured.
+    pub fn of(reports: &'a Reports) -> Option<Self> {
+        if root_limit(reports).is_some() {
+            return Some(Self::Root(&reports.inspection.root));
+        }
+        if capacity_headroom(reports) == Some(log_headroom(reports)) {
+            return Some(Self::Capacity);
+        }
+        let room =
+            |row: &'a DirectoryReport| Some((headroom(row, reports.deletes_early())?, &row.path));
+        writable(reports).filter_map(room).min().map(|(_, path)| Self::Directory(path))
+    }
+
+    /// Returns its name in JSON and in metrics, and its path.
+    pub fn parts(self) -> (&'static str, Option<&'a Path>) {
+        match self {
+            Self::Capacity => ("capacity", None),
+            Self::Root(path) => ("root", Some(path)),
+            Self::Directory(path) => ("directory", Some(path)),
+        }
+    }
+}
+
+/// Says what takes the space of a store and what will be full first, as names and texts.
+pub fn space_rows(reports: &Reports) -> Vec<(&'static str, String)> {
+    let Inspection { files, root_disk, .. } = &reports.inspection;
+    let kinds = files.kinds().map(|(kind, bytes)| format!("{kind} {}", HumanBytes(bytes)));
+    let mut rows = vec![("files", kinds.join(", "))];
+    if !reports.topics().is_empty() {
+        let listed = reports.topics().iter().fold(0, |sum, one| one.bytes.saturating_add(sum));
+        let rest = log_bytes(&reports.inspection).saturating_sub(listed);
+        let text = format!(
+            "{} in the topics below, {} in other topics and in expired, deleted or internal records",
+            HumanBytes(listed),
+            HumanBytes(rest)
+        );
+        rows.push(("log", text));
+    }
+    if let Some((ratio, available)) = root_disk.used_ratio.zip(root_disk.available_bytes) {
+        let text = format!("{:.1} % used, {} available", 100.0 * ratio, HumanBytes(available));
+        rows.push(("root disk", text));
+    }
+    if let Some(first) = FirstFull::of(reports) {
+        let text = match first {
+            FirstFull::Capacity => "the capacity".to_owned(),
+            FirstFull::Root(path) => format!("the disk of the root {}", path.display()),
+            FirstFull::Directory(path) => format!("the disk of {}", path.display()),
+        };
+        rows.push(("full first", text));
+    }
+    rows
 }
 
 /// Returns the headroom if the disk of the root will be full first: how much the store grows while

@@ -6,6 +6,7 @@
 pub use spanlog_engine::directory::retention::{
     CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage,
 };
+pub use spanlog_engine::engine::background::FileSpace;
 pub use spanlog_engine::index::missing::{Loss, LostMessages, Restoration};
 pub use spanlog_engine::log::Damaged;
 pub use spanlog_engine::maintenance::cleaner::DeletedSegment;

@@ -263,6 +263,25 @@ class DirectoryReport:
 
 
 @dataclass(frozen=True, slots=True)
+class FileSpace:
+    """The space that the files of a store take, by kind. All but the segments are in the root.
+
+    Attributes:
+        log_bytes: The segments of the log, in bytes.
+        queue_bytes: The consume queues, with their directories.
+        key_bytes: The key index.
+        journal_bytes: The journal, which has the cursors and the state.
+        other_bytes: The other files in `.spanlog`, most of which are reserves for a full disk.
+    """
+
+    log_bytes: int
+    queue_bytes: int
+    key_bytes: int
+    journal_bytes: int
+    other_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
 class Finding:
     """A finding of a verification: what is wrong, and where.
 
@@ -351,6 +370,7 @@ class Inspection:
         segment_size: Length of each segment, in bytes.
         store_bytes: Space that the files of the store take, in bytes. The holes of segments do not
             count.
+        files: That space by kind of file.
         capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
         index_bytes: The part of `store_bytes` that the entries of the indexes take. They are in the
             root.
@@ -374,6 +394,7 @@ class Inspection:
     watermarks: Watermarks
     segment_size: int
     store_bytes: int
+    files: FileSpace
     capacity_bytes: int | None
     index_bytes: int
     root_disk: DirectoryReport
@@ -524,11 +545,14 @@ class Metrics:
         is_poisoned: True if the store is poisoned. It must then be reopened.
         store_bytes: Space that the files of the store take, in bytes. The holes of segments do not
             count.
+        files: That space by kind of file.
         capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
         appended_messages: Number of messages that were ever appended to queues.
         appended_bytes: Number of bytes that were ever appended to the log, including the padding of
             segments.
         refused_appends: Number of appends that failed for lack of space. A batch counts once.
+        quota_refusals: Number of appends that the quota of their topic has refused. They are not
+            among those.
         read_messages: Number of messages that reads and lookups returned.
         read_bytes: Total length of the records that reads and lookups returned, in bytes.
         delivered_messages: Number of messages that cursors delivered, including redeliveries.
@@ -551,6 +575,9 @@ class Metrics:
         moves: The moves of segments between directories.
         cursors: The cursors with their lag.
         directories: The directories with their disk usage.
+        root_disk: The disk of the root.
+        topics: The 20 largest topics, followed by the 20 others that are closest to their quotas.
+            Empty if the topics cannot be measured.
         replication: The role and the progress of a store that is replicated.
     """
 
@@ -558,10 +585,12 @@ class Metrics:
     is_full: bool
     is_poisoned: bool
     store_bytes: int
+    files: FileSpace
     capacity_bytes: int | None
     appended_messages: int
     appended_bytes: int
     refused_appends: int
+    quota_refusals: int
     read_messages: int
     read_bytes: int
     delivered_messages: int
@@ -580,6 +609,8 @@ class Metrics:
     moves: MoveReport
     cursors: list[CursorReport]
     directories: list[DirectoryReport]
+    root_disk: DirectoryReport
+    topics: list[TopicReport]
     replication: Replication | None
 
 

@@ -11,7 +11,8 @@ use crate::losses;
 use crate::output::{Output, counted};
 use crate::status::{Reports, Status};
 use crate::table::{Cell, Table};
-use crate::totals::{Totals, when_full};
+use crate::topics;
+use crate::totals::{FirstFull, Totals, space_rows, when_full};
 
 /// Maximum number of queues in a list of missing messages.
 const MAX_LOSS_ROWS: usize = 20;
@@ -31,6 +32,10 @@ pub fn run(status: &Status, output: &mut Output) -> Outcome<()> {
 
 fn to_json(reports: &Reports, health: &Health) -> Value {
     let inspection = &reports.inspection;
+    let first_full = FirstFull::of(reports).map(|first| {
+        let (kind, path) = first.parts();
+        json!({"kind": kind, "path": path.map(|path| path.to_string_lossy())})
+    });
     json!({
         "root": inspection.root.to_string_lossy(),
         "healthy": health.is_healthy(),
@@ -39,6 +44,9 @@ fn to_json(reports: &Reports, health: &Health) -> Value {
         "directories": inspection.directories,
         "root_disk": inspection.root_disk,
         "totals": Totals::of(reports),
+        "files": inspection.files,
+        "topics": reports.topics(),
+        "first_full": first_full,
         "losses": inspection.losses,
         "refused": inspection.poisoned.as_deref().or(refusal(reports)),
         "retention_ms": u64::try_from(reports.policy.retention.as_millis()).unwrap_or(u64::MAX),
@@ -65,7 +73,7 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
             when_full(reports)
         ))?;
     }
-    for (name, text) in reports.policy_rows() {
+    for (name, text) in space_rows(reports).into_iter().chain(reports.policy_rows()) {
         output.line(format_args!("{name:<10} {text}"))?;
     }
     if let Some(plan) = &reports.plan {
@@ -77,6 +85,10 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
         output.line(format_args!("moves      {segments} left ({bytes})"))?;
     }
     output.line(format_args!("health     {}", health.summary()))?;
+    if !reports.topics().is_empty() {
+        output.line("")?;
+        topics::table(reports.topics()).write(output)?;
+    }
     print_problems(health, output)?;
     print_losses(&reports.inspection.losses, output)
 }

@@ -12,6 +12,8 @@ use crate::losses;
 use crate::output::counted;
 use crate::replication::{lag_bytes, standing, summary};
 use crate::status::Reports;
+use crate::topics;
+use crate::totals::space_rows;
 
 /// Draws the progress of the moves between directories.
 pub fn moves(reports: &Reports) -> String {
@@ -36,6 +38,22 @@ pub fn moves(reports: &Reports) -> String {
         );
     }
     out + "</div>\n"
+}
+
+/// Says what takes the space, what keeps the oldest segment, and what will be full first.
+pub fn space(reports: &Reports) -> String {
+    let mut rows = space_rows(reports);
+    if let Some(plan) = &reports.plan
+        && let Some(first_kept) = plan.decisions.get(plan.delete_count)
+    {
+        rows.push(("oldest segment", first_kept.to_string()));
+    }
+    table(["subject", "state"], rows.into_iter().map(|(name, text)| [name.to_owned(), text]))
+}
+
+/// Lists the largest topics, and those near their quotas.
+pub fn topics(reports: &Reports) -> String {
+    table(topics::HEADS, reports.topics().iter().map(topics::row))
 }
 
 /// Lists the messages that are missing.

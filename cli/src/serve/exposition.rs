@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::health::{Health, Kind};
 use crate::status::Status;
-use crate::totals::Totals;
+use crate::totals::{FirstFull, Totals};
 
 /// Returns all metrics in Prometheus's text format. The health is there even if the store cannot
 /// be read.
@@ -23,6 +23,13 @@ pub fn exposition(status: &Status, health: &Health) -> String {
     gauge(&mut out, "owner_up", "1 if the owner of a shared store answers.", is_from_owner);
     if let Some(bytes) = Totals::of(reports).headroom_bytes {
         gauge(&mut out, "headroom_bytes", "Growth until the store is full.", bytes);
+    }
+    if let Some(first) = FirstFull::of(reports) {
+        let (kind, path) = first.parts();
+        let path = path.map(|path| path.to_string_lossy()).unwrap_or_default();
+        let path = path.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        describe(&mut out, "first_full", "1 for the disk or the capacity that will be full first.");
+        let _ = writeln!(out, "spanlog_first_full{{kind=\"{kind}\",directory=\"{path}\"}} 1");
     }
     if let Some(metrics) = &reports.metrics {
         write_converted(&mut out, &metrics.metrics_text());

@@ -108,6 +108,26 @@ fn disks_shows_usage_and_next_deletions() {
 }
 
 #[test]
+fn disks_and_the_page_say_what_takes_the_space_and_what_keeps_it() {
+    let cli = Cli::filled(200);
+    cli.run("append --topic later --delay 1d one").text();
+    let found = cli.run("disks --json").object();
+    let kinds = found["files"].as_object().unwrap().values();
+    assert_eq!(found["totals"]["store_bytes"], kinds.flat_map(|one| one.as_u64()).sum::<u64>());
+    assert_eq!(
+        (&found["topics"][0]["topic"], &found["topics"][1]["messages"]),
+        (&json!("web"), &json!(0))
+    );
+    assert!(found["first_full"]["path"].is_string(), "{found}");
+    cli.run("config --capacity 16MiB").text();
+    for text in [cli.run("disks").text(), cli.run("inspect map").text()] {
+        for part in ["journal ", "root disk", "the capacity", "delays and transactions ("] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+}
+
+#[test]
 fn clean_deletes_what_its_plan_shows() {
     let cli = Cli::filled(2000);
     let young = cli.run("clean --apply --json").object();

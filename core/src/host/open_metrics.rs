@@ -10,7 +10,7 @@ use spanlog_engine::base::counters::FLUSH_LIMITS_US;
 use spanlog_engine::maintenance::mover::MoveReport;
 
 use crate::cursor::{JobState, Lag};
-use crate::host::report::{DirectoryReport, Metrics, Watermarks};
+use crate::host::report::{DirectoryReport, Metrics, TopicReport, Watermarks};
 use crate::queue::QueueStat;
 use crate::replication::{Replication, ReplicationState};
 
@@ -62,6 +62,7 @@ impl Collector for Report {
                 }
                 write_lags(out, metrics)?;
                 write_jobs(out, metrics)?;
+                write_topics(out, &metrics.topics)?;
                 write_disks(out, metrics)
             }
             Self::Queue(stat) => write_queue(out, stat),
@@ -79,6 +80,11 @@ fn write_log(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.gauge("offline_messages", "Messages in offline directories.", metrics.offline_messages)?;
     out.gauge("offline_bytes", "Bytes in offline directories.", metrics.offline_bytes)?;
     out.gauge("store_bytes", "Space that the files of the store take.", metrics.store_bytes)?;
+    let files = metrics
+        .files
+        .kinds()
+        .map(|(kind, value)| Sample { labels: vec![("kind", kind.to_owned())], value });
+    out.gauges("file_bytes", "Space that the files take, by kind.", files.into())?;
     if let Some(capacity) = metrics.capacity_bytes {
         out.gauge("capacity_bytes", "Maximum space for the files of the store.", capacity)?;
     }
@@ -90,6 +96,7 @@ fn write_counters(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.gauge("full", "1 if the store is too full for appends.", metrics.is_full.into())?;
     out.gauge("poisoned", "1 if the store must be reopened.", metrics.is_poisoned.into())?;
     out.counter("refused_appends", "Appends that found no space.", metrics.refused_appends)?;
+    out.counter("quota_refusals", "Appends above the quota of a topic.", metrics.quota_refusals)?;
     out.counter("read_messages", "Messages read or looked up.", metrics.read_messages)?;
     out.counter("read_bytes", "Bytes read or looked up.", metrics.read_bytes)?;
     out.counter("delivered_messages", "Deliveries by cursors.", metrics.delivered_messages)?;
@@ -175,6 +182,24 @@ fn per_cursor<T>(metrics: &Metrics, value: fn(Lag) -> T) -> Vec<Sample<T>> {
     samples.collect()
 }
 
+fn write_topics(out: &mut Output<'_>, topics: &[TopicReport]) -> fmt::Result {
+    let mut write = |name, help, value: fn(&TopicReport) -> Option<u64>| {
+        let samples = topics.iter().filter_map(|topic| {
+            Some(Sample { labels: vec![("topic", topic.topic.clone())], value: value(topic)? })
+        });
+        out.gauges(name, help, samples.collect())
+    };
+    write("topic_bytes", "Length of the messages of a large topic.", |one| Some(one.bytes))?;
+    write("topic_held_bytes", "The part that cursors hold.", |one| Some(one.held_bytes))?;
+    write("topic_parked_bytes", "The part that is delayed or prepared.", |one| {
+        Some(one.parked_bytes)
+    })?;
+    write("topic_counted_bytes", "The part that counts against its quota.", |one| {
+        one.quota_bytes.and(Some(one.counted_bytes))
+    })?;
+    write("topic_quota_bytes", "The quota of the topic.", |one| one.quota_bytes)
+}
+
 fn write_disks(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     let used = per_directory(metrics, |directory| directory.used_bytes);
     let available = per_directory(metrics, |directory| directory.available_bytes);
@@ -182,6 +207,11 @@ fn write_disks(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     let online = per_directory(metrics, |directory| Some(directory.offline.is_none().into()));
     out.gauges("disk_used_bytes", "Used space of the disk.", used)?;
     out.gauges("disk_available_bytes", "Free space of the disk.", available)?;
+    let root = &metrics.root_disk;
+    if let Some((used, available)) = root.used_bytes.zip(root.available_bytes) {
+        out.gauge("root_disk_used_bytes", "Used space of the disk of the root.", used)?;
+        out.gauge("root_disk_available_bytes", "Free space of the disk of the root.", available)?;
+    }
     out.gauges("directory_bytes", "Space that the segments take.", segments)?;
     out.gauges("directory_online", "1 if the directory is online.", online)
 }

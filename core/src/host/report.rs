@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_text;
 use spanlog_engine::directory::retention::Pressure;
+use spanlog_engine::engine::background::FileSpace;
 use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::mover::MoveReport;
@@ -144,6 +145,8 @@ pub struct Inspection {
     pub segment_size: u64,
     /// Space that the files of the store take, in bytes. The holes of segments do not count.
     pub store_bytes: u64,
+    /// That space by kind of file.
+    pub files: FileSpace,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,
     /// The part of `store_bytes` that the entries of the indexes take. They are in the root.
@@ -184,6 +187,8 @@ pub struct Metrics {
     pub is_poisoned: bool,
     /// Space that the files of the store take, in bytes. The holes of segments do not count.
     pub store_bytes: u64,
+    /// That space by kind of file.
+    pub files: FileSpace,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,
     /// Number of messages that were ever appended to queues.
@@ -192,6 +197,8 @@ pub struct Metrics {
     pub appended_bytes: u64,
     /// Number of appends that failed for lack of space. A batch counts once.
     pub refused_appends: u64,
+    /// Number of appends that the quota of their topic has refused. They are not among those.
+    pub quota_refusals: u64,
     /// Number of messages that reads and lookups returned.
     pub read_messages: u64,
     /// Total length of the records that reads and lookups returned, in bytes.
@@ -229,6 +236,11 @@ pub struct Metrics {
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.
     pub directories: Vec<DirectoryReport>,
+    /// The disk of the root.
+    pub root_disk: DirectoryReport,
+    /// The 20 largest topics, followed by the 20 others that are closest to their quotas. Empty if
+    /// the topics cannot be measured.
+    pub topics: Vec<TopicReport>,
     /// The role and the progress of a store that is replicated.
     pub replication: Option<Replication>,
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::directory::retention::{Directory, Usage};
-use spanlog_engine::engine::background::index_bytes;
+use spanlog_engine::engine::background::{file_space, index_bytes};
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::losses::assigned_end;
 use spanlog_engine::error::Result;
@@ -103,16 +103,17 @@ impl LocalStore {
             refused =
                 Some(self.cleaner.explain(self.engine.directories().full_error()).to_string());
         }
-        let root = self.engine.directories().all().pop().expect("the root comes last");
+        let files = file_space(&self.engine);
         Ok(Inspection {
             root: self.engine.root().to_owned(),
             was_clean: self.recovery.was_clean,
             watermarks: self.watermarks()?,
             segment_size: self.engine.directories().segment_len(),
-            store_bytes: self.engine.store_bytes(),
+            store_bytes: files.total_bytes(),
+            files,
             capacity_bytes: self.capacity_bytes(),
             index_bytes: index_bytes(&self.engine),
-            root_disk: self.directory_report(root),
+            root_disk: self.root_disk(),
             directories,
             segments: self.segments()?,
             queues: self.readable_queues(),
@@ -139,15 +140,18 @@ impl LocalStore {
         let losses = self.known_losses()?;
         let (offline, lost): (Vec<&Loss>, Vec<&Loss>) =
             losses.iter().partition(|loss| loss.is_offline);
+        let files = file_space(engine);
         Ok(Metrics {
             is_writer: !engine.options().read_only,
             is_full: engine.is_full(),
             is_poisoned: self.poisoned().is_some(),
-            store_bytes: engine.store_bytes(),
+            store_bytes: files.total_bytes(),
+            files,
             capacity_bytes: self.capacity_bytes(),
             appended_messages: ends.fold(0, u64::saturating_add),
             appended_bytes: engine.log().appended().get(),
             refused_appends: get(&counters.refused_appends),
+            quota_refusals: get(&counters.quota_refusals),
             read_messages: get(&counters.read_messages),
             read_bytes: get(&counters.read_bytes),
             delivered_messages: get(&self.cursors.counters.delivered_messages),
@@ -171,6 +175,8 @@ impl LocalStore {
             },
             cursors,
             directories,
+            root_disk: self.root_disk(),
+            topics: self.monitored_topics(),
         })
     }
 
@@ -209,6 +215,10 @@ impl LocalStore {
             reports.push(QueueReport { topic, queue, bounds, failure });
         }
         reports
+    }
+
+    fn root_disk(&self) -> DirectoryReport {
+        self.directory_report(self.engine.directories().all().pop().expect("the root comes last"))
     }
 
     fn directory_reports(&self) -> Vec<DirectoryReport> {

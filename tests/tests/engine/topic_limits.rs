@@ -297,3 +297,37 @@ fn messages_after_a_truncation_have_not_expired() {
     store.close().unwrap();
     assert!(first(&open(&disk, bare_options()).unwrap(), "brief") <= offset);
 }
+
+#[test]
+fn the_metrics_have_the_largest_topics_and_those_near_their_quotas() {
+    let (_, _, store) = new_store(bare_options().segment_size(1 << 20));
+    for number in 0..60 {
+        let topic = format!("topic{number}");
+        store.set_topic_limits(&topic, None, if number == 0 { 200 } else { 1 << 20 }).unwrap();
+        store.append(&Message::new(&topic, 0, &BODY[..10 * number])).unwrap();
+    }
+    let _cursor = store.cursor("topic59", "idle", CursorOptions::new()).unwrap();
+    put(&store, "topic0").unwrap_err();
+    let metrics = store.metrics().unwrap();
+    assert_eq!((metrics.topics.len(), metrics.quota_refusals, metrics.refused_appends), (40, 1, 0));
+    let largest = &metrics.topics[0];
+    assert_eq!((largest.held_by.as_deref(), largest.held_bytes), (Some("idle"), largest.bytes));
+    let text = metrics.metrics_text();
+    let quota = "spanlog_topic_quota_bytes{topic=\"topic0\"} 200\n";
+    for part in [quota, "spanlog_file_bytes{kind=\"keys\"} ", "spanlog_root_disk_used_bytes "] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn the_report_extrapolates_from_a_part_of_the_queues_and_messages() {
+    let (_, _, store) = new_store(bare_options().segment_size(1 << 22).queue_file_size(200_000));
+    let mut bytes = 0;
+    for queue in 0..70 {
+        let count = if queue == 0 { 5000 } else { 10 };
+        let batch = store.append_many(&vec![Message::new("wide", queue, b"tea"); count]).unwrap();
+        bytes += batch.end - batch.position;
+    }
+    let report = store.topic_usage(None, 1).unwrap().remove(0);
+    assert_eq!((report.messages, report.bytes), (5690, bytes));
+}

@@ -14,6 +14,8 @@ pub const FLUSH_LIMITS_US: [u64; 7] = [100, 1000, 10_000, 100_000, 1_000_000, 10
 pub struct Counters {
     /// Appends that failed for lack of space.
     pub refused_appends: AtomicU64,
+    /// Appends that the quota of their topic has refused.
+    pub quota_refusals: AtomicU64,
     /// Messages that reads and lookups returned.
     pub read_messages: AtomicU64,
     /// Total length of their records.

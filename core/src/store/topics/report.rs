@@ -22,6 +22,9 @@ const MAX_QUEUES_OF_TOPIC: usize = 64;
 /// The largest topics are searched among the first ones that have this many queues.
 const MAX_QUEUES: usize = 2048;
 
+/// The metrics have this many of the largest topics, and as many others with quotas.
+const MONITORED_TOPICS: usize = 20;
+
 /// A topic that has not been measured yet.
 #[derive(Debug, Default)]
 struct Candidate {
@@ -44,12 +47,23 @@ impl LocalStore {
         Ok(reports)
     }
 
+    /// Returns the topics of the metrics, which have to work while a disk fails.
+    pub(in crate::store) fn monitored_topics(&self) -> Vec<TopicReport> {
+        let mut reports = self.measure_topics(None, MONITORED_TOPICS).unwrap_or_else(|error| {
+            log::debug!("cannot measure the topics: {error}");
+            Vec::new()
+        });
+        let mut others = reports.split_off(reports.len().min(MONITORED_TOPICS));
+        others.retain(|report| report.quota_bytes.is_some());
+        let used =
+            |one: &TopicReport| one.counted_bytes as f64 / one.quota_bytes.unwrap_or(1) as f64;
+        others.sort_by(|one, other| used(other).total_cmp(&used(one)));
+        reports.extend(others.into_iter().take(MONITORED_TOPICS));
+        reports
+    }
+
     /// Measures `topic`, or else at least `min_topics` of the topics. The largest comes first.
-    pub(in crate::store) fn measure_topics(
-        &self,
-        topic: Option<&str>,
-        min_topics: usize,
-    ) -> Result<Vec<TopicReport>> {
+    fn measure_topics(&self, topic: Option<&str>, min_topics: usize) -> Result<Vec<TopicReport>> {
         self.engine.index_if_possible();
         let mut candidates = Vec::from_iter(self.candidates(topic)?);
         candidates.sort_by_key(|(_, one)| Reverse((one.messages, one.parked_bytes)));

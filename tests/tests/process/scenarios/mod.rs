@@ -117,6 +117,7 @@ scenarios! {
     state_updates,
     test_clock,
     times,
+    topic_limits,
     transactions,
     trim,
     ttl,

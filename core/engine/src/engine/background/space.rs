@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::counters::count;
 use crate::base::offsets::Position;
 use crate::directory::Meter;
@@ -11,7 +13,7 @@ use crate::directory::retention::Pressure;
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::{JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
+use crate::files::{JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
 use crate::index::consume_queue::file_bytes_before;
 use crate::log::{LogState, Purpose};
 
@@ -73,15 +75,7 @@ impl Engine {
     /// disk.
     #[must_use]
     pub fn store_bytes(&self) -> u64 {
-        let snapshot = self.log.snapshot();
-        let segments: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
-        // A queue has a directory, and so may its topic.
-        let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * self.queues.count() as u64;
-        let mut files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
-        // Otherwise messages would be deleted because the journal has two files for a moment.
-        files.retain(|file| file.name != JOURNAL_SUCCESSOR);
-        let metadata = files.iter().map(|file| file.len.saturating_add(BLOCK_BYTES));
-        metadata.fold(segments + queues + self.keys.file_bytes(), u64::saturating_add)
+        file_space(self).total_bytes()
     }
 
     /// Called when a hold no longer needs some records. Starts cleaning if space is short.
@@ -94,8 +88,10 @@ impl Engine {
     /// Called with the error of an append.
     #[cold]
     pub fn count_refusal(&self, error: &Error) {
-        // The quota of a topic says nothing about the space of the store.
-        if error.kind() == ErrorKind::Full && error.topic().is_none() {
+        if error.topic().is_some() {
+            // The quota of a topic says nothing about the space of the store.
+            count(&self.log.counters.quota_refusals, 1);
+        } else if error.kind() == ErrorKind::Full {
             count(&self.log.counters.refused_appends, 1);
             // If the thresholds are not the reason, the append needs a new or grown segment.
             let needs_segment = !self.directories.is_full();
@@ -144,6 +140,65 @@ impl Engine {
             None => self.log.appended(),
         }
     }
+}
+
+/// The space that the files of a store take, by kind. All but the segments are in the root.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FileSpace {
+    /// The segments of the log, in bytes.
+    pub log_bytes: u64,
+    /// The consume queues, with their directories.
+    pub queue_bytes: u64,
+    /// The key index.
+    pub key_bytes: u64,
+    /// The journal, which has the cursors and the state.
+    pub journal_bytes: u64,
+    /// The other files in `.spanlog`, most of which are reserves for a full disk.
+    pub other_bytes: u64,
+}
+
+impl FileSpace {
+    /// Returns the name and the bytes of each kind.
+    #[must_use]
+    pub fn kinds(&self) -> [(&'static str, u64); 5] {
+        [
+            ("log", self.log_bytes),
+            ("queues", self.queue_bytes),
+            ("keys", self.key_bytes),
+            ("journal", self.journal_bytes),
+            ("other", self.other_bytes),
+        ]
+    }
+
+    /// Returns the sum of all kinds.
+    #[must_use]
+    pub fn total_bytes(&self) -> u64 {
+        self.kinds().iter().fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
+    }
+}
+
+/// Returns the parts of [`Engine::store_bytes`].
+#[must_use]
+pub fn file_space(engine: &Engine) -> FileSpace {
+    let snapshot = engine.log.snapshot();
+    let mut space = FileSpace {
+        log_bytes: snapshot.segments().iter().map(|one| one.allocated_bytes()).sum(),
+        // A queue has a directory, and so may its topic.
+        queue_bytes: engine.queues.file_bytes() + 3 * BLOCK_BYTES * engine.queues.count() as u64,
+        key_bytes: engine.keys.file_bytes(),
+        ..FileSpace::default()
+    };
+    for file in engine.disk.list(&private_dir(&engine.root)).unwrap_or_default() {
+        let bytes = file.len.saturating_add(BLOCK_BYTES);
+        match file.name.as_str() {
+            // Otherwise messages would be deleted because the journal has two files for a moment.
+            JOURNAL_SUCCESSOR => {}
+            JOURNAL => space.journal_bytes = bytes,
+            _ => space.other_bytes = space.other_bytes.saturating_add(bytes),
+        }
+    }
+    space
 }
 
 /// Returns the part of the space of the indexes that grows with the log, in bytes.

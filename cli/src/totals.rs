@@ -138,7 +138,7 @@ pub fn space_rows(reports: &Reports) -> Vec<(&'static str, String)> {
         let listed = reports.topics().iter().fold(0, |sum, one| one.bytes.saturating_add(sum));
         let rest = log_bytes(&reports.inspection).saturating_sub(listed);
         let text = format!(
-            "{} in the topics below, {} in other topics and in expired, deleted or internal records",
+            "{} in the topics below, {} in other topics or in expired and internal records",
             HumanBytes(listed),
             HumanBytes(rest)
         );

@@ -787,7 +787,8 @@ table::operations! {
     /// - `max_topics`: maximum number of topics.
     ///
     /// # Errors
-    /// - Any error of [`Store::cursors`].
+    /// - `Corrupt`, `Io`, `Full`: the journal or a consume queue cannot be read.
+    /// - `Closed`: the store was closed.
     #[sharing(asks_owner)]
     #[bindings(blocking, result = topics)]
     fn topic_usage(

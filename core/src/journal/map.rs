@@ -17,7 +17,7 @@ use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
 use spanlog_engine::engine::expirations::save_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
-use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
@@ -566,7 +566,7 @@ impl Journal {
             }
             state.write(&self.engine, &mut changes, true)?;
             for (queue, end) in ends {
-                self.engine.queues().expire(queue, *end);
+                expire_below(self.engine.queues(), queue, *end);
             }
             state.has_new_expirations = true;
             Ok(())
@@ -586,7 +586,7 @@ impl Journal {
                 return Ok(None);
             }
             let ends = decode_expirations(state.content.values());
-            engine.queues().set_expired(&ends);
+            set_expired(engine.queues(), &ends);
             Ok(Some(ends))
         });
         let Ok(Some(ends)) = taken else { return };

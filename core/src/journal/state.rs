@@ -8,6 +8,7 @@ use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
+use spanlog_engine::index::consume_queue::set_expired;
 use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
@@ -243,7 +244,7 @@ impl State {
         let mut changes = fit_expirations(engine, self.content.values());
         self.needs_flush |= !changes.is_empty();
         self.write(engine, &mut changes, true)?;
-        engine.queues().set_expired(&decode_expirations(self.content.values()));
+        set_expired(engine.queues(), &decode_expirations(self.content.values()));
         self.has_new_expirations = true;
         Ok(())
     }

@@ -10,6 +10,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{EXPIRATIONS, is_unreadable, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::set_expired;
 
 /// Decodes the file at `path`.
 pub fn decode_expirations(bytes: &[u8], path: &Path) -> Result<NextOffsets> {
@@ -53,9 +54,9 @@ pub(crate) fn load_expirations(engine: &Engine, known: &mut Option<Vec<u8>>) -> 
         return Ok(false);
     }
     match bytes.as_ref().map(|bytes| decode_expirations(bytes, &path)) {
-        Some(Ok(ends)) => engine.queues.set_expired(&ends),
+        Some(Ok(ends)) => set_expired(&engine.queues, &ends),
         Some(Err(error)) => log::warn!("continuing without a file that can be rebuilt: {error}"),
-        None => engine.queues.set_expired(&NextOffsets::new()),
+        None => set_expired(&engine.queues, &NextOffsets::new()),
     }
     *known = bytes;
     Ok(true)

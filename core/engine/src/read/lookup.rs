@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
-use crate::index::consume_queue::Queues;
+use crate::index::consume_queue::{Queues, is_hidden};
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
@@ -83,7 +83,7 @@ impl Default for KeyQuery {
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
     engine.index_topic(topic)?;
-    let finder = || Finder::new(engine, topic, key, *query, Queues::is_hidden);
+    let finder = || Finder::new(engine, topic, key, *query, is_hidden);
     run_query(engine, &finder, Position::ZERO..Position::MAX_STORED)
 }
 
@@ -167,7 +167,7 @@ fn find_by_position(
         _ => return Ok(batch),
     };
     let Ok(view) = MessageView::parse(batch.reader.bytes(span)) else { return Ok(batch) };
-    if view.topic() == topic && view.store_host() == host && !engine.queues.is_hidden(&view) {
+    if view.topic() == topic && view.store_host() == host && !is_hidden(&engine.queues, &view) {
         batch.push(span);
     }
     Ok(batch)

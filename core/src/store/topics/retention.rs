@@ -8,6 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::has_expired;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
 use spanlog_engine::maintenance::loss::offline_positions;
@@ -116,7 +117,7 @@ impl Hold for LimitedTopics {
     fn expired_end(&self) -> Position {
         let engine = &*self.engine;
         // The queues may lack the messages of an offline directory.
-        if !engine.queues().has_expired() || !offline_positions(engine).is_empty() {
+        if !has_expired(engine.queues()) || !offline_positions(engine).is_empty() {
             return Position::ZERO;
         }
         let snapshot = engine.log().snapshot();

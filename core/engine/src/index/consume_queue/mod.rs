@@ -6,6 +6,7 @@
 //! records with the same function. Decision 80 explains what keeps many queues cheap.
 
 mod entry;
+mod expired;
 mod files;
 mod gap_limit;
 mod queue;
@@ -20,6 +21,8 @@ mod times;
 mod topic;
 
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
+pub(crate) use expired::is_hidden;
+pub use expired::{expire_below, has_expired, set_expired};
 pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;

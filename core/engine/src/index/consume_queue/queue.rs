@@ -2,7 +2,6 @@
 
 mod delete;
 mod end;
-mod expire;
 mod missing;
 mod open;
 mod restore;
@@ -56,7 +55,7 @@ pub struct ConsumeQueue {
     /// Messages below this offset were deleted with their topic.
     deleted_below: AtomicU64,
     /// Messages below this offset have expired by the retention of their topic.
-    expired_below: AtomicU64,
+    pub(super) expired_below: AtomicU64,
     /// The first lost message, if it is before `min`: a rebuild finds no trace of it. Otherwise
     /// `u64::MAX`.
     lost_from: AtomicU64,
@@ -180,7 +179,8 @@ impl ConsumeQueue {
     pub fn bounds(&self) -> Bounds {
         let Bounds { min, max } = self.entry_bounds();
         let min = min.min(QueueOffset::new(self.lost_from.load(Ordering::Acquire)));
-        Bounds { min: QueueOffset::new(self.hidden_below()).clamp(min, max), max }
+        let hidden_below = self.deleted_below().max(self.expired_below.load(Ordering::Acquire));
+        Bounds { min: QueueOffset::new(hidden_below).clamp(min, max), max }
     }
 
     /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted or have expired with

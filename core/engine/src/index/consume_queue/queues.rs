@@ -56,7 +56,7 @@ pub struct Queues {
     pub(super) has_flush_failed: AtomicBool,
     /// A file has become inaccessible, and may lack entries.
     pub(super) has_lost_file: AtomicBool,
-    /// See [`Queues::has_expired`].
+    /// A queue may hide messages that have expired by the retention of their topic.
     pub(super) has_expired: AtomicBool,
 }
 

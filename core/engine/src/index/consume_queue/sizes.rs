@@ -53,7 +53,7 @@ pub struct Sizes {
 }
 
 impl Sizes {
-    /// Returns the length of the records at `offsets`. Requires: they are within the queue's bounds.
+    /// Returns the length of the records at `offsets`. Requires: the queue has them.
     pub fn sum(&mut self, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<u64> {
         let first = offsets.start.div_ceil(BLOCK_ENTRIES);
         let end = offsets.end / BLOCK_ENTRIES;

@@ -6,6 +6,7 @@
 
 mod age;
 mod batch;
+mod copies;
 mod filtered;
 mod lookup;
 mod queue;
@@ -15,6 +16,7 @@ mod watch;
 
 pub use age::Cutoff;
 pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
+pub use copies::{MOVED_TOPIC, can_copy, copy_overhead, end_batch, location_of, read_copy};
 pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_in};
 pub use queue::{end_of_lost, read_queue};

@@ -2,6 +2,7 @@
 //! quota counts it.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use spanlog_engine::base::sync::MutexGuard;
@@ -10,6 +11,7 @@ use spanlog_engine::index::consume_queue::ConsumeQueue;
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::{Entries, Entry};
+use crate::cursor::moved::Piece;
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
 use crate::cursor::state::CursorState;
 
@@ -31,6 +33,21 @@ pub struct UnfinishedJobs {
     pub from: u64,
     /// Earlier ones, which were delivered.
     pub pending: BTreeSet<u64>,
+    /// The offsets of the copies of those that have left the queue, in order.
+    pub copies: Vec<Range<u64>>,
+}
+
+impl CursorsByTopic {
+    /// Returns the queues that may have jobs of which only copies are left.
+    pub fn moved_queues(&self) -> BTreeSet<(&str, u32)> {
+        let mut found = BTreeSet::new();
+        for entry in self.0.values() {
+            let state = entry.state();
+            let moved = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
+            found.extend(moved.map(|(&id, _)| (&*entry.topic, id)));
+        }
+        found
+    }
 }
 
 impl Cursors {
@@ -96,10 +113,12 @@ impl<'a> Unfinished<'a> {
     }
 
     /// Returns the unfinished jobs of a queue, among which all from `end` on count.
-    pub fn jobs(&self, queue: u32, end: u64) -> UnfinishedJobs {
-        let mut jobs = UnfinishedJobs { from: end, pending: BTreeSet::new() };
+    pub fn jobs(&self, queue: &ConsumeQueue, end: u64) -> UnfinishedJobs {
+        let mut jobs = UnfinishedJobs { from: end, pending: BTreeSet::new(), copies: Vec::new() };
         for (_, state) in &self.cursors {
-            if let Some(progress) = state.queues.get(&queue) {
+            if let Some(progress) = state.queues.get(&queue.id()) {
+                let moved = progress.moved_below(progress.moved.originals_from(queue.bounds()));
+                jobs.copies.extend(moved.iter().filter_map(Piece::copies));
                 jobs.from = jobs.from.min(progress.next());
                 jobs.pending.extend(progress.pending().range(..end).map(|(offset, _)| offset));
             } else if !state.fixed_queues {
@@ -107,6 +126,15 @@ impl<'a> Unfinished<'a> {
             }
         }
         jobs.pending.retain(|offset| *offset < jobs.from);
+        // Cursors share copies.
+        jobs.copies.sort_by_key(|offsets| offsets.start);
+        jobs.copies.dedup_by(|later, earlier| {
+            let is_joined = later.start <= earlier.end;
+            if is_joined {
+                earlier.end = earlier.end.max(later.end);
+            }
+            is_joined
+        });
         jobs
     }
 }

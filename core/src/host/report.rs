@@ -112,7 +112,7 @@ pub struct TopicReport {
     pub topic: String,
     /// Number of messages that can be read.
     pub messages: u64,
-    /// Length of these messages, plus `parked_bytes`.
+    /// Length of these messages and of its moved jobs, plus `parked_bytes`.
     pub bytes: u64,
     /// Length of its delayed and prepared messages.
     pub parked_bytes: u64,

@@ -331,3 +331,30 @@ fn the_report_extrapolates_from_a_part_of_the_queues_and_messages() {
     let report = store.topic_usage(None, 1).unwrap().remove(0);
     assert_eq!((report.messages, report.bytes), (5690, bytes));
 }
+
+#[test]
+fn moved_jobs_count_and_stop_neither_expiry_nor_the_deletion_of_segments() {
+    let (_, clock, store) = new_store(bare_options());
+    store.set_topic_limits("jobs", Some(Duration::ZERO), QUOTA).unwrap();
+    store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    let position = put(&store, "jobs").unwrap().position;
+    let forgotten = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().get(0).unwrap().lease();
+    let before = store.topic_usage(Some("jobs"), 1).unwrap().remove(0);
+    (0..20).for_each(|_| assert!(put(&store, "brief").is_ok()));
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > position);
+    let after = store.topic_usage(Some("jobs"), 1).unwrap().remove(0);
+    assert_eq!((after.messages, after.counted_bytes), (0, before.counted_bytes));
+    assert_eq!(fill(&store, "jobs"), 2);
+    for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+        cursor.ack(job.lease()).unwrap();
+    }
+    cursor.extend(forgotten, 10 * MINUTE).unwrap();
+    let end = store.watermarks().unwrap().appended;
+    (0..20).for_each(|_| assert!(put(&store, "brief").is_ok()));
+    clock.advance(60_000);
+    store.clean(None).unwrap();
+    assert!(store.watermarks().unwrap().start > end);
+    cursor.ack(forgotten).unwrap();
+    assert_eq!(fill(&store, "jobs"), 3);
+}

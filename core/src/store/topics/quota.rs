@@ -14,7 +14,7 @@ use spanlog_engine::record::{Message, record_bytes};
 
 use crate::journal::Limits;
 use crate::store::LocalStore;
-use crate::store::topics::usage::{Account, bytes_of, first_young};
+use crate::store::topics::usage::{Account, bytes_of, first_young, moved_bytes};
 
 /// A queue with fewer messages is summed up each time, which saves memory if there are many.
 const MIN_CACHED_MESSAGES: u64 = 1024;
@@ -132,10 +132,11 @@ impl LocalStore {
         let young: Vec<_> = queues.iter().map(|queue| first_young(engine, queue, cutoff)).collect();
         let counted: Vec<_> = self.cursors.with_unfinished(name, |unfinished| {
             let pairs = queues.iter().zip(young);
-            Ok(pairs.map(|(queue, young)| unfinished.jobs(queue.id(), young)).collect())
+            Ok(pairs.map(|(queue, young)| unfinished.jobs(queue, young)).collect())
         })?;
         for (queue, jobs) in queues.iter().zip(&counted) {
-            items += 1 + jobs.pending.len();
+            items += 1 + jobs.pending.len() + jobs.copies.len();
+            bytes += moved_bytes(engine, jobs)?;
             bytes += bytes_of(queue, jobs, |offsets| {
                 if offsets.end.saturating_sub(offsets.start) < MIN_CACHED_MESSAGES {
                     account.sizes.remove(&queue.id());

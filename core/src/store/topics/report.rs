@@ -14,7 +14,7 @@ use crate::cursor::{CursorsByTopic, Unfinished};
 use crate::host::TopicReport;
 use crate::journal::Limits;
 use crate::store::LocalStore;
-use crate::store::topics::usage::{bytes_of, first_young};
+use crate::store::topics::usage::{bytes_of, first_young, moved_bytes};
 
 /// Number of queues of a topic that are measured. The others are assumed to be alike.
 const MAX_QUEUES_OF_TOPIC: usize = 64;
@@ -65,9 +65,9 @@ impl LocalStore {
     /// Measures `topic`, or else at least `min_topics` of the topics. The largest comes first.
     fn measure_topics(&self, topic: Option<&str>, min_topics: usize) -> Result<Vec<TopicReport>> {
         self.engine.index_if_possible();
-        let mut candidates = Vec::from_iter(self.candidates(topic)?);
-        candidates.sort_by_key(|(_, one)| Reverse((one.messages, one.parked_bytes)));
         let cursors = self.cursors.by_topic()?;
+        let mut candidates = Vec::from_iter(self.candidates(topic, &cursors)?);
+        candidates.sort_by_key(|(_, one)| Reverse((one.messages, one.parked_bytes)));
         // Topics with a quota have a budget of their own, since a small one can be full too.
         let mut measured_queues = [0; 2];
         let mut reports = Vec::new();
@@ -87,15 +87,21 @@ impl LocalStore {
     }
 
     /// Returns `topic` or all topics, as far as they have messages or limits. Opens no queue.
-    fn candidates(&self, topic: Option<&str>) -> Result<BTreeMap<String, Candidate>> {
+    fn candidates(
+        &self,
+        topic: Option<&str>,
+        cursors: &CursorsByTopic,
+    ) -> Result<BTreeMap<String, Candidate>> {
         let mut found = BTreeMap::<String, Candidate>::new();
         let queues = match topic {
             Some(topic) => self.engine.queues().of_topic(topic),
             None => self.engine.queues().all(),
         };
+        let moved = cursors.moved_queues();
         for queue in queues {
             let messages = messages_of(&queue);
-            if messages > 0 && !is_system_topic(queue.topic()) {
+            let is_used = messages > 0 || moved.contains(&(queue.topic(), queue.id()));
+            if is_used && !is_system_topic(queue.topic()) {
                 let candidate = found.entry(queue.topic().to_owned()).or_default();
                 candidate.messages += messages;
                 candidate.queues.push(queue);
@@ -135,17 +141,18 @@ impl LocalStore {
         for queue in queues {
             let young = first_young(&self.engine, queue, cutoff);
             let unfinished = Unfinished::lock(cursors, name);
-            let counted = unfinished.jobs(queue.id(), young);
+            let counted = unfinished.jobs(queue, young);
             let slowest = unfinished.slowest(queue);
             drop(unfinished);
             let bounds = queue.bounds();
             let estimate =
                 |from: u64| estimate_bytes(queue, from.max(bounds.min.get())..bounds.max.get());
             measured += bounds.max.since(bounds.min);
-            bytes += estimate(0)?;
-            counted_bytes += bytes_of(queue, &counted, |offsets| estimate(offsets.start))?;
+            let moved = moved_bytes(&self.engine, &counted)?;
+            bytes += moved + estimate(0)?;
+            counted_bytes += moved + bytes_of(queue, &counted, |offsets| estimate(offsets.start))?;
             let Some((floor, cursor)) = slowest else { continue };
-            let held = estimate(floor)?;
+            let held = moved + estimate(floor)?;
             held_bytes += held;
             if held > most_held {
                 most_held = held;
@@ -153,10 +160,10 @@ impl LocalStore {
             }
         }
         let scale = |bytes: u64| {
-            if queues.len() < MAX_QUEUES_OF_TOPIC {
+            if queues.len() < MAX_QUEUES_OF_TOPIC || measured == 0 {
                 return bytes;
             }
-            let scaled = u128::from(bytes) * u128::from(*messages) / u128::from(measured.max(1));
+            let scaled = u128::from(bytes) * u128::from(*messages) / u128::from(measured);
             u64::try_from(scaled).unwrap_or(u64::MAX)
         };
         Ok(TopicReport {

@@ -12,7 +12,7 @@ use spanlog_engine::index::consume_queue::has_expired;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
 use spanlog_engine::maintenance::loss::offline_positions;
-use spanlog_engine::read::Cutoff;
+use spanlog_engine::read::{Cutoff, MOVED_TOPIC};
 
 use crate::delay::record::is_parking_topic;
 use crate::store::topics::limited::{LimitedTopics, Topic};
@@ -127,7 +127,8 @@ impl Hold for LimitedTopics {
         for queue in engine.queues().all() {
             let bounds = queue.bounds();
             // The records of these topics have holds of their own.
-            let is_held = queue.topic() == JOURNAL_TOPIC || is_parking_topic(queue.topic());
+            let is_held = matches!(queue.topic(), JOURNAL_TOPIC | MOVED_TOPIC)
+                || is_parking_topic(queue.topic());
             if is_held || bounds.min == bounds.max {
                 continue;
             }

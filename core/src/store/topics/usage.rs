@@ -8,7 +8,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::{ConsumeQueue, Sizes, sum_bytes};
-use spanlog_engine::read::Cutoff;
+use spanlog_engine::read::{Cutoff, MOVED_TOPIC, copy_overhead};
 
 use crate::cursor::UnfinishedJobs;
 
@@ -55,6 +55,19 @@ pub(super) fn bytes_of(
     let mut bytes = sum(jobs.from.max(bounds.min.get())..bounds.max.get())?;
     for &offset in jobs.pending.range(bounds.min.get()..) {
         bytes += sum_bytes(queue, offset..offset + 1)?;
+    }
+    Ok(bytes)
+}
+
+/// Returns the bytes that the moved ones among the `jobs` had in their queue.
+pub(super) fn moved_bytes(engine: &Engine, jobs: &UnfinishedJobs) -> Result<u64> {
+    let Some(copies) = engine.queues().find(MOVED_TOPIC, 0) else { return Ok(0) };
+    let min = copies.bounds().min.get();
+    let mut bytes = 0;
+    for offsets in &jobs.copies {
+        let kept = offsets.start.max(min)..offsets.end;
+        let overhead = kept.end.saturating_sub(kept.start) * copy_overhead(engine);
+        bytes += sum_bytes(copies, kept)?.saturating_sub(overhead);
     }
     Ok(bytes)
 }

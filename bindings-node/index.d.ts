@@ -1120,7 +1120,8 @@ export class Store {
    *
    * @param topic The only topic to report. Without it, all topics are considered.
    * @param options.maxTopics Maximum number of topics. Default: 100.
-   * @throws Any error of {@link Store.cursors}.
+   * @throws `SPANLOG_CORRUPT`, `SPANLOG_IO` or `SPANLOG_FULL` if the journal or a consume queue
+   * cannot be read.
    */
   topicUsage(topic?: string, options?: { maxTopics?: number }): Promise<TopicReport[]>;
   /**

@@ -2375,7 +2375,8 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_set_topic_limits(
  * - `report`: receives the result. Its JSON text is an array of TopicReport.
  *
  * Errors:
- * - Any error of spanlog_store_cursors().
+ * - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the journal or a consume queue
+ *   cannot be read.
  */
 SPANLOG_API spanlog_status spanlog_store_topic_usage(
     spanlog_store *store, const char *topic, size_t max_topics, spanlog_report **report,

@@ -726,7 +726,7 @@ impl Store {
     ///     A list of TopicReport.
     ///
     /// Raises:
-    ///     SpanlogError: Any error of cursors.
+    ///     CorruptError, StorageError, FullError: The journal or a consume queue cannot be read.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (topic=None, *, max_topics=100))]
     fn topic_usage<'py>(

@@ -684,7 +684,8 @@ pub extern "C" fn spanlog_store_set_topic_limits(
 /// - `report`: receives the result. Its JSON text is an array of TopicReport.
 ///
 /// Errors:
-/// - Any error of spanlog_store_cursors().
+/// - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the journal or a consume queue
+///   cannot be read.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_topic_usage(
     store: *mut spanlog_store,

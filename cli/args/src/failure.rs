@@ -140,7 +140,7 @@ pub struct Failure {
     path: Option<Box<Path>>,
     offset: Option<u64>,
     limit: Option<u64>,
-    range: Option<Range<u64>>,
+    range: Option<Box<Range<u64>>>,
     /// The topic whose quota is the cause.
     topic: Option<Box<str>>,
     has_hint: bool,
@@ -302,7 +302,7 @@ impl From<Error> for Failure {
             offset: error.offset(),
             limit: error.limit(),
             topic: error.topic().map(Box::from),
-            range: error.range(),
+            range: error.range().map(Box::new),
             has_hint: true,
         }
     }

@@ -122,7 +122,7 @@ impl Operation {
             Self::Clean => keeping_jobs(world, wait_and_clean),
             Self::Overflow => keeping_jobs(world, space::overflow),
             Self::DeleteTopic => delete_topic(world),
-            Self::LimitTopics => space::keeping_jobs(world, topics::limit),
+            Self::LimitTopics => keeping_jobs(world, topics::limit),
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
             Self::Move => moves::keeping_retiring(world, moves::move_segments),

@@ -14,6 +14,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{DEAD_LETTERS, STATE_KEYS};
 use super::moved::check_few_jobs_keep_nothing;
 use super::operations::append;
+use super::topics::LIMITED;
 use super::world::World;
 use crate::small_store::files;
 
@@ -140,7 +141,7 @@ fn delete_everything(world: &mut World) -> Checked {
         update = update.set(key, None);
     }
     store.update_state(&update)?;
-    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS]) {
+    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS, LIMITED]) {
         store.delete_topic(topic, true)?;
     }
     // Longer than any id is remembered.

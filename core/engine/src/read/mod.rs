@@ -4,6 +4,7 @@
 //! no append, except while a new segment is added to the list of segments. A [`Batch`] owns its
 //! mappings: it stays valid after its segments are deleted or the store is closed.
 
+mod age;
 mod batch;
 mod copies;
 mod filtered;
@@ -13,6 +14,7 @@ mod read_only;
 mod seek_time;
 mod watch;
 
+pub use age::Cutoff;
 pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
 pub use copies::{MOVED_TOPIC, can_copy, copy_overhead, end_batch, location_of, read_copy};
 pub use filtered::{read_filtered, read_where};

@@ -105,10 +105,7 @@ pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     }
     // A parked message has no offset in the topic. It may be any deleted one that is later.
     for queue in engine.queues().of_topic(topic) {
-        let end = queue.deleted_below();
-        if let Ok(Some((_, last))) = queue.next_entry(end.saturating_sub(1), end)
-            && receipt.position < last.position
-        {
+        if queue.last_deleted_position().is_some_and(|last| receipt.position < last) {
             return true;
         }
     }

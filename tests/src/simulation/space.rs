@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use spanlog::config::Thresholds;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::bytes;
 use spanlog::internal::disk::Disk;
-use spanlog::internal::{INDEX_ENTRY_BYTES, IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
@@ -116,15 +116,7 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     check_journal_length(world)?;
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
-        let mut used = 0;
-        for (path, _) in &left {
-            used += usize::from(has_message(&world.mem.read(path)?.unwrap_or_default()));
-        }
-        // Retention keeps the file of the last message, and the later ones.
-        ensure!(Space, used <= 1, "files of a deleted queue are left: {left:?}");
-        if !left.is_empty() {
-            world.excuse("deleted-topics-keep-files");
-        }
+        ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
     }
     Ok(())
 }
@@ -143,12 +135,6 @@ fn check_journal_length(world: &World) -> Checked {
     // Everything was deleted, so only a few entries about that are left.
     ensure!(Space, content <= 4096, "the journal still has {content} bytes of content");
     Ok(())
-}
-
-/// Returns true if a file of a consume queue has an entry that is neither unused nor a filler.
-fn has_message(bytes: &[u8]) -> bool {
-    let is_message = |entry: &[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
-    bytes.chunks(INDEX_ENTRY_BYTES as usize).any(is_message)
 }
 
 fn delete_everything(world: &mut World) -> Checked {

@@ -534,6 +534,7 @@ fn random_limits(rng: &mut Rng) -> Limits {
     }
     if rng.bool() {
         limits.few_queues = rng.usize(1..6);
+        limits.expired_queues = limits.few_queues / 3;
     }
     if rng.bool() {
         limits.flushed_queues = rng.usize(..4);

@@ -36,6 +36,7 @@ mod reopening;
 mod repair;
 mod replication;
 mod reserved_offsets;
+mod short_topics;
 mod sick_disks;
 mod simulation;
 mod slow_disks;

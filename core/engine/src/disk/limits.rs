@@ -12,6 +12,10 @@ pub struct Limits {
     pub flushed_queues: usize,
     /// If a topic has more queues, it lists those that have grown for waiters and cursors.
     pub unlisted_queues: usize,
+    /// If more queues have only expired messages, they lose their files.
+    pub expired_queues: usize,
+    /// If more queues of deleted topics have no record left, their offsets are forgotten.
+    pub deleted_queues: usize,
     /// Number of ids that a store with a key index keeps in memory.
     pub recent_ids: usize,
     /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
@@ -30,6 +34,10 @@ impl Limits {
         flushed_queues: 64,
         // Visiting all of them is cheaper than the list.
         unlisted_queues: 16,
+        // They take 400 KB, and a queue that is used again has to fill a new file up to its offset.
+        expired_queues: 32,
+        // They take about 1 MB of memory, and 400 KB of the disk.
+        deleted_queues: 1024,
         // They take about 40 MB.
         recent_ids: 250_000,
         step_bytes: 8 << 20,

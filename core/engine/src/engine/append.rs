@@ -10,6 +10,7 @@
 
 use std::cell::RefCell;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{ptr, slice};
 
@@ -18,9 +19,10 @@ use serde::{Deserialize, Serialize};
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
-use crate::engine::background::PREPARE_STEP_BYTES;
+use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::changes::JOURNAL_TOPIC;
 use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::ConsumeQueue;
 use crate::index::indexer::RecordInfo;
 use crate::index::key_index::{hash_message, hash_topic};
 use crate::log::{Appender, Purpose, Term};
@@ -164,7 +166,10 @@ impl Engine {
         let now_ms = self.clock.now_ms();
         let first = &messages[0];
         draft.encode(self, messages, max_body, now_ms)?;
-        let queue = self.queues.find_or_claim(first.topic, first.queue)?;
+        let queue = match self.queues.find(first.topic, first.queue) {
+            Some(queue) => queue,
+            None => create_queue(self, first.topic, first.queue, purpose)?,
+        };
         let number = if takes_offset(first) { Some(queue.number()) } else { None };
         let size = draft.len as u64;
 
@@ -288,7 +293,10 @@ pub fn write_changes(engine: &Engine, body: &[u8], purpose: Purpose) -> Result<R
 /// # Errors
 /// `Invalid` if the queue has that offset already, or those of [`Engine::write`].
 pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
-    let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
+    let queue = match engine.queues.find(view.topic(), view.queue()) {
+        Some(queue) => queue,
+        None => create_queue(engine, view.topic(), view.queue(), Purpose::Message)?,
+    };
     let queue_offset = view.queue_offset().get();
     if view.has_index_entry() && queue_offset < queue.next() {
         let text =
@@ -333,6 +341,20 @@ pub fn append_at(
         appender = limit_unindexed(engine, appender, purpose)?;
     }
     appender.append_at(position, records)
+}
+
+/// Creates the queue of a record that is written for `purpose`.
+#[cold]
+fn create_queue<'a>(
+    engine: &'a Engine,
+    topic: &str,
+    id: u32,
+    purpose: Purpose,
+) -> Result<&'a Arc<ConsumeQueue>> {
+    if purpose == Purpose::Message && topic != JOURNAL_TOPIC {
+        limit_new_queues(engine);
+    }
+    engine.queues.find_or_claim(topic, id)
 }
 
 /// Indexes old records before the log takes more disk space: see [`Appender::must_be_indexed`].

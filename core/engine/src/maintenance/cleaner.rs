@@ -609,6 +609,9 @@ impl Cleaner {
         };
         saved?;
         remove_files(engine, &deleted);
+        if let Err(error) = self.release_queues() {
+            log::debug!("cannot delete the files of empty queues yet: {error}");
+        }
         if is_persisted {
             return trimmed.map(|()| reports);
         }

@@ -10,24 +10,11 @@ use spanlog::internal::disk::MemDisk;
 use spanlog::jobs::JobState;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, files, open, options};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
 
 use super::{trim_all, with_id};
 
 const HOUR: Duration = Duration::from_secs(3600);
-
-#[test]
-fn a_deleted_topic_leaves_no_files() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    store.append(&Message::new("brief", 0, b"one")).unwrap();
-    store.delete_topic("brief", false).unwrap();
-    append(&store, 0..60);
-    trim_all(&store);
-    store.close().unwrap();
-    let left = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue/brief"));
-    known_fault("deleted-topics-keep-files", left.is_empty());
-}
 
 #[test]
 fn failing_jobs_do_not_keep_a_store_full() {

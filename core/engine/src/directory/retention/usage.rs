@@ -70,7 +70,7 @@ impl Usage {
     }
 
     /// Returns used + available. The sum of the two 64-bit values can exceed 64 bits.
-    pub(super) fn total(self) -> u128 {
+    pub(crate) fn total(self) -> u128 {
         u128::from(self.used_bytes) + u128::from(self.available_bytes)
     }
 }

@@ -43,6 +43,27 @@ impl<'a> Checkpointer<'a> {
     /// # Errors
     /// The previous checkpoint remains valid after an error.
     pub fn write(mut self, clean: bool) -> Result<()> {
+        self.save(clean)
+    }
+
+    /// Deletes the files of queues that no longer need any. Returns true if there were some.
+    ///
+    /// A checkpoint comes first: an older offset table would ask for these files.
+    pub(crate) fn release_queues(mut self) -> Result<bool> {
+        let engine = self.engine;
+        let log = &engine.log;
+        let is_whole = log.snapshot().gaps_in(log.start()..log.appended()).is_empty()
+            && !log.status.is(LogState::EndMissing)
+            && !engine.checkpoints.built_with_gaps();
+        let unused = engine.queues.unused(is_whole)?;
+        if unused.is_empty() {
+            return Ok(false);
+        }
+        self.save(false)?;
+        engine.queues.release(&unused).map(|()| true)
+    }
+
+    fn save(&mut self, clean: bool) -> Result<()> {
         let engine = self.engine;
         let checkpoints = &engine.checkpoints;
         // Segments that were deleted on a full disk may not be indexed yet. The offset table must

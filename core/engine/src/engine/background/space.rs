@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
-use crate::index::consume_queue::file_bytes_before;
+use crate::index::consume_queue::{BLOCK_BYTES, file_bytes_before};
 use crate::log::{LogState, Purpose};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
@@ -36,8 +36,14 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
     })
 }
 
-/// Space that a directory or the last part of a file takes.
-const BLOCK_BYTES: u64 = 4096;
+/// The space of a queue besides its entries: the rest of a block, its directory and its topic's.
+const QUEUE_BYTES: u64 = 3 * BLOCK_BYTES;
+
+/// The queues that one segment creates take at most this share of the capacity or the root's disk.
+const QUEUES_SHARE: u64 = 16;
+
+/// A segment can always create this many queues. The limit is checked once for as many.
+const MIN_SEGMENT_QUEUES: u64 = 64;
 
 impl Meter for Engine {
     fn charged_bytes(&self) -> u64 {
@@ -75,8 +81,7 @@ impl Engine {
     pub fn store_bytes(&self) -> u64 {
         let snapshot = self.log.snapshot();
         let segments: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
-        // A queue has a directory, and so may its topic.
-        let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * self.queues.count() as u64;
+        let queues = self.queues.file_bytes() + QUEUE_BYTES * self.queues.count_with_files() as u64;
         let mut files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
         // Otherwise messages would be deleted because the journal has two files for a moment.
         files.retain(|file| file.name != JOURNAL_SUCCESSOR);
@@ -143,6 +148,32 @@ impl Engine {
             None => self.log.appended(),
         }
     }
+}
+
+/// Returns true if the directories of `count` queues are too much to depend on one segment. They
+/// take a hundred times the space of a short message, and are only deleted with its segment.
+pub(crate) fn are_too_many_queues(engine: &Engine, count: u64) -> bool {
+    let mut bytes = engine.policy().capacity;
+    if bytes == 0 {
+        let Some(root) = engine.directories.all().pop() else { return false };
+        let Some(usage) = root.usage else { return false };
+        bytes = u64::try_from(usage.total()).unwrap_or(u64::MAX);
+    }
+    count >= MIN_SEGMENT_QUEUES.max(bytes / QUEUES_SHARE / QUEUE_BYTES)
+}
+
+/// Called before a message creates a queue. Ends the last segment if it has created too many.
+pub(crate) fn limit_new_queues(engine: &Engine) {
+    let Some(base) = engine.log.snapshot().last().map(|last| last.base()) else { return };
+    let count = engine.queues.count_created(base);
+    if !count.is_multiple_of(MIN_SEGMENT_QUEUES) || !are_too_many_queues(engine, count) {
+        return;
+    }
+    if let Err(error) = engine.log.end_segment(Purpose::Message) {
+        log::debug!("cannot end a segment with many new queues: {error}");
+    }
+    // The store has grown although its log has hardly done so.
+    engine.probe();
 }
 
 /// Returns the part of the space of the indexes that grows with the log, in bytes.

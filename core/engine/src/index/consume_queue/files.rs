@@ -208,6 +208,25 @@ impl EntryFiles {
         disk.sync_dir(&self.dir)
     }
 
+    /// Deletes all files, and the directory unless it has others. A power failure may undo that.
+    pub(super) fn remove_all(&self) -> Result<()> {
+        let disk = self.storage.disk.as_ref();
+        let snapshot = self.snapshot();
+        for (at, file) in snapshot.segments().iter().enumerate() {
+            if at > 0 {
+                // Otherwise a power failure could leave a hole between two files.
+                disk.sync_dir(&self.dir)?;
+            }
+            file.remove()?;
+            self.state.write().segments.remove_before(file.end());
+        }
+        self.forget();
+        if store_dir_exists(disk, &self.dir, CREATED_DEPTH)? && disk.list(&self.dir)?.is_empty() {
+            disk.remove(&self.dir)?;
+        }
+        Ok(())
+    }
+
     fn clear_cache(&self) {
         let mut state = self.state.write();
         state.cached = None;

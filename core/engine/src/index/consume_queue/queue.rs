@@ -4,6 +4,7 @@ mod delete;
 mod end;
 mod missing;
 mod open;
+mod release;
 mod restore;
 mod write;
 
@@ -91,6 +92,10 @@ struct Unwritten {
     is_changed: bool,
     /// Why the entries cannot be written to files, if an attempt failed.
     failure: Option<String>,
+    /// The directory of the queue was deleted while its next entry had this offset.
+    released_at: Option<u64>,
+    /// The position of the last message that the deleted directory had.
+    released_position: Option<Position>,
 }
 
 impl ConsumeQueue {

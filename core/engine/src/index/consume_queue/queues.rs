@@ -19,6 +19,9 @@ use crate::index::consume_queue::table::QueueTable;
 use crate::index::consume_queue::times::Times;
 use crate::record::{MessageView, is_directory_name};
 
+/// Space that a directory or the last part of a file takes.
+pub(crate) const BLOCK_BYTES: u64 = 4096;
+
 /// Number of queues that a store with many opens at once, to notice if all files are missing.
 const SAMPLED_QUEUES: usize = 16;
 
@@ -44,6 +47,11 @@ pub struct Queues {
     pub(super) opening: Mutex<Option<(i64, Error)>>,
     /// The start of the log to which the minimum offsets of all queues were raised.
     start: AtomicU64,
+    /// Queues may have lost their last messages since [`Queues::take_emptied`].
+    pub(super) has_emptied: AtomicBool,
+    /// The number of queues that appends have created in the segment at `created_in`.
+    created: AtomicU64,
+    created_in: AtomicU64,
     times: Mutex<Times>,
     pub(super) worklists: Mutex<Worklists>,
     /// The number of queues whose entries could not be written.
@@ -82,11 +90,14 @@ pub(super) struct Syncing {
 }
 
 /// Returns the space of the files that are deleted with the log before `start`, in bytes. The last
-/// file of a queue never is.
+/// file of a queue counts with one block, if many queues lose all their messages.
 pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
     let file_entries = queues.storage.file_len / INDEX_ENTRY_BYTES;
     let mut files = 0;
-    for queue in queues.all() {
+    let mut emptied = 0;
+    for queue in queues.all().into_iter().filter(|queue| queue.takes_space()) {
+        let has_none_left = queue.first_at(start).is_ok_and(|first| first == queue.next());
+        emptied += usize::from(has_none_left);
         let (mut first, mut end) = queue.files.covered();
         if first == end {
             // Its files are not open yet.
@@ -105,7 +116,8 @@ pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
             }
         }
     }
-    files.saturating_mul(queues.storage.file_len)
+    let blocks = if emptied > queues.storage.limits.expired_queues { emptied as u64 } else { 0 };
+    files.saturating_mul(queues.storage.file_len).saturating_add(blocks * BLOCK_BYTES)
 }
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.
@@ -138,6 +150,9 @@ impl Queues {
             is_deferred: AtomicBool::new(false),
             opening: Mutex::default(),
             start: AtomicU64::new(0),
+            has_emptied: AtomicBool::new(true),
+            created: AtomicU64::new(0),
+            created_in: AtomicU64::new(0),
             times: Mutex::default(),
             worklists: Mutex::default(),
             failures: AtomicUsize::new(0),
@@ -198,7 +213,7 @@ impl Queues {
     pub(crate) fn file_bytes(&self) -> u64 {
         let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
         let mut entries = 0;
-        for queue in self.all() {
+        for queue in self.all().into_iter().filter(|queue| queue.takes_space()) {
             let (first, end) = queue.files.covered();
             let of_min = queue.entry_bounds().min.get() / file_entries * file_entries;
             entries += queue.next().saturating_sub(if first < end { first } else { of_min });
@@ -216,6 +231,14 @@ impl Queues {
         let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
         let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
         self.table.insert(queue)
+    }
+
+    /// Counts a queue that an append creates in the segment at `base`. Returns their number.
+    pub(crate) fn count_created(&self, base: Position) -> u64 {
+        if self.created_in.swap(base.get(), Ordering::Relaxed) != base.get() {
+            self.created.store(0, Ordering::Relaxed);
+        }
+        self.created.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Returns the queues of a topic, ordered by number.
@@ -418,6 +441,7 @@ impl Queues {
     /// Records that no minimum offset is that of a message below `start`.
     pub(crate) fn set_start(&self, start: Position) {
         self.start.fetch_max(start.get(), Ordering::AcqRel);
+        self.set_emptied();
     }
 
     /// Returns the position of [`Queues::set_start`].

@@ -1,9 +1,9 @@
 //! Fits the files that retention never deletes to a capacity that was changed: the last segment,
-//! the reserved one, and the last file of the key index.
+//! the reserved one, and the last file of the key index. Also deletes the files of empty queues.
 
-use crate::engine::background::Checkpointer;
+use crate::engine::background::{Checkpointer, are_too_many_queues};
 use crate::error::Result;
-use crate::log::LogState;
+use crate::log::{LogState, Purpose};
 use crate::maintenance::cleaner::Cleaner;
 
 impl Cleaner {
@@ -20,14 +20,25 @@ impl Cleaner {
         if self.engine.log.status.is(LogState::ReadOnly) || self.engine.is_closed() {
             return;
         }
-        for outcome in [self.fit_reserve(), self.fit_key_index(), self.fit_last_segment()] {
-            match outcome {
+        let steps =
+            [Self::release_queues, Self::fit_reserve, Self::fit_key_index, Self::fit_last_segment];
+        for step in steps {
+            match step(self) {
                 Ok(true) => drop(self.engine.probe()),
                 Ok(false) => {}
                 // The next round tries again.
                 Err(error) => log::debug!("cannot fit a file to the capacity yet: {error}"),
             }
         }
+    }
+
+    /// Returns true if queues without messages lose their files.
+    pub(super) fn release_queues(&self) -> Result<bool> {
+        let queues = &self.engine.queues;
+        if !queues.take_emptied() {
+            return Ok(false);
+        }
+        Checkpointer::new(&self.engine).release_queues().inspect_err(|_| queues.set_emptied())
     }
 
     /// Returns true if a reserved segment of another length is released.
@@ -63,10 +74,27 @@ impl Cleaner {
 
     /// Returns true if the last segment is ended.
     fn fit_last_segment(&self) -> Result<bool> {
-        if self.check_leading().is_err() || !self.engine.log.end_oversized_segment()? {
+        let log = &self.engine.log;
+        if self.check_leading().is_err() {
+            return Ok(false);
+        }
+        if self.keeps_too_many_queues() {
+            log.end_segment(Purpose::FreesOldest)?;
+        } else if !log.end_oversized_segment()? {
             return Ok(false);
         }
         self.engine.publish_appended()?;
         Ok(true)
+    }
+
+    /// Returns true if space is needed, and the files of many queues depend on the only segment.
+    /// Appends prevent that, unless the store is reopened often or its queues are used again.
+    fn keeps_too_many_queues(&self) -> bool {
+        let engine = &self.engine;
+        let snapshot = engine.log.snapshot();
+        let [only] = snapshot.segments() else { return false };
+        only.base() < engine.log.appended()
+            && (engine.directories.is_full() || self.needs_force())
+            && are_too_many_queues(engine, engine.queues.count_with_messages() as u64)
     }
 }

@@ -43,6 +43,7 @@ impl Queues {
         }
         current.clone_from(deletions);
         current.retain(|_, end| *end > 0);
+        self.set_emptied();
     }
 
     /// Returns true if the message was deleted with its topic.

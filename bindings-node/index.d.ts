@@ -1071,7 +1071,9 @@ export class Store {
    * read-only see the change after their next {@link Store.refresh}.
    *
    * This frees no space and erases nothing. The records stay in the log until their segments are
-   * deleted, and {@link Store.get} and RocketMQ can still read them.
+   * deleted, and {@link Store.get} and RocketMQ can still read them. Then the queues lose their
+   * files. Once there are more than 1,024 such queues, this call forgets them, and their names
+   * begin at offset 0 again.
    *
    * @param topic The topic.
    * @param options.force Whether to delete a topic that is in use. Its delayed messages are
@@ -1976,8 +1978,9 @@ export interface Options {
   peerAllowPlain?: string;
   /**
    * Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
-   * index entry); an existing store keeps its length. A `capacity` below 12 GB reduces the default.
-   * Default: `6MB`; range: `20B` to `2147483647`.
+   * index entry). A `capacity` below 12 GB reduces the default. An existing store keeps its length,
+   * unless the expired entries in its files take a sixteenth of its capacity. Default: `6MB`;
+   * range: `20B` to `2147483647`.
    */
   queueFileSize?: number | Size;
   /**
@@ -2259,6 +2262,15 @@ export interface Bounds {
   max: bigint;
 }
 
+/** What keeps the space of a deleted segment. */
+export type Cause =
+  /** A message or a batch. */
+  | 'this_process'
+  /** The caller has set the usage of the directory. */
+  | 'given_usage'
+  /** Another process, or the file system. */
+  | 'elsewhere';
+
 /**
  * The decisions about all segments. A dry run prints them, and a cleaning round carries them out. A
  * plan that deletes nothing is valid, not an error.
@@ -2504,9 +2516,7 @@ export interface Inspection {
   maps: number;
   /** Why appends are refused, if they are. */
   refused?: string;
-  /**
-   * The likely cause if deleting segments frees no space. Only the process that writes knows it.
-   */
+  /** The likely cause if deleting segments frees no space. */
   unfreed?: string;
   /** Why the store is poisoned, if it is. It must then be reopened. */
   poisoned?: string;
@@ -3121,6 +3131,28 @@ export interface SegmentReport {
   held: boolean;
   /** True if retention has deleted it. Its disk space is freed when nothing uses it. */
   deleted: boolean;
+}
+
+/** The latest forced deletions, none of which has freed space. It is saved with the watermarks. */
+export interface Unfreed {
+  /**  */
+  segments: number;
+  /** The number of `segments` at which deletions stop. */
+  limit: number;
+  /** The deletions since then that have shown that nothing is freed. */
+  trials: number;
+  /** The space that they took, in bytes. */
+  bytes: number;
+  /** The part of `bytes` that raises the room above `baseRoom` when it is freed. */
+  awaitedBytes: number;
+  /**  */
+  baseRoom: number;
+  /** The lowest room since the last deletion. */
+  lowestRoom: number;
+  /** The time of the last deletion, in milliseconds since 1970. */
+  lastMs: number;
+  /**  */
+  cause: Cause;
 }
 
 /** Result of a verification. */

@@ -647,7 +647,9 @@ impl Store {
     /// opened read-only see the change after their next refresh.
     ///
     /// This frees no space and erases nothing. The records stay in the log until their segments are
-    /// deleted, and get and RocketMQ can still read them.
+    /// deleted, and get and RocketMQ can still read them. Then the queues lose their files. Once
+    /// there are more than 1,024 such queues, this call forgets them, and their names begin at
+    /// offset 0 again.
     ///
     /// Args:
     ///     topic: The topic.

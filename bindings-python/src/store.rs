@@ -131,8 +131,9 @@ use crate::{arguments, reports};
 ///         without TLS and without authentication: nodes and RocketMQ slaves. Every user there can
 ///         read the whole log. Default: "none".
 ///     queue_file_size: Length of the consume queue files of a new store, a multiple of 20 bytes
-///         (the length of an index entry); an existing store keeps its length. A `capacity` below
-///         12 GB reduces the default. Default: "6MB"; range: "20B" to "2147483647".
+///         (the length of an index entry). A `capacity` below 12 GB reduces the default. An
+///         existing store keeps its length, unless the expired entries in its files take a
+///         sixteenth of its capacity. Default: "6MB"; range: "20B" to "2147483647".
 ///     index_slots: Number of hash slots in each key index file; changing it rebuilds the index.
 ///         `auto` selects that of the existing index, or 5,000,000 per GiB of segment length for a
 ///         new one. A small `capacity` lowers it. Default: as saved, or "auto"; range: 1 to

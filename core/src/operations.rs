@@ -707,7 +707,9 @@ table::operations! {
     /// opened read-only see the change after their next [`Store::refresh`].
     ///
     /// This frees no space and erases nothing. The records stay in the log until their segments are
-    /// deleted, and [`Store::get`] and RocketMQ can still read them.
+    /// deleted, and [`Store::get`] and RocketMQ can still read them. Then the queues lose their
+    /// files. Once there are more than 1,024 such queues, this call forgets them, and their names
+    /// begin at offset 0 again.
     ///
     /// # Arguments
     /// - `topic`: the topic.

@@ -131,6 +131,7 @@ from .reports import (
     SegmentDecision,
     SegmentReport,
     Thresholds,
+    Unfreed,
     VerificationReport,
     Watermarks,
 )
@@ -198,6 +199,7 @@ __all__ = [
     "Store",
     "Thresholds",
     "TooLargeError",
+    "Unfreed",
     "UnreplicatedError",
     "UnresponsiveError",
     "VerificationReport",

@@ -115,6 +115,14 @@ class Bounds:
     max: int
 
 
+# What keeps the space of a deleted segment.
+Cause = Literal[
+    "this_process",
+    "given_usage",
+    "elsewhere",
+]
+
+
 @dataclass(frozen=True, slots=True)
 class CleanPlan:
     """The decisions about all segments. A dry run prints them, and a cleaning round carries them
@@ -364,8 +372,7 @@ class Inspection:
         losses: The messages that are lost or offline.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
-        unfreed: The likely cause if deleting segments frees no space. Only the process that writes
-            knows it.
+        unfreed: The likely cause if deleting segments frees no space.
         poisoned: Why the store is poisoned, if it is. It must then be reopened.
     """
 
@@ -992,6 +999,33 @@ class SegmentReport:
 
 
 @dataclass(frozen=True, slots=True)
+class Unfreed:
+    """The latest forced deletions, none of which has freed space. It is saved with the watermarks.
+
+    Attributes:
+        segments: 
+        limit: The number of `segments` at which deletions stop.
+        trials: The deletions since then that have shown that nothing is freed.
+        bytes: The space that they took, in bytes.
+        awaited_bytes: The part of `bytes` that raises the room above `base_room` when it is freed.
+        base_room: 
+        lowest_room: The lowest room since the last deletion.
+        last_time: The time of the last deletion, in seconds since 1970.
+        cause: 
+    """
+
+    segments: int
+    limit: int
+    trials: int
+    bytes: int
+    awaited_bytes: int
+    base_room: int
+    lowest_room: int
+    last_time: float
+    cause: Cause
+
+
+@dataclass(frozen=True, slots=True)
 class VerificationReport:
     """Result of a verification.
 
@@ -1038,6 +1072,7 @@ _TIMES = {
     "from_ms": "from_time",
     "hold_age_ms": "hold_age",
     "lag_ms": "lag",
+    "last_ms": "last_time",
     "last_store_ms": "last_store_time",
     "store_ms": "store_time",
     "time_ms": "time",

@@ -1,5 +1,6 @@
 //! [`Cursors`]: creates, finds, copies and deletes the cursors of an open store.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -18,7 +19,7 @@ use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::hold::holder;
 use crate::cursor::letters::end_of_letters;
-use crate::cursor::name::check_name;
+use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::options::CursorOptions;
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
@@ -124,6 +125,22 @@ impl Cursors {
     pub fn all(&self) -> Result<Vec<Arc<Entry>>> {
         self.journal()?;
         Ok(self.entries.lock().values().cloned().collect())
+    }
+
+    /// Removes from `topics` those in which a cursor has saved an offset, and calls `work` with the
+    /// others, if there are any. No cursor is created meanwhile.
+    pub fn with_unused_topics(
+        &self,
+        topics: &mut BTreeSet<String>,
+        work: impl FnOnce(&BTreeSet<String>) -> Result<()>,
+    ) -> Result<()> {
+        self.journal()?;
+        let entries = self.entries.lock();
+        for entry in entries.values() {
+            topics.remove(&*entry.topic);
+            topics.remove(&dead_letter_topic(&entry.name));
+        }
+        if topics.is_empty() { Ok(()) } else { work(topics) }
     }
 
     /// Like [`Cursors::all`], for reports.

@@ -64,7 +64,7 @@ pub fn note_finished(engine: &Engine, topic: &str, queue: u32, offsets: Range<u6
     if offsets.is_empty() || !engine.directories().shortage().is_short() {
         return;
     }
-    let Some(queue) = engine.queues().find(topic, queue) else { return };
+    let Some(queue) = &engine.queues().find(topic, queue) else { return };
     let Some(end) = engine.log().snapshot().segments().first().map(|first| first.end()) else {
         return;
     };

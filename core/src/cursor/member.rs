@@ -7,7 +7,7 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
@@ -83,6 +83,9 @@ impl Member {
                 engine.index_topic(topic)?;
             }
         }
+        // A deleted topic is not forgotten while its queues are held.
+        let _queues =
+            [topic, &dead_letter_topic(name)].map(|topic| engine.queues().of_topic(topic));
         let initial = initial_state(engine, topic, &options);
         // The letters of an earlier cursor with this name may have been sent back.
         let initial = CursorState { dead_from: end_of_letters(engine, name), ..initial };
@@ -127,8 +130,11 @@ impl Member {
         let Some(ids) = &self.options.queues else {
             return self.entry.queues.with(all, <[_]>::to_vec);
         };
-        let mut queues: Vec<_> =
-            ids.iter().filter_map(|&id| all.find(self.topic(), id)).cloned().collect();
+        let mut queues: Vec<_> = ids
+            .iter()
+            .filter_map(|&id| all.find(self.topic(), id))
+            .map(QueueRef::into_owned)
+            .collect();
         queues.sort_unstable_by_key(|queue| queue.id());
         queues.dedup_by_key(|queue| queue.id());
         queues

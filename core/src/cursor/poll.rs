@@ -169,7 +169,7 @@ impl Member {
                     return (queues, true);
                 }
                 let mut end = 0;
-                if let Some(queue) = all.find(self.topic(), id) {
+                if let Some(queue) = &all.find(self.topic(), id) {
                     if self.is_ready(state, delivery, queue, now_ms, &mut is_stuck) {
                         queues.push(Arc::clone(queue));
                     }

@@ -103,8 +103,8 @@ impl Cursors {
             let bounds = queue.bounds();
             if purged == JobState::Ready {
                 let new = progress.next()..bounds.max.get().max(progress.next());
-                count += Sum::of(queue, new.start.max(bounds.min.get())..new.end)?.messages;
-                count += sum_of_restored(&self.engine, queue, &progress.lost.offsets)?.messages;
+                count += Sum::of(&queue, new.start.max(bounds.min.get())..new.end)?.messages;
+                count += sum_of_restored(&self.engine, &queue, &progress.lost.offsets)?.messages;
                 progress.skip(new);
                 if progress.has_lost() {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };

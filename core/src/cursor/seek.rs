@@ -83,8 +83,8 @@ pub fn targets(
                     return Err(Error::new(ErrorKind::Invalid, text));
                 }
             };
-            engine.index_queue(found, offset.get())?;
-            check_within(found, offset)?;
+            engine.index_queue(&found, offset.get())?;
+            check_within(&found, offset)?;
             targets.push((queue, offset.get()));
         }
     }

@@ -143,7 +143,7 @@ impl CursorView<'_> {
 
     /// Counts messages by their index entries. Only the record of the oldest one is read.
     fn add_queue(&self, report: &mut CursorReport, id: u32, tally: &mut Tally) -> Result<()> {
-        let queue = self.engine.queues().find(self.topic, id);
+        let queue = &self.engine.queues().find(self.topic, id);
         let bounds = match queue {
             Some(queue) => queue.bounds(),
             None => Bounds::default(),

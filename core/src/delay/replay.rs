@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use rustc_hash::FxBuildHasher;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
-use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::index::consume_queue::QueueRef;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -19,7 +18,7 @@ use crate::delay::record::{END_TOPIC, canceled_id, ends, is_parked, may_end};
 use crate::delay::set::{HALF, ParkedSet, lane_of, queue_of};
 
 /// Returns the lanes that exist, with their queues.
-pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, &Arc<ConsumeQueue>)> {
+pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, QueueRef<'_>)> {
     (0..=HALF).filter_map(|lane| {
         let (topic, id) = queue_of(lane);
         Some((lane, engine.queues().find(topic, id)?))

@@ -235,7 +235,7 @@ impl ParkingState {
     fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
         let (topic, id) = queue_of(lane);
         let first = QueueOffset::new(self.set.first(lane));
-        let Some(queue) = self.engine.queues().find(topic, id) else { return Ok(None) };
+        let Some(queue) = &self.engine.queues().find(topic, id) else { return Ok(None) };
         self.engine.index_queue(queue, u64::MAX)?;
         let from = queue.position_from(first)?.unwrap_or_default();
         let mut newest = KeyQuery::new().kind(kind);

@@ -135,7 +135,7 @@ pub struct Inspection {
     pub maps: usize,
     /// Why appends are refused, if they are.
     pub refused: Option<String>,
-    /// The likely cause if deleting segments frees no space. Only the process that writes knows it.
+    /// The likely cause if deleting segments frees no space.
     pub unfreed: Option<String>,
     /// Why the store is poisoned, if it is. It must then be reopened.
     pub poisoned: Option<String>,

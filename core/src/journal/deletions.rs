@@ -14,6 +14,14 @@ use crate::journal::values::Values;
 /// The prefix of the keys of deleted topics.
 pub const DELETED: &str = "!";
 
+/// The key of the time at which deleted topics were last forgotten.
+pub(super) const FORGOTTEN: &str = "$forgotten";
+
+/// Returns that time in milliseconds since 1970, if any topic was ever forgotten.
+pub fn forgotten_ms(values: &Values) -> Option<i64> {
+    Some(i64::from_be_bytes(values.get(FORGOTTEN)?.try_into().ok()?))
+}
+
 /// The first offset that is not deleted, by topic and queue.
 pub type Deletions = BTreeMap<(String, u32), u64>;
 

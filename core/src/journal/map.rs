@@ -1,6 +1,6 @@
 //! [`Journal`]: the map of an open store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,6 +14,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
+use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
 use spanlog_engine::log::{LogState, Purpose};
@@ -542,6 +543,19 @@ impl Journal {
         self.flush()?;
         self.with(|state| state.merge_deletions(&self.engine, ends))?;
         self.flush()
+    }
+
+    /// Forgets deleted topics, durably, so that their names begin at offset 0.
+    pub fn forget_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
+        let engine = &self.engine;
+        begin_forgetting(engine, topics)?;
+        self.with(|state| state.remove_deletions(engine, topics))?;
+        self.flush()?;
+        // With the lock, because another thread may delete one of them again.
+        self.with(|_| {
+            end_forgetting(engine, topics);
+            Ok(())
+        })
     }
 
     /// Makes the map and the engine agree on the deleted topics.

@@ -38,7 +38,7 @@ mod tests;
 mod values;
 
 pub(crate) use content::Content;
-pub(crate) use deletions::{DELETED, decode_deletion};
+pub(crate) use deletions::{DELETED, Deletions, decode_deletion, forgotten_ms};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{Change, TABLE};

@@ -122,7 +122,7 @@ impl Incoming {
         engine: &Engine,
         mut apply: impl FnMut(Option<Vec<Change>>, u64),
     ) -> Result<()> {
-        let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(()) };
+        let Some(queue) = &engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(()) };
         if let Err(error) = engine.index_queue(queue, u64::MAX) {
             log::debug!("the latest changes of cursors and state are not readable yet: {error}");
         }

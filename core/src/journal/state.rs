@@ -1,5 +1,6 @@
 //! [`State`]: keeps the map in memory, the file and the records of the log in agreement.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::Engine;
@@ -12,7 +13,7 @@ use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{
-    DELETED, Deletions, changes_between, decode_deletions, save_deletions,
+    DELETED, Deletions, FORGOTTEN, changes_between, decode_deletions, forgotten_ms, save_deletions,
 };
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
@@ -222,6 +223,19 @@ impl State {
             Err(error) if error.kind() == ErrorKind::Full && saved.is_empty() => Ok(()),
             outcome => outcome,
         }
+    }
+
+    /// Removes topics from the deleted ones, in the map and then in the engine.
+    pub fn remove_deletions(&mut self, engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {
+        let mut kept = engine.queues().deletions();
+        kept.retain(|(topic, _), _| !topics.contains(topic));
+        let mut changes = changes_between(&decode_deletions(self.content.values()), &kept);
+        // A backup relies on each time being a new one.
+        let earlier_ms = forgotten_ms(self.content.values()).unwrap_or(0);
+        let time_ms = engine.clock().now_ms().max(earlier_ms.saturating_add(1));
+        changes.push((FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec())));
+        self.write(engine, &mut changes, true)?;
+        save_deletions(engine, kept)
     }
 
     /// Tells the engine which topics another store has deleted.

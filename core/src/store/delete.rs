@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::deletions::forgettable_topics;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
@@ -29,6 +30,8 @@ impl LocalStore {
             self.cancel_delayed(topic, |_| true)?;
         }
         self.check_deletable(topic)?;
+        // Here, because only this call adds to them.
+        self.limit_deleted_topics();
         let mut cursors = self.cursors.all()?;
         cursors.retain(|cursor| &*cursor.topic == topic);
         if !force {
@@ -46,6 +49,33 @@ impl LocalStore {
         }
         // An earlier call may have failed to flush the removal of a cursor.
         self.journal.check_term(term, self.cursors.make_durable())
+    }
+
+    /// Forgets the deleted topics of which only the offsets are left, if there are too many.
+    pub(crate) fn limit_deleted_topics(&self) {
+        if let Err(error) = self.forget_topics(self.engine.disk().limits().deleted_queues) {
+            log::debug!("cannot forget deleted topics yet: {error}");
+        }
+    }
+
+    /// Forgets these topics unless they have at most `kept` queues.
+    pub(crate) fn forget_topics(&self, kept: usize) -> Result<()> {
+        if self.journal.term() != 0 || self.engine.queues().deletions().len() <= kept {
+            return Ok(());
+        }
+        self.cleaner.release_empty_queues()?;
+        let mut topics = forgettable_topics(&self.engine, kept)?;
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let outcome = self
+            .cursors
+            .with_unused_topics(&mut topics, |topics| self.journal.forget_topics(topics));
+        if !topics.is_empty() {
+            // The ids in memory refer to their offsets.
+            self.ids.reset();
+        }
+        outcome
     }
 
     /// Deletes the messages of a topic that were appended before the call, durably.

@@ -23,8 +23,8 @@ use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
 
 use crate::encoding::{decode, encode};
-use crate::journal::{IDS, Journal, Values};
-use crate::store::id_records::{Entry, Key, Written, is_deleted, read_ids};
+use crate::journal::{IDS, Journal, Values, forgotten_ms};
+use crate::store::id_records::{Entry, Key, Written, is_deleted, is_forgotten, read_ids};
 
 /// Maximum number of ids. They take about 20 MB of the journal, and 60 MB of memory.
 const MAX_IDS: u64 = 500_000;
@@ -104,6 +104,11 @@ impl DeletedIds {
     pub fn find(&self, topic: &str, key: Key) -> Option<Receipt> {
         let entry = self.with(|blocks| blocks.get(key))?;
         if entry.time_ms <= self.start_ms() || is_deleted(&self.engine, topic, entry.record) {
+            return None;
+        }
+        if matches!(self.journal.read(forgotten_ms), Ok(Some(_)))
+            && is_forgotten(&self.engine, topic, entry.record)
+        {
             return None;
         }
         let mut receipt = entry.record.receipt;

@@ -107,7 +107,7 @@ impl LocalStore {
     }
 
     pub(crate) fn bounds(&self, topic: &str, queue: u32) -> Result<Option<Bounds>> {
-        let Some(queue) = self.engine.queues().find(topic, queue) else { return Ok(None) };
+        let Some(queue) = &self.engine.queues().find(topic, queue) else { return Ok(None) };
         let indexed = self.engine.index_queue(queue, u64::MAX);
         let mut bounds = queue.bounds();
         if indexed.is_err() {

@@ -11,9 +11,10 @@ use spanlog_engine::log::{Scan, StopReason};
 use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::options::{OnDamage, OptionScope, Origin, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
+use spanlog_engine::record::is_system_topic;
 
 use crate::handle::Store;
-use crate::journal::{Content, source_of};
+use crate::journal::{Content, Deletions, forgotten_ms, source_of};
 use crate::options::Options;
 use crate::verify::verification::Progress;
 
@@ -106,10 +107,18 @@ impl<'a> StoreCopy<'a> {
         let snapshot = log.snapshot();
         let losses = source.losses()?;
         check_needs_no_restore(source, target)?;
-        let (start, has_common) = copied_end(source, target, &losses)?;
+        let forgotten_ms = journal.as_ref().ok().and_then(|journal| forgotten_ms(journal.values()));
+        let forgotten = forgotten_by_source(source, target, forgotten_ms)?;
+        let (start, has_common) = copied_end(source, target, &losses, &forgotten)?;
         let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
         check_is_copy(source, origin, target, has_common)?;
         check_not_offline(source, target, start)?;
+        if !forgotten.is_empty() {
+            target.local()?.journal.delete_messages(forgotten)?;
+        }
+        if forgotten_ms.is_some() {
+            check_begun_again(source, target)?;
+        }
         prepare_options(source, target, is_new)?;
         let mut lost = losses.iter().flat_map(|loss| &loss.queues);
         if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO)
@@ -233,7 +242,9 @@ impl<'a> StoreCopy<'a> {
                 target.journal.import(journal.clone(), id_of(self.source)?)?;
                 target.ids.reset();
                 target.cursors.reload()?;
-                target.cursors.truncate()
+                target.cursors.truncate()?;
+                target.limit_deleted_topics();
+                Ok(())
             }
             // The source may have deleted the records that ended them before they were copied.
             FileKind::Parked => target.parking.end_before(&self.parked_starts),
@@ -330,13 +341,80 @@ fn check_is_copy(
     Err(Error::new(ErrorKind::Invalid, text).at(target.root()))
 }
 
+/// Returns the ends of the queues of a backup that its source has deleted and forgotten since the
+/// last copy. `source_ms` is the time at which the source has last forgotten topics.
+fn forgotten_by_source(
+    source: &Store,
+    target: &Store,
+    source_ms: Option<i64>,
+) -> Result<Deletions> {
+    let mut forgotten = Deletions::new();
+    let Some(source_ms) = source_ms else { return Ok(forgotten) };
+    let local = target.local()?;
+    if local.journal.read(forgotten_ms).unwrap_or_default() == Some(source_ms) {
+        return Ok(forgotten);
+    }
+    let copied_ms = local.engine.indexer().progress().1.map_or(i64::MIN, |(_, time_ms)| time_ms);
+    for queue in target.queues()? {
+        let stored_ms = |store: &Store, offset| -> Result<Option<i64>> {
+            let one = ReadLimits::new().max_messages(1);
+            let batch = store.read(&queue.topic, queue.queue, offset, one)?;
+            Ok(identity(&batch, offset).map(|(time_ms, ..)| time_ms))
+        };
+        let end = queue.bounds.max;
+        let last = QueueOffset::new(end.get().saturating_sub(1));
+        let is_forgotten = match source.bounds(&queue.topic, queue.queue)? {
+            // A later message was not copied from the source.
+            None => stored_ms(target, last)?.is_none_or(|time_ms| time_ms <= source_ms),
+            // No message is left to compare, but one that is later than the copy has begun again.
+            Some(bounds) if queue.bounds.min == end && bounds.min < end => {
+                bounds.max < end || stored_ms(source, bounds.min)? > Some(copied_ms)
+            }
+            Some(_) => false,
+        };
+        if is_forgotten {
+            forgotten.insert((queue.topic, queue.queue), end.get());
+        }
+    }
+    Ok(forgotten)
+}
+
+/// Fails if the source has forgotten a deleted topic and used its name again, and the target still
+/// has earlier records of it. The copy would take the new messages for those.
+fn check_begun_again(source: &Store, target: &Store) -> Result<()> {
+    let target = target.local()?;
+    let queues = source.local()?.engine.queues();
+    let has_begun_again = |((topic, id), end): &((String, u32), u64)| {
+        let Some(queue) = queues.find(topic, *id) else { return false };
+        queue.had_messages() && queue.deleted_below() < *end && !is_system_topic(topic)
+    };
+    let find = || target.engine.queues().deletions().into_iter().find(has_begun_again);
+    if find().is_some() {
+        target.forget_topics(0)?;
+    }
+    let Some(((topic, _), _)) = find() else { return Ok(()) };
+    let text = format!(
+        "topic {topic} has begun at offset 0 again, and the target has records from before its \
+         deletion: trim the target, or copy to a new one"
+    );
+    Err(Error::new(ErrorKind::Invalid, text).at(target.engine.root()))
+}
+
 /// Returns the end of the part that an earlier copy contains, and whether both stores have a
 /// message in common. The last message of each queue of the target must be in the source too,
 /// unless the source has deleted or lost it.
-fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Position, bool)> {
+fn copied_end(
+    source: &Store,
+    target: &Store,
+    losses: &[Loss],
+    forgotten: &Deletions,
+) -> Result<(Position, bool)> {
     let mut has_common = false;
     let mut end = source.watermarks()?.start;
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
+        if forgotten.contains_key(&(queue.topic.clone(), queue.queue)) {
+            continue;
+        }
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
         let one = ReadLimits::new().max_messages(1);
         let copied = target.read(&queue.topic, queue.queue, last, one)?;

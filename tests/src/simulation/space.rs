@@ -10,6 +10,7 @@ use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
 use super::Guarantee::{FullDisk, Jobs, Liveness, Space};
+use super::faults::open_all;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, CURSOR, DEAD_LETTERS, JOBS, STATE_KEYS};
 use super::operations::append;
@@ -21,6 +22,9 @@ const CAPACITY: u64 = 64 << 20;
 
 /// Appends after the capacity is set. They take several segments.
 const APPENDS: usize = 12;
+
+/// Forced deletions in a short log stop after this many have freed nothing.
+const USELESS_DELETIONS: usize = 3;
 
 /// The topic whose messages complete the last segment of a run.
 const FILLER: &str = "filler";
@@ -93,6 +97,9 @@ fn append_or_be_refused(world: &mut World) -> Checked {
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
+    if world.rng.u32(..4) == 0 {
+        check_useless_deletions_stop(world)?;
+    }
     let start = world.owner().watermarks()?.start.get();
     world.close()?;
     let mut segments = Vec::new();
@@ -119,6 +126,43 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
         ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
     }
     Ok(())
+}
+
+/// Checks that a store beside a snapshot keeps its history, although each opening finds its disks
+/// above `force`. Deletes that history afterwards.
+fn check_useless_deletions_stop(world: &mut World) -> Checked {
+    let store = world.owner().clone();
+    while store.segments()?.len() < 2 * USELESS_DELETIONS {
+        store.append(&Message::new(FILLER, 0, &[0; 3000]))?;
+    }
+    world.close()?;
+    let mut open_files = Vec::new();
+    let mut totals = Vec::new();
+    for mount in world.mounts() {
+        open_files.extend(open_all(&world.mem, &mount));
+        let space = world.mem.space(&mount)?;
+        totals.push((mount, space.used + space.available));
+    }
+    // Other programs have taken all but the room for metadata, and for a segment.
+    for (mount, _) in &totals {
+        open_files.push(world.mem.create_reserved(mount, 8 << 20)?);
+        world.mem.set_capacity(mount, world.mem.space(mount)?.used + (1 << 20));
+    }
+    let mut forced = 0;
+    for _ in 0..=USELESS_DELETIONS {
+        let store = world.open_on(&world.healthy_disk(), world.options.clone())?;
+        store.clean_round(None, 1)?;
+        forced += store.deleted_segments()?.iter().filter(|segment| segment.is_forced).count();
+        store.close()?;
+    }
+    world.note(format!("  {forced} forced deletions have freed nothing"));
+    ensure!(Space, forced <= USELESS_DELETIONS, "{forced} deletions have freed nothing");
+    drop(open_files);
+    for (mount, total) in totals {
+        world.mem.set_capacity(&mount, total);
+    }
+    world.spawn(world.options.clone())?;
+    delete_everything(world)
 }
 
 /// Checks that the journal of a closed store has its first length, or at most three times that of

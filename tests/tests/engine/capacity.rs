@@ -11,6 +11,7 @@ use spanlog::config::{OnFull, Role};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::KeyQuery;
+use spanlog::repair::Verification;
 use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Options, Position, Queue, QueueOffset,
     QueueOptions, ReadLimits, Result, Store,
@@ -336,4 +337,49 @@ fn a_queue_with_a_backlog_above_the_capacity_drains() {
         }
         assert!(queue.stat().unwrap().segments <= 4);
     }
+}
+
+/// Returns the offsets that can be read from a queue.
+fn readable(store: &Store, queue: u32) -> Vec<u64> {
+    let from = store.bounds("events", queue).unwrap().unwrap().min;
+    let limits = ReadLimits::new().max_messages(1 << 20).max_bytes(1 << 30);
+    let batch = store.read("events", queue, from, limits).unwrap();
+    batch.iter().map(|message| message.queue_offset().get()).collect()
+}
+
+/// Each queue would keep up to 6 MB of them.
+#[test]
+fn expired_index_entries_do_not_fill_a_lowered_capacity() {
+    const ENTRIES: u64 = 16_000;
+    let disk = Arc::new(MemDisk::new());
+    let options = options(1 << 18).key_index(false);
+    let store = open(&disk, options.clone()).unwrap();
+    store.append(&Message::new("events", 1, b"")).unwrap();
+    let batch = vec![Message::new("events", 0, b""); 1000];
+    for _ in 0..ENTRIES / 1000 {
+        store.append_many(&batch).unwrap();
+    }
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    let kept = readable(&store, 0);
+    store.append(&Message::new("events", 2, b"")).unwrap();
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let readers = [(); 2].map(|()| open(&disk, options.clone().read_only(true)).unwrap());
+    let before = store.metrics().unwrap().store_bytes;
+    store.configure(&Options::new().capacity(4 * MIB)).unwrap();
+    assert!(store.metrics().unwrap().store_bytes < before - 200_000);
+    readers[0].refresh().unwrap();
+    let crashed = open(&Arc::new(disk.crash(&mut || false)), options.clone()).unwrap();
+    assert!(!crashed.recovery().rebuilt_queues);
+    assert_eq!(crashed.options().queue_file_size, 20_480);
+    for store in [&store, &readers[0], &readers[1], &crashed] {
+        assert_eq!(readable(store, 0), kept);
+        assert_eq!(readable(store, 2), [0]);
+    }
+    assert_eq!(store.append_many(&batch).unwrap().queue_offset.get(), ENTRIES);
+    assert_eq!(store.append(&Message::new("events", 1, b"")).unwrap().queue_offset.get(), 1);
+    store.flush().unwrap();
+    let mut verification = Verification::of(&store).unwrap();
+    verification.run().unwrap();
+    assert!(verification.report().findings.is_empty());
 }

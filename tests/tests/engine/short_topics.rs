@@ -2,11 +2,15 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::small_store::{ROOT, bare_options, open};
+use spanlog::repair::StoreCopy;
+use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::small_store::{ROOT, bare_options, files, open};
 
 const LIMITS: Limits =
     Limits { journal_half_bytes: 16_384, expired_queues: 4, deleted_queues: 4, ..Limits::DEFAULT };
@@ -23,11 +27,17 @@ fn count_from(store: &Store, topic: &str, offset: u64) -> usize {
     store.read(topic, 0, QueueOffset::new(offset), ReadLimits::new()).unwrap().len()
 }
 
+/// Begins a new segment.
+fn fill_segment(store: &Store) {
+    for _ in 0..2 {
+        store.append(&Message::new("filler", 0, &[0; 3000])).unwrap();
+    }
+}
+
 /// Deletes all records so far.
 fn pass_log(store: &Store) {
-    let filler = Message::new("filler", 0, &[0; 3000]);
-    store.append(&filler).unwrap();
-    store.trim(store.append(&filler).unwrap().position).unwrap();
+    fill_segment(store);
+    store.trim(store.watermarks().unwrap().appended).unwrap();
 }
 
 fn folders(disk: &MemDisk) -> Vec<String> {
@@ -88,5 +98,217 @@ fn the_files_of_short_topics_do_not_fill_a_capacity() {
             }
         }
         assert!(folders(&disk).len() < 300);
+    }
+}
+
+/// Creates and deletes so many other topics that the next deletion forgets all deleted ones.
+fn exceed_limit(store: &Store) {
+    for number in 0..=LIMITS.deleted_queues {
+        let topic = format!("other{}-{number}", store.watermarks().unwrap().start.get());
+        put(store, &topic);
+        store.delete_topic(&topic, false).unwrap();
+    }
+    pass_log(store);
+}
+
+fn forget_deleted(store: &Store) {
+    exceed_limit(store);
+    store.delete_topic("none", false).unwrap();
+}
+
+/// Returns a store in which the topic `reply` was deleted after two messages.
+fn with_deleted_topic(disk: &Arc<impl Disk + 'static>) -> Store {
+    let store = open(disk, bare_options()).unwrap();
+    put(&store, "reply");
+    put(&store, "reply");
+    store.delete_topic("reply", false).unwrap();
+    store
+}
+
+fn copy(source: &Store, target: &Store) -> spanlog::Result<()> {
+    let mut copy = StoreCopy::new(source, target)?;
+    while copy.step()?.is_some() {}
+    Ok(())
+}
+
+#[test]
+fn a_topic_for_each_request_leaves_nothing_in_a_store_its_reader_and_its_backup() {
+    let disk = new_disk();
+    let backup_disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    let backup = open(&backup_disk, bare_options().deliver(false)).unwrap();
+    for number in 0..60 {
+        let topic = format!("reply{number}");
+        let cursor = store.cursor(&topic, "caller", CursorOptions::new()).unwrap();
+        assert_eq!(put(&store, &topic), 0);
+        assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
+        drop(cursor);
+        store.delete_topic(&topic, false).unwrap();
+        reader.refresh().unwrap();
+        if number % 3 == 2 {
+            pass_log(&store);
+            copy(&store, &backup).unwrap();
+            backup.trim(backup.watermarks().unwrap().appended).unwrap();
+        }
+    }
+    for store in [&store, &reader, &backup] {
+        assert_eq!(store.bounds("reply0", 0).unwrap(), None);
+        assert_eq!(store.bounds("reply45", 0).unwrap(), None);
+        store.close().unwrap();
+    }
+    for disk in [disk, backup_disk] {
+        assert_eq!(folders(&disk), [""; 0]);
+        for (path, _) in files(disk.as_ref(), &Path::new(ROOT).join(".spanlog")) {
+            let bytes = disk.read(&path).unwrap().unwrap();
+            let has_name = bytes.windows(7).any(|part| part == b"reply10");
+            // It has old changes in its spare room.
+            assert!(!has_name || path.ends_with("journal"), "{}", path.display());
+        }
+        assert_eq!(open(&disk, bare_options()).unwrap().bounds("reply10", 0).unwrap(), None);
+    }
+}
+
+/// An old offset in any file would hide the new message, or leave a gap after it.
+#[test]
+fn a_name_can_be_used_again_after_any_failure_while_it_is_forgotten() {
+    let prepared = new_disk();
+    let store = with_deleted_topic(&prepared);
+    exceed_limit(&store);
+    store.close().unwrap();
+    for nth in (1..).step_by(2) {
+        let mem = Arc::new(prepared.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let store = open(&disk, bare_options()).unwrap();
+        store.clean(None).unwrap();
+        disk.fail(Fault { operation: None, nth, failure: Failure::Io, persistent: false });
+        let is_deleted = store.delete_topic("none", false).is_ok();
+        let Ok(receipt) = store.append_durable(&Message::new("reply", 0, b"new")) else { continue };
+        let offset = receipt.queue_offset.get();
+        assert!(offset == 0 || offset == 2);
+        let store = open(&Arc::new(mem.crash(&mut || false)), bare_options()).unwrap();
+        assert_eq!(count_from(&store, "reply", offset), 1, "call {nth}");
+        assert_eq!(put(&store, "reply"), offset + 1, "call {nth}");
+        if is_deleted && offset == 0 {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_reader_finds_the_messages_of_a_name_that_has_begun_again() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    put(&store, "reply");
+    put(&store, "reply");
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    store.delete_topic("reply", false).unwrap();
+    forget_deleted(&store);
+    assert_eq!(put(&store, "reply"), 0);
+    reader.refresh().unwrap();
+    assert_eq!(count_from(&reader, "reply", 0), 1);
+    assert_eq!(reader.bounds("reply", 0).unwrap(), store.bounds("reply", 0).unwrap());
+}
+
+#[test]
+fn a_topic_with_a_cursor_is_not_forgotten() {
+    let disk = new_disk();
+    let store = with_deleted_topic(&disk);
+    drop(store.cursor("reply", "caller", CursorOptions::new()).unwrap());
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    forget_deleted(&store);
+    assert_eq!(put(&store, "reply"), 2);
+}
+
+#[test]
+fn the_ids_of_a_forgotten_topic_stay_free() {
+    for has_expired in [false, true] {
+        let store = open(&new_disk(), bare_options()).unwrap();
+        let message = Message::new("reply", 0, b"reply").id("a");
+        store.append(&message).unwrap();
+        if has_expired {
+            pass_log(&store);
+        }
+        store.delete_topic("reply", false).unwrap();
+        forget_deleted(&store);
+        assert_eq!(put(&store, "reply"), 0);
+        assert!(!store.append(&message).unwrap().is_duplicate);
+    }
+}
+
+#[test]
+fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    put(&store, "reply");
+    copy(&store, &backup).unwrap();
+    store.delete_topic("reply", false).unwrap();
+    forget_deleted(&store);
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 0), 0);
+}
+
+#[test]
+fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
+    let store = with_deleted_topic(&new_disk());
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&store, &backup).unwrap();
+    forget_deleted(&store);
+    fill_segment(&store);
+    copy(&store, &backup).unwrap();
+    assert_eq!(put(&store, "reply"), 0);
+    let outcome = copy(&store, &backup);
+    known_fault("reused-name-stops-a-backup", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
+    backup.trim(backup.watermarks().unwrap().appended).unwrap();
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 0), 1);
+}
+
+#[test]
+fn a_backup_that_has_missed_the_deletion_of_an_expired_topic_gets_its_new_messages() {
+    let store = open(&new_disk(), bare_options().test_clock(true)).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    put(&store, "reply");
+    put(&store, "reply");
+    fill_segment(&store);
+    copy(&store, &backup).unwrap();
+    backup.trim(backup.watermarks().unwrap().appended).unwrap();
+    store.delete_topic("reply", false).unwrap();
+    forget_deleted(&store);
+    store.advance_clock(Duration::from_secs(1)).unwrap();
+    for offset in 0..3 {
+        assert_eq!(put(&store, "reply"), offset);
+    }
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 0), 3);
+}
+
+#[test]
+fn a_program_that_opens_the_store_for_each_command_forgets_topics() {
+    let disk = new_disk();
+    exceed_limit(&with_deleted_topic(&disk));
+    open(&disk, bare_options()).unwrap().delete_topic("none", false).unwrap();
+    assert_eq!(put(&open(&disk, bare_options()).unwrap(), "reply"), 0);
+}
+
+/// The appender may have found the old queue before it gets the append lock.
+#[test]
+fn appends_race_with_forgetting() {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    for round in 0..10 {
+        put(&store, "reply");
+        store.delete_topic("reply", false).unwrap();
+        exceed_limit(&store);
+        let offset = std::thread::scope(|scope| {
+            scope.spawn(|| store.delete_topic("none", false).unwrap());
+            for _ in 0..round * 3 {
+                put(&store, "busy");
+            }
+            put(&store, "reply")
+        });
+        assert_eq!(count_from(&store, "reply", offset), 1);
+        assert_eq!(put(&store, "reply"), offset + 1);
     }
 }

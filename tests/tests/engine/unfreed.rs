@@ -74,6 +74,13 @@ impl Machine {
         self.store.watermarks().unwrap().start.get() / SEGMENT
     }
 
+    /// Closes the store and opens it again, as a program does that runs once for each command.
+    fn reopen(&mut self) {
+        self.store.close().unwrap();
+        let clock = Arc::clone(&self.clock);
+        self.store = Store::open_on(self.disk.clone(), clock, ROOT, options()).unwrap();
+    }
+
     fn reader(&self) -> Store {
         let options = options().read_only(true);
         Store::open_on(self.disk.clone(), Arc::clone(&self.clock), ROOT, options).unwrap()
@@ -116,6 +123,47 @@ fn deleting_stops_if_it_frees_nothing() {
             machine.put().unwrap();
         }
     }
+}
+
+#[test]
+fn the_stop_outlasts_openings_and_other_processes_see_it() {
+    let mut machine = Machine::new();
+    let reader = machine.reader();
+    let files = machine.open_files();
+    machine.fill_to(87);
+    for _ in 0..6 {
+        machine.reopen();
+        machine.clean_after(DAY_MS);
+    }
+    assert_eq!(machine.deleted(), 3);
+    for reader in [&reader, &machine.reader()] {
+        reader.refresh().unwrap();
+        assert!(reader.inspect().unwrap().unfreed.is_some());
+    }
+    drop(files);
+    assert_eq!(machine.reader().inspect().unwrap().unfreed, None);
+}
+
+/// Its space does not show that the space of the deleted segments has returned.
+#[test]
+fn the_stop_outlasts_a_released_reserve() {
+    let disk = Arc::new(MemDisk::new());
+    let options = options().segment_size(4 * SEGMENT).retention(Duration::from_secs(1 << 30));
+    let store = open(&disk, options.key_index(false)).unwrap();
+    for _ in 0..8 {
+        store.append(&Message::new("events", 0, &[7; 250_000])).unwrap();
+    }
+    let reserve = Path::new(ROOT).join(".spanlog/reserve-segment");
+    disk.create_reserved(reserve.parent().unwrap(), 8 * SEGMENT).unwrap().link(&reserve).unwrap();
+    let _files = open_all(&disk, &Path::new(ROOT).join("commitlog"));
+    let _other = disk.create_reserved(Path::new("/"), 32 << 20).unwrap();
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used * 100 / 99);
+    store.clean(None).unwrap();
+    assert!(store.inspect().unwrap().unfreed.is_some());
+    disk.remove(&reserve).unwrap();
+    store.run(Task::Probe).unwrap();
+    store.clean(None).unwrap();
+    assert_eq!(store.watermarks().unwrap().start.get(), 3 * 4 * SEGMENT);
 }
 
 /// Regression test: only reports and forced deletions noticed that the space had returned.

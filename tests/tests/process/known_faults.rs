@@ -20,16 +20,6 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::shortage::limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open};
 
-#[test]
-fn expired_index_entries_do_not_fill_a_lowered_capacity() {
-    let options = Options::new().segment_size(1 << 18).key_index(false).background(false);
-    let store = open(&Arc::new(MemDisk::new()), options).unwrap();
-    store.configure(&Options::new().capacity(4 << 20)).unwrap();
-    let batch = vec![Message::new(TOPIC, 0, b""); 1000];
-    let is_accepted = (0..220).all(|_| store.append_many(&batch).is_ok());
-    known_fault("queue-files-outgrow-a-lowered-capacity", is_accepted);
-}
-
 /// Locks an open directory, as any user can. It waits for the child process of another test, which
 /// may hold the lock of a closed store until it calls exec.
 fn lock(dir: &File) {

@@ -52,6 +52,11 @@ impl<T> Waiters<T> {
         self.unnotified.load(Ordering::Relaxed) > 0
     }
 
+    /// Returns true if a waiter of this group is registered.
+    pub(crate) fn has_group(&self, group: u64) -> bool {
+        self.list.lock().as_ref().is_some_and(|groups| groups.contains_key(&group))
+    }
+
     /// Registers a waiter. The caller must check the condition afterwards.
     pub fn register(&self, condition: T) -> Arc<Waiter<T>> {
         self.register_in(0, condition)

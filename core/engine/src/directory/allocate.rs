@@ -68,6 +68,11 @@ impl Allocator {
         self.preallocated.lock().as_ref().map(|segment| segment.directory())
     }
 
+    /// Returns the space of the preallocated segment in bytes, or 0 if there is none.
+    pub(super) fn preallocated_bytes(&self) -> u64 {
+        self.preallocated.lock().as_ref().map_or(0, |segment| segment.allocated_bytes())
+    }
+
     /// Preallocates the segment at `base`. Returns false if this was already done.
     ///
     /// # Errors

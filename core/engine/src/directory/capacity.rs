@@ -55,6 +55,15 @@ impl Directories {
         available_by_disk(&self.registry().directories).fold(0, u64::saturating_add)
     }
 
+    /// Returns the space that the store keeps for later on the disks that have segments, in bytes.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        let mut all = self.all();
+        let root = all.pop().expect("the root comes last");
+        let has_root = all.iter().any(|directory| directory.shares_disk(&root));
+        let reserve = if has_root { self.reserve().bytes() } else { 0 };
+        reserve.saturating_add(self.allocator.preallocated_bytes())
+    }
+
     /// Returns true if a new segment fits into the capacity, and leaves room for another one on
     /// the disks, as of the last probe.
     pub(crate) fn has_spare_segment(&self) -> bool {

@@ -34,6 +34,12 @@ impl Directories {
         Ok(ChangeGuard { directories: self, locks: self.drives.lock()? })
     }
 
+    /// Like [`Directories::begin_change`], but returns `None` instead of waiting. Requires: the
+    /// store is not closed before the change has ended.
+    pub(crate) fn try_change(&self) -> Option<ChangeGuard<'_>> {
+        Some(ChangeGuard { directories: self, locks: self.drives.try_lock()? })
+    }
+
     /// Adds a directory or a list of them, and creates each if necessary.
     ///
     /// # Errors

@@ -503,7 +503,12 @@ fn queue_file_len(options: &Options) -> u64 {
     if options.capacity == 0 || len != Options::new().queue_file_size {
         return len;
     }
-    len.min((options.capacity / QUEUE_FILES_PER_CAPACITY).next_multiple_of(QUEUE_FILE_UNIT_BYTES))
+    len.min(queue_file_len_for(options.capacity))
+}
+
+/// Returns the longest consume queue files that suit a capacity.
+pub(crate) fn queue_file_len_for(capacity: u64) -> u64 {
+    (capacity / QUEUE_FILES_PER_CAPACITY).next_multiple_of(QUEUE_FILE_UNIT_BYTES)
 }
 
 /// Returns the registry of a new store or record queue.

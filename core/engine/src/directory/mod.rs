@@ -57,6 +57,7 @@ pub use watermarks::SavedWatermarks;
 pub(crate) use allocate::Limit;
 pub(crate) use aside::files_aside;
 pub(crate) use change::ChangeGuard;
+pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use root::{holds_segments, refuse_dledger_root};

@@ -58,6 +58,18 @@ impl Reserve {
         Ok(())
     }
 
+    /// Returns the total length of the files that exist, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        let Machine { disk, root, .. } = &*self.machine;
+        let mut bytes = 0_u64;
+        for name in RESERVE {
+            if let Ok(Some(stat)) = disk.stat(&root.join(PRIVATE_DIR).join(name)) {
+                bytes = bytes.saturating_add(stat.len);
+            }
+        }
+        bytes
+    }
+
     /// Returns the length of the file that reserves a segment of `len` bytes. The rest is for what
     /// the file system needs to create one.
     pub(super) fn segment_bytes(len: u64) -> u64 {

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
+use crate::directory::retention::Unfreed;
 use crate::disk::Disk;
 use crate::disk::slots::Slots;
 use crate::error::{Error, ErrorKind, Result};
@@ -27,6 +28,10 @@ pub struct SavedWatermarks {
     /// of its first and last failed file. A file with the same base in another directory takes
     /// precedence.
     pub failed_segments: Vec<(u64, RangeInclusive<Position>)>,
+    /// The latest forced deletions, if they have freed no space. It follows the other fields if it
+    /// exists and fits.
+    #[serde(skip)]
+    pub(crate) unfreed: Option<Unfreed>,
 }
 
 /// Maximum length without the entries of `failed_segments`: two flags, two positions and a count.
@@ -104,6 +109,12 @@ impl SavedWatermarks {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         debug_assert!(self.failed_segments.len() <= Self::MAX_FAILED, "the list fits into a slot");
+        if let Some(unfreed) = self.unfreed {
+            let bytes = envelope::encode(Kind::Watermarks, &(self, unfreed));
+            if bytes.len() <= Slots::MAX_PAYLOAD {
+                return bytes;
+            }
+        }
         envelope::encode(Kind::Watermarks, self)
     }
 
@@ -112,7 +123,10 @@ impl SavedWatermarks {
     /// # Errors
     /// `Version` if a later release wrote it, `Corrupt` if it is invalid.
     pub fn decode(from: &[u8]) -> Result<Self> {
-        let saved: Self = envelope::decode(Kind::Watermarks, from)?;
+        let saved = match envelope::decode(Kind::Watermarks, from) {
+            Ok((saved, unfreed)) => Self { unfreed: Some(unfreed), ..saved },
+            Err(_) => envelope::decode(Kind::Watermarks, from)?,
+        };
         if !saved.is_valid() {
             return Err(Error::new(ErrorKind::Corrupt, "the saved watermarks are invalid"));
         }
@@ -162,6 +176,7 @@ mod tests {
             flushed: Position::new(9),
             start: Position::new(2),
             failed_segments: vec![(3, Position::new(4)..=Position::new(5))],
+            unfreed: None,
         };
         let bytes = watermarks.encode();
         assert_eq!(bytes[..10], *b"SPAN\x01\x01\0\0\0\x08");

@@ -10,7 +10,6 @@
 
 use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{ptr, slice};
 
@@ -22,7 +21,7 @@ use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::changes::JOURNAL_TOPIC;
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::ConsumeQueue;
+use crate::index::consume_queue::QueueRef;
 use crate::index::indexer::RecordInfo;
 use crate::index::key_index::{hash_message, hash_topic};
 use crate::log::{Appender, Purpose, Term};
@@ -166,11 +165,11 @@ impl Engine {
         let now_ms = self.clock.now_ms();
         let first = &messages[0];
         draft.encode(self, messages, max_body, now_ms)?;
-        let queue = match self.queues.find(first.topic, first.queue) {
+        let mut queue = match self.queues.find(first.topic, first.queue) {
             Some(queue) => queue,
             None => create_queue(self, first.topic, first.queue, purpose)?,
         };
-        let number = if takes_offset(first) { Some(queue.number()) } else { None };
+        let takes_offset = takes_offset(first);
         let size = draft.len as u64;
 
         let mut appender = Appender::new(&self.log, purpose)?;
@@ -178,6 +177,11 @@ impl Engine {
             if !appender.has_room(size) {
                 appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
             }
+            if queue.is_removed() {
+                // Its deleted topic was forgotten while this thread waited for the lock.
+                queue = self.queues.find_or_claim(first.topic, first.queue)?;
+            }
+            let number = if takes_offset { Some(queue.number()) } else { None };
             let position = appender.end();
             // Store times follow the order of the log, so the time from before the lock will do
             // only if no other record was appended since.
@@ -193,7 +197,7 @@ impl Engine {
             }
         };
         let position = Position::new(position);
-        queue.advance(if number.is_some() { messages.len() as u64 } else { 0 });
+        queue.advance(if takes_offset { messages.len() as u64 } else { 0 });
         // The tag codes of RocketMQ's delay topic are times, which the index step reads.
         if first.topic != DELAY_TOPIC {
             self.indexer.pending.add(&draft.records, &draft.hashes);
@@ -350,7 +354,7 @@ fn create_queue<'a>(
     topic: &str,
     id: u32,
     purpose: Purpose,
-) -> Result<&'a Arc<ConsumeQueue>> {
+) -> Result<QueueRef<'a>> {
     if purpose == Purpose::Message && topic != JOURNAL_TOPIC {
         limit_new_queues(engine);
     }

@@ -2,15 +2,21 @@
 //! queues hide their messages below it.
 //!
 //! The file has the format of the offset table. The engine cannot rebuild it from the log.
+//!
+//! Topics are forgotten in an order that leaves no old offset in a file once a name can begin at 0
+//! again: [`begin_forgetting`], their removal from all lists of deleted topics, [`end_forgetting`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::QueueOffset;
 use crate::engine::Engine;
+use crate::engine::background::Checkpointer;
+use crate::engine::losses::{LossList, lost_gaps};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DELETIONS, private_dir, with_remedy};
 use crate::index::checkpoint::OffsetTable;
+use crate::index::condition::group_of;
 use crate::log::LogState;
 use crate::options::OnDamage;
 
@@ -38,6 +44,52 @@ impl Engine {
             self.queues.set_deletions(&ends);
         }
         Ok(())
+    }
+}
+
+/// Returns the deleted topics of which only the offsets are left, and for which no caller waits,
+/// unless they have at most `kept` queues.
+pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<String>> {
+    let Engine { log, queues, waiting, .. } = engine;
+    // Another node may still have the records, and could not index offset 0 after them.
+    let is_replicated = log.acks.are_required() || log.status.is(LogState::Following);
+    if is_replicated {
+        return Ok(BTreeSet::new());
+    }
+    let mut topics = queues.forgettable(kept);
+    if topics.is_empty() {
+        return Ok(topics);
+    }
+    // A restore finds lost messages by their offsets.
+    for range in LossList::lock(engine).ranges(&lost_gaps(engine))?.iter() {
+        for (name, _) in &range.runs {
+            topics.remove(&name.0);
+        }
+    }
+    engine.indexer.lock().forget_queues();
+    topics.retain(|topic| {
+        let is_awaited = |id| waiting.has_group(group_of(topic, id));
+        !queues.is_referenced(topic)
+            && !is_awaited(None)
+            && !queues.of_topic(topic).iter().any(|queue| is_awaited(Some(queue.id())))
+    });
+    Ok(topics)
+}
+
+/// Removes topics from the offset table and the floors, durably. Until they leave the list of
+/// deleted topics too, that has their offsets.
+pub fn begin_forgetting(engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {
+    engine.queues.begin_forgetting(topics)?;
+    Checkpointer::new(engine).omit_forgotten()
+}
+
+/// Removes topics from memory, unless they are in use again. Requires: no file lists them, and no
+/// other thread deletes a topic.
+pub fn end_forgetting(engine: &Engine, topics: &BTreeSet<String>) {
+    let mut indexing = engine.indexer.lock();
+    indexing.forget_queues();
+    for topic in topics {
+        engine.log.between_appends(|| engine.queues.remove_forgotten(topic));
     }
 }
 

@@ -155,7 +155,12 @@ impl WaitCondition {
     /// Marks the target as awaited, so that its next growth checks this condition.
     pub(crate) fn mark_awaited(&self, queues: &Queues, tail: &Interest) {
         let interest = match &self.target {
-            WaitTarget::Queue(topic, id) => queues.find(topic, *id).map(|queue| &queue.interest),
+            WaitTarget::Queue(topic, id) => {
+                if let Some(queue) = queues.find(topic, *id) {
+                    queue.interest.mark();
+                }
+                return;
+            }
             WaitTarget::Topic(topic) => topic.any(queues).map(|queue| queue.topic_interest()),
             WaitTarget::Tail => Some(tail),
         };

@@ -315,6 +315,12 @@ impl Log {
         drop(self.tail.lock());
     }
 
+    /// Calls `work` with the append lock held.
+    pub(crate) fn between_appends(&self, work: impl FnOnce()) {
+        let _tail = self.tail.lock();
+        work();
+    }
+
     /// Blocks until a flush that began before the call has ended.
     pub fn wait_for_running_flush(&self) {
         drop(self.flushing.lock());

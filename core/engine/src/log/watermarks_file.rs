@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::directory::SavedWatermarks;
+use crate::directory::retention::Unfreed;
 use crate::disk::slots::Slots;
 use crate::files::segment::Segment;
 
@@ -30,6 +31,21 @@ impl WatermarksFile {
     #[must_use]
     pub fn flushed(&self) -> Position {
         self.content.lock().flushed
+    }
+
+    /// Returns the latest forced deletions, if they have freed no space.
+    pub(crate) fn unfreed(&self) -> Option<Unfreed> {
+        self.content.lock().unfreed
+    }
+
+    /// Changes [`WatermarksFile::unfreed`] without saving that, and returns the new value.
+    pub(crate) fn update_unfreed(
+        &self,
+        update: impl FnOnce(Option<Unfreed>) -> Option<Unfreed>,
+    ) -> Option<Unfreed> {
+        let mut content = self.content.lock();
+        content.unfreed = update(content.unfreed);
+        content.unfreed
     }
 
     /// Returns true if a flush of the file has failed. Checkpoints and retention cannot continue

@@ -14,7 +14,6 @@ mod forecast;
 mod room;
 mod rounds;
 mod state;
-mod unfreed;
 
 use std::cell::OnceCell;
 use std::fmt;

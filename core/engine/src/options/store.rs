@@ -119,8 +119,8 @@ macro_rules! store_options {
     shared: bool = "false" in Reopen;
     $($rows)*
     /// Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
-    /// index entry); an existing store keeps its length. A `capacity` below 12 GB reduces the
-    /// default.
+    /// index entry). A `capacity` below 12 GB reduces the default. An existing store keeps its
+    /// length, unless the expired entries in its files take a sixteenth of its capacity.
     queue_file_size: u64 = "6MB" from "20B" to "2147483647" in Creation;
     /// Number of hash slots in each key index file; changing it rebuilds the index. `auto` selects
     /// that of the existing index, or 5,000,000 per GiB of segment length for a new one. A small

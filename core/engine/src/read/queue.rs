@@ -56,7 +56,7 @@ pub(super) fn read_with(
             .with_offset(0));
     }
     let queue = engine.queues.find(topic, queue);
-    let Some(queue) = queue.filter(|queue| queue.had_messages()) else {
+    let Some(queue) = queue.as_deref().filter(|queue| queue.had_messages()) else {
         return Ok(Batch::empty(engine, ReadStatus::NoQueue, QueueOffset::ZERO, Bounds::default()));
     };
     let from = QueueOffset::new(offsets.start);

@@ -23,7 +23,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
 use crate::engine::deletions::load_deletions;
 use crate::engine::losses::{load_losses, losses_path};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
 use crate::log::{Scan, StopReason, read_acknowledged};
@@ -129,6 +129,9 @@ impl ReadOnlyView {
         retry_reading(|| self.catch_up(&mut seen))?;
         retry_reading(|| self.follow_directories(&mut seen))?;
         self.engine.notify_waiters();
+        if has_deletions {
+            self.engine.queues.follow_forgotten();
+        }
         Ok(has_deletions || self.extent() != before)
     }
 
@@ -260,10 +263,20 @@ impl ReadOnlyView {
     fn follow_directories(&self, seen: &mut Seen) -> Result<()> {
         let now = stamp(&self.engine, &registry_path(&self.engine.root))?;
         if seen.registry_file != now {
+            self.follow_queue_files();
             self.find_segments(seen, self.engine.log.start())?;
             seen.registry_file = now;
         }
         Ok(())
+    }
+
+    /// Returns true if the writer has given the files of the consume queues another length.
+    fn follow_queue_files(&self) -> bool {
+        let engine = &self.engine;
+        let Ok(Some(registry)) = read_registry(engine.disk.as_ref(), &engine.root) else {
+            return false;
+        };
+        engine.queues.follow_file_len(registry.queue_file_len)
     }
 
     /// Reads the registry again: the writer may have added or removed a directory.
@@ -470,6 +483,7 @@ impl ReadOnlyView {
         loop {
             let version = self.engine.losses.version();
             let error = match read() {
+                Err(error) if is_replaced_file(&error) && self.follow_queue_files() => continue,
                 Err(error) if error.kind() == ErrorKind::Offline => error,
                 outcome => return outcome,
             };
@@ -485,6 +499,11 @@ impl ReadOnlyView {
             }
         }
     }
+}
+
+/// Returns true if `error` may mean that another file has taken the place of a known one.
+fn is_replaced_file(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Offline | ErrorKind::Corrupt)
 }
 
 /// Returns the end of the lost range that contains `position`, or else `position`.

@@ -77,7 +77,7 @@ fn seek(
     time_ms: i64,
     boundary: Boundary,
 ) -> Result<QueueOffset> {
-    let Some(queue) = engine.queues.find(topic, queue) else {
+    let Some(queue) = &engine.queues.find(topic, queue) else {
         return Ok(QueueOffset::ZERO);
     };
     let indexed = engine.index_queue(queue, u64::MAX);

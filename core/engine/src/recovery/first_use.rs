@@ -29,9 +29,10 @@ impl Survey {
 
 impl Opener for Engine {
     fn open_queue(&self, topic: &str, id: u32) -> Result<()> {
-        let queue = self.queues.find(topic, id).expect("no queue is ever removed");
+        // A queue that was removed has no files.
+        let Some(queue) = self.queues.find(topic, id) else { return Ok(()) };
         let start = self.log.start();
-        self.queues.open_queue(queue, start, &self.clock, &|visit| {
+        self.queues.open_queue(&queue, start, &self.clock, &|visit| {
             let end = self.indexed();
             for error in self.log.walk(start..end, visit)? {
                 match error.kind() {

@@ -367,6 +367,7 @@ impl Survey {
         let mut saved = SavedWatermarks {
             clean: self.clean_end().is_some(),
             flushed: self.watermarks.as_ref().map_or(expected, |saved| saved.flushed),
+            unfreed: self.watermarks.as_ref().and_then(|saved| saved.unfreed),
             ..SavedWatermarks::default()
         };
         if self.options.read_only {

@@ -22,6 +22,7 @@ mod evaluate;
 mod moves;
 mod placement;
 mod plan;
+mod unfreed;
 mod usage;
 
 pub use crate::base::offsets::ClockJump;
@@ -34,4 +35,5 @@ pub use moves::Move;
 pub(crate) use moves::MovePlanner;
 pub(crate) use placement::order;
 pub use plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
+pub(crate) use unfreed::{Cause, Deletion, Situation, Unfreed};
 pub use usage::{Pressure, Usage, pressure};

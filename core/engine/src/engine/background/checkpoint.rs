@@ -9,7 +9,7 @@ use crate::base::sync::MutexGuard;
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
@@ -51,16 +51,33 @@ impl<'a> Checkpointer<'a> {
     /// A checkpoint comes first: an older offset table would ask for these files.
     pub(crate) fn release_queues(mut self) -> Result<bool> {
         let engine = self.engine;
-        let log = &engine.log;
-        let is_whole = log.snapshot().gaps_in(log.start()..log.appended()).is_empty()
-            && !log.status.is(LogState::EndMissing)
-            && !engine.checkpoints.built_with_gaps();
-        let unused = engine.queues.unused(is_whole)?;
+        let unused = engine.queues.unused(is_log_whole(engine))?;
         if unused.is_empty() {
             return Ok(false);
         }
         self.save(false)?;
         engine.queues.release(&unused).map(|()| true)
+    }
+
+    /// Rewrites the consume queues in files of `len` bytes, and writes a checkpoint. Requires: all
+    /// queues are open, and the registry has that length.
+    pub(crate) fn shorten_queue_files(mut self, len: u64) -> Result<()> {
+        let engine = self.engine;
+        let outcome = engine.queues.shorten_files(len, engine.entry_limit());
+        outcome.and(self.save(false))
+    }
+
+    /// Writes a checkpoint after which neither the offset table nor the floors have the queues that
+    /// are being forgotten.
+    pub(crate) fn omit_forgotten(mut self) -> Result<()> {
+        // After the final checkpoint, the files belong to the next process that opens the store.
+        self.engine.check_open()?;
+        self.floors.iter_mut().for_each(Floors::set_stale);
+        self.save(false)?;
+        if self.floors.as_ref().is_some_and(Floors::is_kept) {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Io, "cannot replace the offset floors").at(&self.engine.root))
     }
 
     fn save(&mut self, clean: bool) -> Result<()> {
@@ -212,6 +229,14 @@ pub(crate) fn write_metadata(engine: &Engine, write: impl Fn() -> Result<()>) ->
     rebuilding_bad_files(engine.disk.as_ref(), &engine.root, || {
         engine.directories.write_with_reserve(&write)
     })
+}
+
+/// Returns true if no segment is missing, so that the queues can be rebuilt as they are.
+pub(crate) fn is_log_whole(engine: &Engine) -> bool {
+    let log = &engine.log;
+    log.snapshot().gaps_in(log.start()..log.appended()).is_empty()
+        && !log.status.is(LogState::EndMissing)
+        && !engine.checkpoints.built_with_gaps()
 }
 
 /// Returns true if there are queues that could not be written, and they may try again.

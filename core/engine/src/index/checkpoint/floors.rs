@@ -81,6 +81,16 @@ impl Floors {
         Ok(())
     }
 
+    /// Has the next [`Floors::keep`] replace the file, even if it has all offsets that are needed.
+    pub(crate) fn set_stale(&mut self) {
+        self.kept = None;
+    }
+
+    /// Returns true if nothing was written to the file since [`Floors::keep`] has succeeded.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.kept.is_some()
+    }
+
     /// Writes an offset table durably and overwrites the older of the two.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
@@ -38,6 +39,8 @@ pub struct EntryFiles {
     pub(super) dir: PathBuf,
     /// No file is read or written while it is locked.
     state: RwLock<FileState>,
+    /// Raised before the list of files is emptied. A read during which it changes is repeated.
+    generation: AtomicU64,
 }
 
 /// What is known about the files of a queue.
@@ -65,8 +68,8 @@ pub(crate) struct QueueStorage {
     pub(crate) limits: Limits,
     /// The store's budget for mappings.
     pub(crate) budget: Arc<Budget>,
-    /// Length of every queue file in bytes, a multiple of 20.
-    pub(crate) file_len: u64,
+    /// Length of the queue files in bytes, a multiple of 20. A capacity may lower it.
+    pub(super) file_len: AtomicU64,
     /// Length of the log's segments in bytes.
     pub(crate) segment_len: u64,
     /// Whether files may be written.
@@ -85,8 +88,14 @@ impl QueueStorage {
         access: Access,
     ) -> Arc<Self> {
         let limits = disk.limits();
+        let file_len = AtomicU64::new(file_len);
         let opener = OnceLock::new();
         Arc::new(Self { disk, limits, budget, file_len, segment_len, access, opener })
+    }
+
+    /// Returns the length of the files of a queue that has none yet, in bytes.
+    pub(super) fn file_len(&self) -> u64 {
+        self.file_len.load(Ordering::Acquire)
     }
 }
 
@@ -154,6 +163,7 @@ impl EntryFiles {
     /// `Io` if one is inaccessible. The caller then rebuilds the queue.
     pub(super) fn load(&self, durable: u64) -> Result<()> {
         let Self { storage, dir, .. } = self;
+        let file_len = storage.file_len();
         let mut found = Vec::new();
         if store_dir_exists(storage.disk.as_ref(), dir, CREATED_DEPTH)? {
             for entry in storage.disk.list(dir)? {
@@ -164,14 +174,14 @@ impl EntryFiles {
             }
         }
         found.sort_unstable();
-        let hole = found.windows(2).position(|pair| pair[0].0 + storage.file_len < pair[1].0);
+        let hole = found.windows(2).position(|pair| pair[0].0 + file_len < pair[1].0);
         if let Some(at) = hole
-            && (found[at].0 + storage.file_len).get() / INDEX_ENTRY_BYTES >= durable
+            && (found[at].0 + file_len).get() / INDEX_ENTRY_BYTES >= durable
         {
             self.remove_unlisted(&found.split_off(at + 1))?;
         }
-        check_contiguous(dir, &found, storage.file_len)?;
-        let segments = found.into_iter().map(|(base, _)| self.existing(base));
+        check_contiguous(dir, &found, file_len)?;
+        let segments = found.into_iter().map(|(base, _)| self.existing(base, file_len));
         self.state.write().segments = SegmentList::new(segments.collect());
         Ok(())
     }
@@ -182,15 +192,27 @@ impl EntryFiles {
             return Ok(());
         }
         for &(base, _) in files {
-            self.storage.disk.remove(&self.location(base).path)?;
+            self.storage.disk.remove(&self.dir.join(segment_name(base)))?;
         }
         self.storage.disk.sync_dir(&self.dir)
     }
 
     /// Empties the list of files.
     pub(super) fn forget(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
         self.state.write().segments = SegmentList::default();
         self.clear_cache();
+    }
+
+    /// Returns a number that changes whenever other files may take the place of the known ones.
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Returns the length of each of these files in bytes. They keep it until all are replaced.
+    pub(super) fn file_len(&self) -> u64 {
+        self.snapshot().last().map_or(self.storage.file_len(), |last| last.len_bytes())
     }
 
     /// Deletes all files durably, because they cannot be used.
@@ -242,7 +264,8 @@ impl EntryFiles {
         }
         // A file that is being created does not have its full length yet.
         let entries = self.storage.disk.list(&self.dir)?.into_iter();
-        let whole = entries.filter(|entry| entry.len == self.storage.file_len);
+        let file_len = self.file_len();
+        let whole = entries.filter(|entry| entry.len == file_len);
         let mut found: Vec<_> = whole.filter_map(|entry| parse_file_base(&entry)).collect();
         found.sort_unstable();
         let Some(&first) = found.first() else { return Ok(()) };
@@ -253,7 +276,7 @@ impl EntryFiles {
             {
                 continue;
             }
-            self.state.write().segments.push(self.existing(base));
+            self.state.write().segments.push(self.existing(base, file_len));
         }
         Ok(())
     }
@@ -261,7 +284,7 @@ impl EntryFiles {
     /// Creates a queue without files.
     pub(super) fn empty(storage: &Arc<QueueStorage>, dir: PathBuf) -> Self {
         let storage = Arc::clone(storage);
-        Self { storage, dir, state: RwLock::default() }
+        Self { storage, dir, state: RwLock::default(), generation: AtomicU64::new(0) }
     }
 
     /// Returns the length of the log's segments in bytes.
@@ -274,15 +297,14 @@ impl EntryFiles {
         self.state.read().segments.clone()
     }
 
-    fn location(&self, base: Position) -> SegmentLocation {
+    fn location(&self, base: Position, len: u64) -> SegmentLocation {
         let path = self.dir.join(segment_name(base));
-        let len = self.storage.file_len;
         SegmentLocation { base, len, allocated: len, path, directory: 0 }
     }
 
-    fn existing(&self, base: Position) -> Arc<Segment> {
+    fn existing(&self, base: Position, len: u64) -> Arc<Segment> {
         let QueueStorage { disk, budget, access, .. } = &*self.storage;
-        Arc::new(Segment::existing(disk, budget, self.location(base), *access))
+        Arc::new(Segment::existing(disk, budget, self.location(base, len), *access))
     }
 
     /// Returns the first offset that the files cover, and the one after the last.
@@ -481,13 +503,15 @@ impl EntryFiles {
     /// Creates the files from the one that contains `offset` up to the first one, durably and full
     /// of `filler`. The last comes first, so that a crash leaves no hole between two files.
     pub(super) fn extend_down_to(&self, offset: u64, filler: IndexEntry) -> Result<()> {
-        let QueueStorage { disk, budget, file_len, .. } = &*self.storage;
+        let QueueStorage { disk, budget, .. } = &*self.storage;
+        let file_len = self.file_len();
         while offset < self.covered().0 {
             let base = Position::new(self.covered().0 * INDEX_ENTRY_BYTES - file_len);
-            let file = disk.create(&self.dir, *file_len)?;
-            write_fillers(file.as_ref(), 0..*file_len, filler)?;
+            let file = disk.create(&self.dir, file_len)?;
+            write_fillers(file.as_ref(), 0..file_len, filler)?;
             file.sync()?;
-            let segment = Arc::new(Segment::created(disk, budget, self.location(base), file));
+            let segment =
+                Arc::new(Segment::created(disk, budget, self.location(base, file_len), file));
             segment.link()?;
             segment.close_file();
             self.state.write().segments.insert(Arc::clone(&segment));
@@ -520,17 +544,18 @@ impl EntryFiles {
         if let Some(segment) = self.snapshot().find(at) {
             return Ok(Arc::clone(segment));
         }
-        let base = Position::new(at.get() / self.storage.file_len * self.storage.file_len);
         if at.get() != self.covered().1 * INDEX_ENTRY_BYTES {
             // The new file would not follow the others. Either a crash lost the files before them
             // and the queue is being rebuilt, or it was empty and has skipped reserved offsets.
             self.truncate(0)?;
         }
+        let file_len = self.file_len();
+        let base = Position::new(at.get() / file_len * file_len);
         // The next checkpoint makes the name durable: see `Queues::sync`.
         self.storage.disk.make_dir_unsynced(&self.dir)?;
         store_dir_exists(self.storage.disk.as_ref(), &self.dir, CREATED_DEPTH)?;
-        let file = self.storage.disk.create(&self.dir, self.storage.file_len)?;
-        let location = self.location(base);
+        let file = self.storage.disk.create(&self.dir, file_len)?;
+        let location = self.location(base, file_len);
         if base < at && self.snapshot().last().is_none() {
             // RocketMQ reads a file from its start, so the space before the first entry is filled.
             let first = IndexEntry::decode(entries).unwrap_or(IndexEntry::FILLER);

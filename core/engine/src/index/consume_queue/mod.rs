@@ -25,6 +25,7 @@ pub use gap_limit::GapLimit;
 pub use queue::{Bounds, ConsumeQueue};
 pub(crate) use queues::{BLOCK_BYTES, file_bytes_before, is_valid_queue};
 pub use queues::{Queues, needs_rebuild};
+pub use table::QueueRef;
 pub use tags::TagFilter;
 pub(crate) use times::TimeRun;
 pub use times::Times;

@@ -2,10 +2,12 @@
 
 mod delete;
 mod end;
+mod forget;
 mod missing;
 mod open;
 mod release;
 mod restore;
+mod shorten;
 mod write;
 
 use std::sync::Arc;
@@ -44,6 +46,10 @@ pub struct ConsumeQueue {
     pub(super) topic: Arc<str>,
     pub(crate) totals: Arc<TopicTotals>,
     id: u32,
+    /// The `id` under which the table finds the queue, or `u64::MAX` once it is removed.
+    key: AtomicU64,
+    /// If the queue still ends at this offset, it is being forgotten, and no file lists it.
+    forgotten_end: AtomicU64,
     /// The queue's number within the store, assigned by the table.
     pub(super) number: u32,
     pub(super) files: EntryFiles,
@@ -116,6 +122,8 @@ impl ConsumeQueue {
                 files.storage.limits.unlisted_queues,
             )),
             id,
+            key: AtomicU64::new(id.into()),
+            forgotten_end: AtomicU64::new(u64::MAX),
             number: u32::MAX,
             files,
             is_open: AtomicBool::new(is_open),
@@ -158,7 +166,7 @@ impl ConsumeQueue {
         self.totals.add_messages(self.id, max.wrapping_sub(before));
     }
 
-    /// Returns the queue's number within the store. It is stable while the store is open.
+    /// Returns the queue's number within the store. It is stable until the queue is removed.
     #[must_use]
     pub(crate) fn number(&self) -> u32 {
         self.number
@@ -258,7 +266,10 @@ impl ConsumeQueue {
         if offset == end && (1..=MAX_OFFSET).contains(&offset) {
             return true;
         }
-        if offset < end && self.is_empty(state) {
+        if offset < end && self.follows_writer() && (offset == 0 || self.is_empty(state)) {
+            self.begin_again(state);
+            end = 0;
+        } else if offset < end && self.is_empty(state) {
             // The end was read from the queue's files, but a crash had lost the files before them.
             // After recovery, this is a step that has failed and is repeated, and `next` is right.
             if self.files.storage.opener.get().is_none() {
@@ -337,10 +348,19 @@ impl ConsumeQueue {
         let mut at = from.get();
         while at < to {
             if at < self.written.load(Ordering::Acquire) {
+                let generation = self.files.generation();
                 self.open()?;
                 let written = self.written.load(Ordering::Acquire).min(to);
-                self.files.visit_bytes(at, written, visit)?;
-                at = at.max(written);
+                let outcome = self.files.visit_bytes(at, written, &mut |first, bytes| {
+                    if self.files.generation() == generation {
+                        visit(first, bytes);
+                        at = first + bytes.len() as u64 / INDEX_ENTRY_BYTES;
+                    }
+                });
+                if self.files.generation() == generation {
+                    outcome?;
+                    at = at.max(written);
+                }
                 continue;
             }
             let state = self.state.0.lock();
@@ -392,7 +412,17 @@ impl ConsumeQueue {
         if self.is_open() {
             self.files.refresh()?;
         }
-        self.raise_min(start)
+        self.raise_min(start)?;
+        let mut state = self.state.0.lock();
+        let max = self.max.load(Ordering::Acquire);
+        let has_lost = self.lost_from.load(Ordering::Acquire) != u64::MAX;
+        if self.min.load(Ordering::Acquire) >= max && state.end() == max && !has_lost {
+            // The writer may delete the files, and create others with the same names.
+            self.files.forget();
+            state.entries = Vec::new();
+            self.start_at(&mut state, max);
+        }
+        Ok(())
     }
 
     /// Discards all messages. The next message may have any offset.
@@ -453,11 +483,12 @@ impl ConsumeQueue {
         file: &mut Option<EntryFile>,
         offset: u64,
     ) -> Result<Option<IndexEntry>> {
-        if self.is_open() && offset < self.written.load(Ordering::Acquire) {
-            self.files.get_cached(file, offset)
-        } else {
-            Ok(None)
+        let generation = self.files.generation();
+        if !self.is_open() || offset >= self.written.load(Ordering::Acquire) {
+            return Ok(None);
         }
+        let outcome = self.files.get_cached(file, offset);
+        if self.files.generation() == generation { outcome } else { Ok(None) }
     }
 
     /// Returns the first entry of `from..to` that is not a filler, with its offset.

@@ -15,7 +15,7 @@ use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::index::consume_queue::queue::{Bounds, ConsumeQueue};
-use crate::index::consume_queue::table::QueueTable;
+use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
 use crate::record::{MessageView, is_directory_name};
 
@@ -92,7 +92,7 @@ pub(super) struct Syncing {
 /// Returns the space of the files that are deleted with the log before `start`, in bytes. The last
 /// file of a queue counts with one block, if many queues lose all their messages.
 pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
-    let file_entries = queues.storage.file_len / INDEX_ENTRY_BYTES;
+    let file_entries = queues.storage.file_len() / INDEX_ENTRY_BYTES;
     let mut files = 0;
     let mut emptied = 0;
     for queue in queues.all().into_iter().filter(|queue| queue.takes_space()) {
@@ -117,7 +117,7 @@ pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
         }
     }
     let blocks = if emptied > queues.storage.limits.expired_queues { emptied as u64 } else { 0 };
-    files.saturating_mul(queues.storage.file_len).saturating_add(blocks * BLOCK_BYTES)
+    files.saturating_mul(queues.storage.file_len()).saturating_add(blocks * BLOCK_BYTES)
 }
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.
@@ -198,7 +198,7 @@ impl Queues {
     /// Returns the queue if it exists.
     #[inline]
     #[must_use]
-    pub fn find(&self, topic: &str, id: u32) -> Option<&Arc<ConsumeQueue>> {
+    pub fn find(&self, topic: &str, id: u32) -> Option<QueueRef<'_>> {
         self.table.find(topic, id)
     }
 
@@ -211,7 +211,7 @@ impl Queues {
     /// Returns the space that the entries of all queues take in their sparse files, in bytes.
     /// Includes entries that are not written yet.
     pub(crate) fn file_bytes(&self) -> u64 {
-        let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
+        let file_entries = self.storage.file_len() / INDEX_ENTRY_BYTES;
         let mut entries = 0;
         for queue in self.all().into_iter().filter(|queue| queue.takes_space()) {
             let (first, end) = queue.files.covered();
@@ -224,13 +224,13 @@ impl Queues {
     /// Returns the queue, and creates it if it does not exist. Files are created when its first
     /// entries are written.
     #[must_use]
-    pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
+    pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> QueueRef<'_> {
         if let Some(queue) = self.find(topic, id) {
             return queue;
         }
         let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
         let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
-        self.table.insert(queue)
+        QueueRef::Owned(self.table.insert(queue))
     }
 
     /// Counts a queue that an append creates in the segment at `base`. Returns their number.
@@ -287,7 +287,7 @@ impl Queues {
         let has_checksum = view.has_record_checksum();
         let entry = IndexEntry::of(view, &self.delay_levels);
         if queue.add(view.queue_offset().get(), &[entry], has_checksum, gap_limit) {
-            unpublished.push(Arc::clone(queue));
+            unpublished.push(queue.into_owned());
         }
     }
 
@@ -604,7 +604,7 @@ fn each_bounds(
     let mut rows = Vec::new();
     for queue in queues.all() {
         let bounds = of(&queue);
-        if bounds.max > QueueOffset::ZERO {
+        if bounds.max > QueueOffset::ZERO && !queue.is_forgotten() {
             rows.push(((queue.topic().to_owned(), queue.id()), bounds));
         }
     }

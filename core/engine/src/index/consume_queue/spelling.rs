@@ -2,12 +2,11 @@
 //! `A` would overwrite each other there, so only the first spelling of a topic is accepted.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::queue::ConsumeQueue;
 use crate::index::consume_queue::queues::Queues;
+use crate::index::consume_queue::table::QueueRef;
 
 impl Queues {
     /// Enables [`Queues::claim`] if the file system of the store's `root` is case-insensitive.
@@ -47,8 +46,8 @@ impl Queues {
     }
 
     /// Returns the queue. If it does not exist, calls [`Queues::claim`] and creates it.
-    #[inline]
-    pub fn find_or_claim(&self, topic: &str, id: u32) -> Result<&Arc<ConsumeQueue>> {
+    #[cold]
+    pub fn find_or_claim(&self, topic: &str, id: u32) -> Result<QueueRef<'_>> {
         if let Some(queue) = self.find(topic, id) {
             return Ok(queue);
         }

@@ -51,6 +51,12 @@ struct Run {
 }
 
 impl Indexing {
+    /// Lets go of the queues, because some may be removed, and others get their numbers.
+    pub(crate) fn forget_queues(&mut self) {
+        assert!(self.nonempty.is_empty(), "no entries wait between two steps");
+        self.runs.clear();
+    }
+
     /// Takes more records from the appenders if all previous ones are used up.
     fn refill(&mut self, pending: &Pending) {
         if self.consumed == self.received.len() {

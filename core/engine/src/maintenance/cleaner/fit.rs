@@ -1,10 +1,20 @@
 //! Fits the files that retention never deletes to a capacity that was changed: the last segment,
-//! the reserved one, and the last file of the key index. Also deletes the files of empty queues.
+//! the reserved one, and the last files of the indexes. Also deletes the files of empty queues.
 
-use crate::engine::background::{Checkpointer, are_too_many_queues};
+use crate::directory::queue_file_len_for;
+use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
 use crate::log::{LogState, Purpose};
 use crate::maintenance::cleaner::Cleaner;
+
+/// The queues get shorter files once their expired entries take this share of the capacity.
+const EXPIRED_SHARE: u64 = 16;
+
+/// The files are only rewritten if they become this many times shorter.
+const MIN_SHORTENING: u64 = 4;
+
+/// They are not rewritten while the other entries take more, because those pass through memory.
+const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
 
 impl Cleaner {
     /// Frees the space that the store has only taken because its capacity was higher. Also blocks
@@ -14,14 +24,28 @@ impl Cleaner {
         self.fit_files();
     }
 
+    /// Deletes the files of queues without records, unless cleaning has done so since the store was
+    /// opened.
+    pub fn release_empty_queues(&self) -> Result<()> {
+        let _schedule = self.deleting.lock();
+        // Checked under the lock: `close` waits for it.
+        self.engine.check_open()?;
+        self.release_queues().map(drop)
+    }
+
     /// Called before each decision to delete unexpired segments, so that none is deleted for space
     /// that holds no messages. Requires: the lock `deleting` is held.
     pub(super) fn fit_files(&self) {
         if self.engine.log.status.is(LogState::ReadOnly) || self.engine.is_closed() {
             return;
         }
-        let steps =
-            [Self::release_queues, Self::fit_reserve, Self::fit_key_index, Self::fit_last_segment];
+        let steps = [
+            Self::release_queues,
+            Self::fit_reserve,
+            Self::fit_queue_files,
+            Self::fit_key_index,
+            Self::fit_last_segment,
+        ];
         for step in steps {
             match step(self) {
                 Ok(true) => drop(self.engine.probe()),
@@ -48,6 +72,33 @@ impl Cleaner {
             return Ok(false);
         }
         directories.reserve().fit_segment(directories.segment_limit())
+    }
+
+    /// Returns true if the consume queues get shorter files.
+    fn fit_queue_files(&self) -> Result<bool> {
+        let engine = &self.engine;
+        let queues = &engine.queues;
+        let capacity = engine.policy().capacity;
+        let len = queue_file_len_for(capacity);
+        if capacity == 0 || len > queues.file_len() / MIN_SHORTENING {
+            return Ok(false);
+        }
+        let live_bytes = queues.live_bytes();
+        if queues.file_bytes().saturating_sub(live_bytes) < capacity / EXPIRED_SHARE
+            || live_bytes > capacity.min(MAX_REWRITTEN_BYTES)
+        {
+            return Ok(false);
+        }
+        // This lock comes before `deleting`. It also keeps restores from writing entries.
+        let Some(change) = engine.directories.try_change() else { return Ok(false) };
+        if !is_log_whole(engine) {
+            return Ok(false);
+        }
+        log::info!("rewriting the consume queues in files that fit the capacity");
+        queues.all().iter().try_for_each(|queue| queue.open())?;
+        change.save_registry(|registry| registry.queue_file_len = len)?;
+        Checkpointer::new(engine).shorten_queue_files(len)?;
+        Ok(true)
     }
 
     /// Returns true if the key index gets another shape.

@@ -4,11 +4,16 @@
 //! file systems give the space back seconds later. The disks then stay full, and further rounds
 //! would delete the whole log. So each forced deletion is measured, and after a few without effect,
 //! none follows until the space appears (docs/design/decisions/095-readers-let-go.md).
+//!
+//! The account is saved with the watermarks, so it applies to every process that opens the store.
 
-use crate::directory::retention::{Directory, Pressure, SegmentDecision, evaluate};
+use crate::directory::SavedWatermarks;
+use crate::directory::retention::{
+    Cause, Deletion, Directory, Pressure, SegmentDecision, Situation, Unfreed, evaluate,
+};
 use crate::error::Result;
 use crate::files::segment::{Segment, SegmentList};
-use crate::maintenance::cleaner::unfreed::{Cause, Deletion, Situation, Unfreed};
+use crate::files::{WATERMARKS, private_dir};
 use crate::maintenance::cleaner::{Cleaner, DeletedSegment};
 use crate::options::millis;
 
@@ -41,23 +46,36 @@ impl Cleaner {
     /// Returns the deletions whose space is still missing and needed, as of the last probe, and
     /// forgets the others.
     pub(super) fn unfreed(&self) -> Option<(Unfreed, Situation)> {
-        let before = self.progress.state.lock().unfreed?;
-        let now = self.situation();
-        let is_needed = self.needs_force() && self.engine.policy().capacity == 0;
-        let after = if is_needed { before.observe(&now) } else { None };
-        let mut state = self.progress.state.lock();
-        // A deletion in between is newer than the measurement.
-        if state.unfreed == Some(before) {
-            state.unfreed = after;
+        let engine = &self.engine;
+        let account = &engine.log.saved;
+        if engine.options.read_only {
+            let path = private_dir(&engine.root).join(WATERMARKS);
+            let saved = SavedWatermarks::read(engine.disk.as_ref(), &path).ok()??;
+            account.update_unfreed(|_| saved.unfreed);
         }
-        Some((state.unfreed?, now))
+        let before = account.unfreed()?;
+        let mut now = self.situation();
+        if before.observe(&now).is_none() {
+            // A file that was created since the last probe would count twice.
+            engine.directories.probe();
+            now = self.situation();
+        }
+        let is_needed = self.needs_force() && engine.policy().capacity == 0;
+        let after = if is_needed { before.observe(&now) } else { None };
+        // A deletion in between is newer than the measurement.
+        let unfreed =
+            account.update_unfreed(|last| if last == Some(before) { after } else { last });
+        Some((unfreed?, now))
     }
 
     fn situation(&self) -> Situation {
         let engine = &self.engine;
-        let end = engine.segments_end().get();
+        let directories = &engine.directories;
+        let snapshot = engine.log.snapshot();
+        let segments: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
+        let taken = segments.saturating_add(directories.reserved_bytes());
         Situation {
-            room: engine.directories.available_bytes().saturating_add(end),
+            room: directories.available_bytes().saturating_add(taken),
             is_full: engine.is_full(),
             time_ms: engine.clock.now_ms(),
         }
@@ -82,16 +100,17 @@ impl Cleaner {
             && directory.is_online()
             && !is_one_of_few_held(segment, &snapshot)
         {
-            measured = Some((segment, directory, measure(segment)));
+            measured = Some((segment, directory, segment.allocated_bytes(), measure(segment)));
         }
         // The segment may be deleted although this fails.
         let outcome = self.delete_first(decision, now_ms);
         engine.probe();
-        if let Some((segment, directory, bytes)) = measured
+        if let Some((segment, directory, counted_bytes, bytes)) = measured
             && segment.end() <= engine.log.start()
         {
             self.record(&Deletion {
                 bytes,
+                counted_bytes,
                 room_before,
                 after: self.situation(),
                 is_on_full_disk: directory.pressure >= Pressure::Force,
@@ -103,11 +122,14 @@ impl Cleaner {
     }
 
     fn record(&self, deletion: &Deletion) {
-        let mut state = self.progress.state.lock();
-        let unfreed = Unfreed::after(state.unfreed, deletion);
-        state.unfreed = unfreed;
-        // A logger may block, and writers wait for this lock.
-        drop(state);
+        let log = &self.engine.log;
+        let before = log.saved.unfreed();
+        let unfreed = log.saved.update_unfreed(|earlier| Unfreed::after(earlier, deletion));
+        if unfreed != before
+            && let Err(error) = log.save_watermarks(false)
+        {
+            log::debug!("cannot save the result of a deletion yet: {error}");
+        }
         if let Some(unfreed) = unfreed
             && unfreed.has_stopped()
         {

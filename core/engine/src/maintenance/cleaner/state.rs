@@ -11,7 +11,6 @@ use crate::base::report::path_text;
 use crate::base::sync::{Condvar, Mutex, wait_while};
 use crate::directory::retention::{Reason, SegmentDecision};
 use crate::files::segment::Segment;
-use crate::maintenance::cleaner::unfreed::Unfreed;
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
@@ -70,8 +69,6 @@ pub(super) struct State {
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     pub(super) in_use: Vec<Arc<Segment>>,
-    /// The latest forced deletions, if they have freed no space.
-    pub(super) unfreed: Option<Unfreed>,
     /// When the machine has started, by the clock as it was set at the last step.
     pub(super) boot_ms: i64,
 }

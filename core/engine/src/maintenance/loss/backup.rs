@@ -15,7 +15,7 @@ use crate::files::segment::name::parse_segment_name;
 use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation, resident_from};
 use crate::files::{KEYS, QUEUES, private_dir};
 use crate::index::checkpoint::MissingRange;
-use crate::index::consume_queue::ConsumeQueue;
+use crate::index::consume_queue::{ConsumeQueue, QueueRef};
 use crate::options::{OnDamage, Options};
 use crate::record::MessageView;
 use crate::recovery;
@@ -164,7 +164,7 @@ impl Backup {
     ) -> Result<bool> {
         let runs = lost.iter().flat_map(|range| &range.runs);
         let neighbors = runs.flat_map(|(name, offsets)| {
-            let queue = engine.queues.find(&name.0, name.1).cloned();
+            let queue = engine.queues.find(&name.0, name.1).map(QueueRef::into_owned);
             [offsets.start.saturating_sub(1), offsets.end].map(|offset| (queue.clone(), offset))
         });
         let firsts = engine.queues.all().into_iter().map(|queue| (Some(queue), 0));
@@ -174,7 +174,7 @@ impl Backup {
             let Some(other) = copy.queues.find(queue.topic(), queue.id()) else { continue };
             let offset = offset.max(queue.bounds().min.get()).max(other.bounds().min.get());
             let original = message_at(engine, &queue, offset);
-            let copied = message_at(copy, other, offset);
+            let copied = message_at(copy, &other, offset);
             if original.is_none() || copied.is_none() {
                 continue;
             }

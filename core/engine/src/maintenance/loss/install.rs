@@ -63,8 +63,13 @@ impl Restored {
         let positions = self.draft.positions();
         self.add_changed(self.draft.end..positions.end);
         let mut changes = Vec::new();
-        for (name, new) in &self.queues {
-            if let Some(queue) = engine.queues.find(&name.0, name.1) {
+        let queues: Vec<_> = self
+            .queues
+            .iter()
+            .map(|(name, new)| (engine.queues.find(&name.0, name.1), new))
+            .collect();
+        for (queue, new) in &queues {
+            if let Some(queue) = queue {
                 changes.push(self.change(queue, new)?);
             }
         }

@@ -203,7 +203,7 @@ impl<'a> Restore<'a> {
             None
         };
         let mut entry = None;
-        if let Some(queue) = queue
+        if let Some(queue) = &queue
             && let Some((_, found)) = queue.next_entry(offset, offset + 1)?
         {
             if found.size != view.size() {

@@ -33,11 +33,14 @@ impl Queues {
         // Creating a queue takes the lock, too.
         let queues: Vec<_> =
             deletions.keys().map(|(topic, id)| self.find_or_create(topic, *id)).collect();
-        let current = &mut self.table.lock().deletions;
-        for (topic, id) in current.keys().filter(|queue| !deletions.contains_key(queue)) {
-            let queue = self.find(topic, *id).expect("no queue is ever removed");
+        let mut lists = self.table.lock();
+        for (name, &end) in lists.deletions.iter().filter(|(name, _)| !deletions.contains_key(name))
+        {
+            let queue = lists.find(&name.0, name.1).expect("a listed queue is not removed");
             queue.deleted_below.store(0, Ordering::Release);
+            queue.note_unlisted(end);
         }
+        let current = &mut lists.deletions;
         for (queue, &end) in queues.into_iter().zip(deletions.values()) {
             queue.deleted_below.store(end, Ordering::Release);
         }

@@ -147,7 +147,7 @@ impl Queues {
     #[must_use]
     pub(crate) fn reservations(&self) -> NextOffsets {
         let mut reservations = NextOffsets::new();
-        for queue in self.all() {
+        for queue in self.all().into_iter().filter(|queue| !queue.is_forgotten()) {
             let Bounds { min, max } = queue.entry_bounds();
             let end = queue.reserved_end();
             let is_last_lost = queue.reserved.load(Ordering::Acquire) == max.get();

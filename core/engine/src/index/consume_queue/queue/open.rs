@@ -191,7 +191,7 @@ impl Queues {
         found: &BTreeMap<u64, IndexEntry>,
         log: &Range<Position>,
     ) -> Result<()> {
-        if queue.rebuild(found, log)? {
+        if queue.rebuild(found, log)? && self.storage.access == Access::Write {
             self.worklists.lock().changed.push(Arc::clone(queue));
         }
         Ok(())

@@ -203,13 +203,12 @@ impl Queues {
         // A checkpoint that sees the new end of a queue has to find it in `changed`.
         let mut worklists = self.worklists.lock();
         let Worklists { unpublished, changed, grown, .. } = &mut *worklists;
-        // A reader can only evict what the writer has written, and its list never shrinks.
-        let sharing = if self.storage.access == Access::Write { changed.len().max(1) } else { 1 };
-        let share = (SHARED_BYTES / sharing).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
+        let share = (SHARED_BYTES / changed.len().max(1)).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
         let mut large = Vec::new();
         for queue in unpublished.drain(..) {
             let (bytes, is_first_change) = queue.publish();
-            if is_first_change {
+            // A reader writes nothing, so its list would never shrink.
+            if is_first_change && self.storage.access == Access::Write {
                 changed.push(Arc::clone(&queue));
             }
             // Both marks are taken.
@@ -259,7 +258,7 @@ impl Queues {
         }
     }
 
-    fn write_queue(&self, queue: &ConsumeQueue, limit: Position, retry: bool) {
+    pub(super) fn write_queue(&self, queue: &ConsumeQueue, limit: Position, retry: bool) {
         // The directory of batch topics may be on another disk.
         let is_watched = self.count() > self.storage.limits.flushed_queues
             && !self.is_batch_topic(queue.topic());

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// Forced deletions stop after this many in a row have freed nothing. A reader that keeps a batch
 /// holds one or two segments, and the deletion of the next one helps.
 const MIN_LIMIT: usize = 3;
@@ -25,34 +27,36 @@ const TRIAL_FACTOR: u64 = 8;
 
 /// The space of a store at one time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Situation {
-    /// The position that the log would reach if it took all free space. Deleting a segment raises
-    /// it, and creating one leaves it unchanged.
-    pub(super) room: u64,
+pub(crate) struct Situation {
+    /// The free space, and that of the store's segments and reserves. Creating or deleting those
+    /// leaves it unchanged, unless a deleted file keeps its space.
+    pub(crate) room: u64,
     /// Whether appends are refused for lack of space.
-    pub(super) is_full: bool,
+    pub(crate) is_full: bool,
     /// The time in milliseconds since 1970.
-    pub(super) time_ms: i64,
+    pub(crate) time_ms: i64,
 }
 
 /// The measurement of a forced deletion.
 #[derive(Debug)]
-pub(super) struct Deletion {
+pub(crate) struct Deletion {
     /// The space that the file took.
-    pub(super) bytes: u64,
-    pub(super) room_before: u64,
-    pub(super) after: Situation,
+    pub(crate) bytes: u64,
+    /// The part of the room that the segment was.
+    pub(crate) counted_bytes: u64,
+    pub(crate) room_before: u64,
+    pub(crate) after: Situation,
     /// False if the segment was only deleted to reach later ones on another disk.
-    pub(super) is_on_full_disk: bool,
+    pub(crate) is_on_full_disk: bool,
     /// Number of segments that the log had.
-    pub(super) log_segments: usize,
+    pub(crate) log_segments: usize,
     /// What probably keeps the space, if it was not freed.
-    pub(super) cause: Cause,
+    pub(crate) cause: Cause,
 }
 
 /// What keeps the space of a deleted segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cause {
     /// A message or a batch.
     ThisProcess,
     /// The caller has set the usage of the directory.
@@ -61,9 +65,9 @@ pub(super) enum Cause {
     Elsewhere,
 }
 
-/// The latest forced deletions, none of which has freed space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unfreed {
+/// The latest forced deletions, none of which has freed space. It is saved with the watermarks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unfreed {
     segments: usize,
     /// The number of `segments` at which deletions stop.
     limit: usize,
@@ -83,15 +87,14 @@ pub(super) struct Unfreed {
 
 impl Unfreed {
     /// Returns the account after a deletion, or `None` if deletions have an effect.
-    pub(super) fn after(earlier: Option<Self>, deletion: &Deletion) -> Option<Self> {
+    pub(crate) fn after(earlier: Option<Self>, deletion: &Deletion) -> Option<Self> {
         let room = deletion.after.room;
-        let freed = room.saturating_sub(deletion.room_before);
+        // The room if nothing was freed.
+        let room_before = deletion.room_before.saturating_sub(deletion.counted_bytes);
+        let freed = room.saturating_sub(room_before);
         if !deletion.is_on_full_disk {
             // This space does not help the full disks.
-            let mut unfreed = earlier?;
-            unfreed.base_room = unfreed.base_room.saturating_add(freed);
-            unfreed.lowest_room = unfreed.lowest_room.saturating_add(freed);
-            return Some(unfreed);
+            return earlier;
         }
         let effect_bytes = (deletion.bytes / EFFECT_SHARE).max(1);
         // A usage that was given may have another unit than bytes.
@@ -110,23 +113,23 @@ impl Unfreed {
             cause: deletion.cause,
         };
         let Some(earlier) = earlier else { return Some(unfreed) };
-        unfreed.segments += earlier.segments;
+        unfreed.segments = earlier.segments.saturating_add(1);
         unfreed.limit = earlier.limit;
-        unfreed.bytes += earlier.bytes;
+        unfreed.bytes = earlier.bytes.saturating_add(deletion.bytes);
         // A trial is judged by itself, because the earlier space may have come back unnoticed.
         if !earlier.has_stopped() {
-            unfreed.awaited_bytes += earlier.awaited_bytes;
-            unfreed.base_room = room.min(earlier.base_room);
+            unfreed.awaited_bytes = earlier.awaited_bytes.saturating_add(deletion.bytes);
+            unfreed.base_room = room.min(earlier.base_room.saturating_sub(deletion.counted_bytes));
             return Some(unfreed);
         }
         // While another program writes faster than this one deletes, a trial shows nothing.
-        let has_fallen = deletion.room_before.saturating_sub(room) >= effect_bytes;
-        unfreed.trials = earlier.trials + u32::from(!has_fallen);
+        let has_fallen = room_before.saturating_sub(room) >= effect_bytes;
+        unfreed.trials = earlier.trials.saturating_add(u32::from(!has_fallen));
         Some(unfreed)
     }
 
     /// Returns the account after a probe, or `None` if the space has appeared.
-    pub(super) fn observe(self, now: &Situation) -> Option<Self> {
+    pub(crate) fn observe(self, now: &Situation) -> Option<Self> {
         let share = if now.is_full { EFFECT_SHARE } else { GROWING_SHARE };
         let freed = now.room.saturating_sub(self.base_room);
         if freed >= self.awaited_bytes / share {
@@ -136,13 +139,13 @@ impl Unfreed {
     }
 
     /// Returns true if the limit is reached.
-    pub(super) fn has_stopped(&self) -> bool {
+    pub(crate) fn has_stopped(&self) -> bool {
         self.segments >= self.limit
     }
 
     /// Returns true if a round may delete segments before they expire. `manual` is true if a caller
     /// requested it, and `interval_ms` is the time between regular rounds.
-    pub(super) fn permits_round(&self, now: &Situation, manual: bool, interval_ms: u64) -> bool {
+    pub(crate) fn permits_round(&self, now: &Situation, manual: bool, interval_ms: u64) -> bool {
         let waited_ms = now.time_ms.abs_diff(self.last_ms);
         if !self.has_stopped() {
             return manual || now.is_full || waited_ms >= interval_ms;
@@ -182,7 +185,8 @@ mod tests {
     fn delete(earlier: Option<Unfreed>, before: u64, after: u64, cause: Cause) -> Option<Unfreed> {
         let deletion = Deletion {
             bytes: SEGMENT,
-            room_before: before,
+            counted_bytes: SEGMENT,
+            room_before: before + SEGMENT,
             after: full(after, 0),
             is_on_full_disk: true,
             log_segments: 10,

@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::last_deleted_position;
 use spanlog_engine::record::{MessageView, property};
 
 /// A hash of a topic and an id. It is so long that no two are equal.
@@ -118,7 +119,7 @@ pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     }
     // A parked message has no offset in the topic. It may be any deleted one that is later.
     for queue in engine.queues().of_topic(topic) {
-        if queue.last_deleted_position().is_some_and(|last| receipt.position < last) {
+        if last_deleted_position(&queue).is_some_and(|last| receipt.position < last) {
             return true;
         }
     }

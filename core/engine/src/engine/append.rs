@@ -21,7 +21,7 @@ use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::changes::JOURNAL_TOPIC;
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::QueueRef;
+use crate::index::consume_queue::{QueueRef, is_removed};
 use crate::index::indexer::RecordInfo;
 use crate::index::key_index::{hash_message, hash_topic};
 use crate::log::{Appender, Purpose, Term};
@@ -177,7 +177,7 @@ impl Engine {
             if !appender.has_room(size) {
                 appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
             }
-            if queue.is_removed() {
+            if is_removed(&queue) {
                 // Its deleted topic was forgotten while this thread waited for the lock.
                 queue = self.queues.find_or_claim(first.topic, first.queue)?;
             }

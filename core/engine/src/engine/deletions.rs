@@ -17,6 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DELETIONS, private_dir, with_remedy};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::condition::group_of;
+use crate::index::consume_queue::forget;
 use crate::log::LogState;
 use crate::options::OnDamage;
 
@@ -56,7 +57,7 @@ pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<Strin
     if is_replicated {
         return Ok(BTreeSet::new());
     }
-    let mut topics = queues.forgettable(kept);
+    let mut topics = forget::forgettable(queues, kept);
     if topics.is_empty() {
         return Ok(topics);
     }
@@ -69,7 +70,7 @@ pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<Strin
     engine.indexer.lock().forget_queues();
     topics.retain(|topic| {
         let is_awaited = |id| waiting.has_group(group_of(topic, id));
-        !queues.is_referenced(topic)
+        !forget::is_referenced(queues, topic)
             && !is_awaited(None)
             && !queues.of_topic(topic).iter().any(|queue| is_awaited(Some(queue.id())))
     });
@@ -79,7 +80,7 @@ pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<Strin
 /// Removes topics from the offset table and the floors, durably. Until they leave the list of
 /// deleted topics too, that has their offsets.
 pub fn begin_forgetting(engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {
-    engine.queues.begin_forgetting(topics)?;
+    forget::begin_forgetting(&engine.queues, topics)?;
     Checkpointer::new(engine).omit_forgotten()
 }
 
@@ -89,7 +90,7 @@ pub fn end_forgetting(engine: &Engine, topics: &BTreeSet<String>) {
     let mut indexing = engine.indexer.lock();
     indexing.forget_queues();
     for topic in topics {
-        engine.log.between_appends(|| engine.queues.remove_forgotten(topic));
+        engine.log.between_appends(|| forget::remove_forgotten(&engine.queues, topic));
     }
 }
 

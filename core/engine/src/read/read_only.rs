@@ -26,6 +26,7 @@ use crate::engine::losses::{load_losses, losses_path};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
+use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
 use crate::record::MessageView;
 
@@ -130,7 +131,7 @@ impl ReadOnlyView {
         retry_reading(|| self.follow_directories(&mut seen))?;
         self.engine.notify_waiters();
         if has_deletions {
-            self.engine.queues.follow_forgotten();
+            forget::follow_forgotten(&self.engine.queues);
         }
         Ok(has_deletions || self.extent() != before)
     }
@@ -276,7 +277,7 @@ impl ReadOnlyView {
         let Ok(Some(registry)) = read_registry(engine.disk.as_ref(), &engine.root) else {
             return false;
         };
-        engine.queues.follow_file_len(registry.queue_file_len)
+        shorten::follow_file_len(&engine.queues, registry.queue_file_len)
     }
 
     /// Reads the registry again: the writer may have added or removed a directory.

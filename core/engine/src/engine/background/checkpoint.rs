@@ -13,7 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::index::consume_queue::IndexEntry;
+use crate::index::consume_queue::{IndexEntry, release, shorten};
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
 use crate::options::millis;
@@ -51,19 +51,19 @@ impl<'a> Checkpointer<'a> {
     /// A checkpoint comes first: an older offset table would ask for these files.
     pub(crate) fn release_queues(mut self) -> Result<bool> {
         let engine = self.engine;
-        let unused = engine.queues.unused(is_log_whole(engine))?;
+        let unused = release::unused(&engine.queues, is_log_whole(engine))?;
         if unused.is_empty() {
             return Ok(false);
         }
         self.save(false)?;
-        engine.queues.release(&unused).map(|()| true)
+        release::delete_files(&engine.queues, &unused).map(|()| true)
     }
 
     /// Rewrites the consume queues in files of `len` bytes, and writes a checkpoint. Requires: all
     /// queues are open, and the registry has that length.
     pub(crate) fn shorten_queue_files(mut self, len: u64) -> Result<()> {
         let engine = self.engine;
-        let outcome = engine.queues.shorten_files(len, engine.entry_limit());
+        let outcome = shorten::shorten_files(&engine.queues, len, engine.entry_limit());
         outcome.and(self.save(false))
     }
 

@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
-use crate::index::consume_queue::{BLOCK_BYTES, file_bytes_before};
+use crate::index::consume_queue::{BLOCK_BYTES, file_bytes_before, release};
 use crate::log::{LogState, Purpose};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
@@ -81,7 +81,8 @@ impl Engine {
     pub fn store_bytes(&self) -> u64 {
         let snapshot = self.log.snapshot();
         let segments: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
-        let queues = self.queues.file_bytes() + QUEUE_BYTES * self.queues.count_with_files() as u64;
+        let queues =
+            self.queues.file_bytes() + QUEUE_BYTES * release::count_with_files(&self.queues) as u64;
         let mut files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
         // Otherwise messages would be deleted because the journal has two files for a moment.
         files.retain(|file| file.name != JOURNAL_SUCCESSOR);
@@ -165,7 +166,7 @@ pub(crate) fn are_too_many_queues(engine: &Engine, count: u64) -> bool {
 /// Called before a message creates a queue. Ends the last segment if it has created too many.
 pub(crate) fn limit_new_queues(engine: &Engine) {
     let Some(base) = engine.log.snapshot().last().map(|last| last.base()) else { return };
-    let count = engine.queues.count_created(base);
+    let count = release::count_created(&engine.queues, base);
     if !count.is_multiple_of(MIN_SEGMENT_QUEUES) || !are_too_many_queues(engine, count) {
         return;
     }

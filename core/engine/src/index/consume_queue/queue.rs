@@ -2,12 +2,12 @@
 
 mod delete;
 mod end;
-mod forget;
+pub(crate) mod forget;
 mod missing;
 mod open;
-mod release;
+pub(crate) mod release;
 mod restore;
-mod shorten;
+pub(crate) mod shorten;
 mod write;
 
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{CachePadded, Mutex};
 use crate::base::waiting::Interest;
+use crate::disk::Access;
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
@@ -266,8 +267,8 @@ impl ConsumeQueue {
         if offset == end && (1..=MAX_OFFSET).contains(&offset) {
             return true;
         }
-        if offset < end && self.follows_writer() && (offset == 0 || self.is_empty(state)) {
-            self.begin_again(state);
+        if offset < end && follows_writer(self) && (offset == 0 || self.is_empty(state)) {
+            begin_again(self, state);
             end = 0;
         } else if offset < end && self.is_empty(state) {
             // The end was read from the queue's files, but a crash had lost the files before them.
@@ -517,6 +518,54 @@ impl ConsumeQueue {
         let found = self.next_entry(from.max(min).get(), max.get())?;
         Ok(found.map(|(_, entry)| entry.position))
     }
+}
+
+/// Returns true if the queue is known to have files, or needs some for its messages.
+pub(super) fn takes_space(queue: &ConsumeQueue) -> bool {
+    let bounds = queue.entry_bounds();
+    bounds.min < bounds.max || queue.reserved_end().get() < queue.next() || has_files(queue)
+}
+
+fn has_files(queue: &ConsumeQueue) -> bool {
+    queue.files.covered().1 > 0
+}
+
+/// Returns true if the table finds the queue under this number within its topic.
+#[inline]
+pub(super) fn has_key(queue: &ConsumeQueue, id: u32) -> bool {
+    queue.key.load(Ordering::Relaxed) == u64::from(id)
+}
+
+/// Returns true if the queue is no longer in the table. That is stable only while the append
+/// lock is held.
+#[inline]
+pub(crate) fn is_removed(queue: &ConsumeQueue) -> bool {
+    queue.key.load(Ordering::Relaxed) == u64::MAX
+}
+
+pub(super) fn set_removed(queue: &ConsumeQueue) {
+    queue.key.store(u64::MAX, Ordering::Relaxed);
+}
+
+/// Returns true if the queue is being forgotten, so that its offset is no longer saved.
+pub(super) fn is_forgotten(queue: &ConsumeQueue) -> bool {
+    queue.forgotten_end.load(Ordering::Acquire) == queue.next()
+}
+
+/// Returns true if the queue belongs to a read-only store whose recovery has ended.
+fn follows_writer(queue: &ConsumeQueue) -> bool {
+    queue.files.storage.access == Access::Read && queue.files.storage.opener.get().is_some()
+}
+
+/// Empties a queue that the writing process has forgotten and created again.
+fn begin_again(queue: &ConsumeQueue, state: &mut Unwritten) {
+    queue.files.forget();
+    *state = Unwritten { is_listed: state.is_listed, ..Unwritten::default() };
+    // The total of the topic stays, because waiters rely on its growth.
+    for offset in [&queue.max, &queue.min, &queue.written, &queue.reserved, &queue.next.0] {
+        offset.store(0, Ordering::Release);
+    }
+    queue.forgotten_end.store(u64::MAX, Ordering::Release);
 }
 
 impl Unwritten {

@@ -14,7 +14,7 @@ use crate::files::{BATCH_QUEUES, is_unreadable};
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
-use crate::index::consume_queue::queue::{Bounds, ConsumeQueue};
+use crate::index::consume_queue::queue::{Bounds, ConsumeQueue, is_forgotten, takes_space};
 use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
 use crate::record::{MessageView, is_directory_name};
@@ -47,11 +47,11 @@ pub struct Queues {
     pub(super) opening: Mutex<Option<(i64, Error)>>,
     /// The start of the log to which the minimum offsets of all queues were raised.
     start: AtomicU64,
-    /// Queues may have lost their last messages since [`Queues::take_emptied`].
+    /// Queues may have lost their last messages since cleaning has last looked.
     pub(super) has_emptied: AtomicBool,
     /// The number of queues that appends have created in the segment at `created_in`.
-    created: AtomicU64,
-    created_in: AtomicU64,
+    pub(super) created: AtomicU64,
+    pub(super) created_in: AtomicU64,
     times: Mutex<Times>,
     pub(super) worklists: Mutex<Worklists>,
     /// The number of queues whose entries could not be written.
@@ -95,7 +95,7 @@ pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
     let file_entries = queues.storage.file_len() / INDEX_ENTRY_BYTES;
     let mut files = 0;
     let mut emptied = 0;
-    for queue in queues.all().into_iter().filter(|queue| queue.takes_space()) {
+    for queue in queues.all().into_iter().filter(|queue| takes_space(queue)) {
         let has_none_left = queue.first_at(start).is_ok_and(|first| first == queue.next());
         emptied += usize::from(has_none_left);
         let (mut first, mut end) = queue.files.covered();
@@ -213,7 +213,7 @@ impl Queues {
     pub(crate) fn file_bytes(&self) -> u64 {
         let file_entries = self.storage.file_len() / INDEX_ENTRY_BYTES;
         let mut entries = 0;
-        for queue in self.all().into_iter().filter(|queue| queue.takes_space()) {
+        for queue in self.all().into_iter().filter(|queue| takes_space(queue)) {
             let (first, end) = queue.files.covered();
             let of_min = queue.entry_bounds().min.get() / file_entries * file_entries;
             entries += queue.next().saturating_sub(if first < end { first } else { of_min });
@@ -231,14 +231,6 @@ impl Queues {
         let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
         let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
         QueueRef::Owned(self.table.insert(queue))
-    }
-
-    /// Counts a queue that an append creates in the segment at `base`. Returns their number.
-    pub(crate) fn count_created(&self, base: Position) -> u64 {
-        if self.created_in.swap(base.get(), Ordering::Relaxed) != base.get() {
-            self.created.store(0, Ordering::Relaxed);
-        }
-        self.created.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Returns the queues of a topic, ordered by number.
@@ -441,7 +433,7 @@ impl Queues {
     /// Records that no minimum offset is that of a message below `start`.
     pub(crate) fn set_start(&self, start: Position) {
         self.start.fetch_max(start.get(), Ordering::AcqRel);
-        self.set_emptied();
+        self.has_emptied.store(true, Ordering::Release);
     }
 
     /// Returns the position of [`Queues::set_start`].
@@ -604,7 +596,7 @@ fn each_bounds(
     let mut rows = Vec::new();
     for queue in queues.all() {
         let bounds = of(&queue);
-        if bounds.max > QueueOffset::ZERO && !queue.is_forgotten() {
+        if bounds.max > QueueOffset::ZERO && !is_forgotten(&queue) {
             rows.push(((queue.topic().to_owned(), queue.id()), bounds));
         }
     }

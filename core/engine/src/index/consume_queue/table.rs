@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use rustc_hash::FxBuildHasher;
 
 use crate::base::sync::{Mutex, MutexGuard};
-use crate::index::consume_queue::queue::ConsumeQueue;
+use crate::index::consume_queue::queue::{ConsumeQueue, has_key, set_removed};
 
 /// Number of slots in the first array. Each later one has twice as many.
 const FIRST_SLOTS: usize = 256;
@@ -141,7 +141,7 @@ impl QueueTable {
     }
 
     /// Removes the queues of a topic if `may_remove` is true for each, and nothing else refers to
-    /// them. A thread that has borrowed one notices that by [`ConsumeQueue::is_removed`].
+    /// them. A thread that has borrowed one notices that by `is_removed`.
     pub(super) fn remove_topic(&self, topic: &str, may_remove: fn(&ConsumeQueue) -> bool) {
         let mut lists = self.lists.lock();
         let name: Arc<str> = topic.into();
@@ -153,7 +153,7 @@ impl QueueTable {
         let queues: Vec<_> = lists.of_topic(&name).cloned().collect();
         for queue in queues {
             self.has_removed.store(true, Ordering::Release);
-            queue.set_removed();
+            set_removed(&queue);
             lists.by_name.remove(&(Arc::clone(&name), queue.id()));
             lists.by_number[queue.number as usize] = None;
             lists.free_numbers.push(queue.number);
@@ -199,7 +199,7 @@ fn search<'a>(
     loop {
         let slot = &slots[at & (slots.len() - 1)];
         let queue = slot.get().ok_or(slot)?;
-        if queue.has_key(id) && queue.topic() == topic {
+        if has_key(queue, id) && queue.topic() == topic {
             return Ok(queue);
         }
         at = at.wrapping_add(1);

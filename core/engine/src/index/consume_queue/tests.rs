@@ -175,7 +175,7 @@ fn gaps_are_filled_with_filler_entries() {
 #[test]
 fn implausible_offsets_are_ignored() {
     let queues = queues(&Arc::new(MemDisk::new()));
-    let queue = queues.find_or_create("T", 0);
+    let queue = &queues.find_or_create("T", 0);
     let entry = IndexEntry { position: Position::ZERO, size: 200, tag_code: 0 };
     let gap_limit = &mut gap_limit::GapLimit::UNLIMITED.clone();
     assert!(
@@ -328,7 +328,7 @@ fn remove_before_updates_all_queues() {
     let disk = Arc::new(MemDisk::new());
     let queues = queues(&disk);
     for id in 0..3 {
-        let queue = queues.find_or_create("U", id);
+        let queue = &queues.find_or_create("U", id);
         let entry =
             IndexEntry { position: Position::new(u64::from(id) * 1000), size: 9, tag_code: 0 };
         queues.add(queue, 0, &[entry]);

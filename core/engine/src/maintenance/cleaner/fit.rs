@@ -4,6 +4,7 @@
 use crate::directory::queue_file_len_for;
 use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
+use crate::index::consume_queue::{release, shorten};
 use crate::log::{LogState, Purpose};
 use crate::maintenance::cleaner::Cleaner;
 
@@ -59,10 +60,12 @@ impl Cleaner {
     /// Returns true if queues without messages lose their files.
     pub(super) fn release_queues(&self) -> Result<bool> {
         let queues = &self.engine.queues;
-        if !queues.take_emptied() {
+        if !release::take_emptied(queues) {
             return Ok(false);
         }
-        Checkpointer::new(&self.engine).release_queues().inspect_err(|_| queues.set_emptied())
+        Checkpointer::new(&self.engine)
+            .release_queues()
+            .inspect_err(|_| release::set_emptied(queues))
     }
 
     /// Returns true if a reserved segment of another length is released.
@@ -80,10 +83,10 @@ impl Cleaner {
         let queues = &engine.queues;
         let capacity = engine.policy().capacity;
         let len = queue_file_len_for(capacity);
-        if capacity == 0 || len > queues.file_len() / MIN_SHORTENING {
+        if capacity == 0 || len > shorten::file_len(queues) / MIN_SHORTENING {
             return Ok(false);
         }
-        let live_bytes = queues.live_bytes();
+        let live_bytes = shorten::live_bytes(queues);
         if queues.file_bytes().saturating_sub(live_bytes) < capacity / EXPIRED_SHARE
             || live_bytes > capacity.min(MAX_REWRITTEN_BYTES)
         {
@@ -146,6 +149,6 @@ impl Cleaner {
         let [only] = snapshot.segments() else { return false };
         only.base() < engine.log.appended()
             && (engine.directories.is_full() || self.needs_force())
-            && are_too_many_queues(engine, engine.queues.count_with_messages() as u64)
+            && are_too_many_queues(engine, release::count_with_messages(&engine.queues) as u64)
     }
 }

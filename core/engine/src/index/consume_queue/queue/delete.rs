@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use super::follows_writer;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 use crate::record::MessageView;
 
@@ -38,7 +39,9 @@ impl Queues {
         {
             let queue = lists.find(&name.0, name.1).expect("a listed queue is not removed");
             queue.deleted_below.store(0, Ordering::Release);
-            queue.note_unlisted(end);
+            if follows_writer(queue) {
+                queue.forgotten_end.store(end, Ordering::Release);
+            }
         }
         let current = &mut lists.deletions;
         for (queue, &end) in queues.into_iter().zip(deletions.values()) {
@@ -46,7 +49,7 @@ impl Queues {
         }
         current.clone_from(deletions);
         current.retain(|_, end| *end > 0);
-        self.set_emptied();
+        self.has_emptied.store(true, Ordering::Release);
     }
 
     /// Returns true if the message was deleted with its topic.

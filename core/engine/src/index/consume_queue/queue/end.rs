@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::is_forgotten;
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::error::Result;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, Queues};
@@ -147,7 +148,7 @@ impl Queues {
     #[must_use]
     pub(crate) fn reservations(&self) -> NextOffsets {
         let mut reservations = NextOffsets::new();
-        for queue in self.all().into_iter().filter(|queue| !queue.is_forgotten()) {
+        for queue in self.all().into_iter().filter(|queue| !is_forgotten(queue)) {
             let Bounds { min, max } = queue.entry_bounds();
             let end = queue.reserved_end();
             let is_last_lost = queue.reserved.load(Ordering::Acquire) == max.get();

@@ -115,6 +115,14 @@ class Bounds:
     max: int
 
 
+# What keeps the space of a deleted segment.
+Cause = Literal[
+    "this_process",
+    "given_usage",
+    "elsewhere",
+]
+
+
 @dataclass(frozen=True, slots=True)
 class CleanPlan:
     """The decisions about all segments. A dry run prints them, and a cleaning round carries them
@@ -384,8 +392,7 @@ class Inspection:
         losses: The messages that are lost or offline.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
-        unfreed: The likely cause if deleting segments frees no space. Only the process that writes
-            knows it.
+        unfreed: The likely cause if deleting segments frees no space.
         poisoned: Why the store is poisoned, if it is. It must then be reopened.
     """
 
@@ -1099,6 +1106,7 @@ _TIMES = {
     "from_ms": "from_time",
     "hold_age_ms": "hold_age",
     "lag_ms": "lag",
+    "last_ms": "last_time",
     "last_store_ms": "last_store_time",
     "retention_ms": "retention",
     "store_ms": "store_time",

@@ -111,8 +111,8 @@ impl Cursors {
                 {
                     count += offsets.end.saturating_sub(offsets.start.max(new.start));
                 }
-                count += Sum::of(queue, new.start.max(bounds.min.get())..new.end)?.messages;
-                count += sum_of_restored(&self.engine, queue, &progress.lost.offsets)?.messages;
+                count += Sum::of(&queue, new.start.max(bounds.min.get())..new.end)?.messages;
+                count += sum_of_restored(&self.engine, &queue, &progress.lost.offsets)?.messages;
                 progress.skip(new);
                 if progress.has_lost() {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };

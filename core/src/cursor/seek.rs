@@ -139,11 +139,11 @@ fn offsets(
                     return Err(Error::new(ErrorKind::Invalid, text));
                 }
             };
-            engine.index_queue(found, offset.get())?;
+            engine.index_queue(&found, offset.get())?;
             let (originals_from, moved) = view.moved_jobs(queue);
             let first = moved.first().map_or(u64::MAX, |piece| piece.offsets.start);
             if !(first..=originals_from).contains(&offset.get()) {
-                check_within(found, offset)?;
+                check_within(&found, offset)?;
             }
             targets.push((queue, offset.get()));
         }

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use spanlog::config::Thresholds;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::bytes;
 use spanlog::internal::disk::Disk;
-use spanlog::internal::{INDEX_ENTRY_BYTES, IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
 use super::Guarantee::{FullDisk, Liveness, Space};
+use super::faults::open_all;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{DEAD_LETTERS, STATE_KEYS};
 use super::moved::check_few_jobs_keep_nothing;
@@ -23,6 +24,9 @@ const CAPACITY: u64 = 64 << 20;
 
 /// Appends after the capacity is set. They take several segments.
 const APPENDS: usize = 12;
+
+/// Forced deletions in a short log stop after this many have freed nothing.
+const USELESS_DELETIONS: usize = 3;
 
 /// The topic whose messages complete the last segment of a run.
 const FILLER: &str = "filler";
@@ -70,6 +74,9 @@ fn append_or_be_refused(world: &mut World) -> Checked {
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
+    if world.rng.u32(..4) == 0 {
+        check_useless_deletions_stop(world)?;
+    }
     let start = world.owner().watermarks()?.start.get();
     world.close()?;
     let mut segments = Vec::new();
@@ -93,17 +100,46 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     check_journal_length(world)?;
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
-        let mut used = 0;
-        for (path, _) in &left {
-            used += usize::from(has_message(&world.mem.read(path)?.unwrap_or_default()));
-        }
-        // Retention keeps the file of the last message, and the later ones.
-        ensure!(Space, used <= 1, "files of a deleted queue are left: {left:?}");
-        if !left.is_empty() {
-            world.excuse("deleted-topics-keep-files");
-        }
+        ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
     }
     Ok(())
+}
+
+/// Checks that a store beside a snapshot keeps its history, although each opening finds its disks
+/// above `force`. Deletes that history afterwards.
+fn check_useless_deletions_stop(world: &mut World) -> Checked {
+    let store = world.owner().clone();
+    while store.segments()?.len() < 2 * USELESS_DELETIONS {
+        store.append(&Message::new(FILLER, 0, &[0; 3000]))?;
+    }
+    world.close()?;
+    let mut open_files = Vec::new();
+    let mut totals = Vec::new();
+    for mount in world.mounts() {
+        open_files.extend(open_all(&world.mem, &mount));
+        let space = world.mem.space(&mount)?;
+        totals.push((mount, space.used + space.available));
+    }
+    // Other programs have taken all but the room for metadata, and for a segment.
+    for (mount, _) in &totals {
+        open_files.push(world.mem.create_reserved(mount, 8 << 20)?);
+        world.mem.set_capacity(mount, world.mem.space(mount)?.used + (1 << 20));
+    }
+    let mut forced = 0;
+    for _ in 0..=USELESS_DELETIONS {
+        let store = world.open_on(&world.healthy_disk(), world.options.clone())?;
+        store.clean_round(None, 1)?;
+        forced += store.deleted_segments()?.iter().filter(|segment| segment.is_forced).count();
+        store.close()?;
+    }
+    world.note(format!("  {forced} forced deletions have freed nothing"));
+    ensure!(Space, forced <= USELESS_DELETIONS, "{forced} deletions have freed nothing");
+    drop(open_files);
+    for (mount, total) in totals {
+        world.mem.set_capacity(&mount, total);
+    }
+    world.spawn(world.options.clone())?;
+    delete_everything(world)
 }
 
 /// Checks that the journal of a closed store has its first length, or at most three times that of
@@ -120,12 +156,6 @@ fn check_journal_length(world: &World) -> Checked {
     // Everything was deleted, so only a few entries about that are left.
     ensure!(Space, content <= 4096, "the journal still has {content} bytes of content");
     Ok(())
-}
-
-/// Returns true if a file of a consume queue has an entry that is neither unused nor a filler.
-fn has_message(bytes: &[u8]) -> bool {
-    let is_message = |entry: &[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
-    bytes.chunks(INDEX_ENTRY_BYTES as usize).any(is_message)
 }
 
 fn delete_everything(world: &mut World) -> Checked {

@@ -18,9 +18,10 @@ use serde::{Deserialize, Serialize};
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
-use crate::engine::background::PREPARE_STEP_BYTES;
+use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::changes::JOURNAL_TOPIC;
 use crate::error::{Error, ErrorKind, Result};
+use crate::index::consume_queue::{QueueRef, is_removed};
 use crate::index::indexer::RecordInfo;
 use crate::index::key_index::{hash_message, hash_topic};
 use crate::log::{Appender, Purpose, Term};
@@ -160,8 +161,11 @@ impl Engine {
         let now_ms = self.clock.now_ms();
         let first = &messages[0];
         draft.encode(self, messages, max_body, now_ms)?;
-        let queue = self.queues.find_or_claim(first.topic, first.queue)?;
-        let number = if takes_offset(first) { Some(queue.number()) } else { None };
+        let mut queue = match self.queues.find(first.topic, first.queue) {
+            Some(queue) => queue,
+            None => create_queue(self, first.topic, first.queue, purpose)?,
+        };
+        let takes_offset = takes_offset(first);
         let size = draft.len as u64;
 
         let mut appender = Appender::new(&self.log, purpose)?;
@@ -169,6 +173,11 @@ impl Engine {
             if !appender.has_room(size) {
                 appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
             }
+            if is_removed(&queue) {
+                // Its deleted topic was forgotten while this thread waited for the lock.
+                queue = self.queues.find_or_claim(first.topic, first.queue)?;
+            }
+            let number = if takes_offset { Some(queue.number()) } else { None };
             let position = appender.end();
             // Store times follow the order of the log, so the time from before the lock will do
             // only if no other record was appended since.
@@ -184,7 +193,7 @@ impl Engine {
             }
         };
         let position = Position::new(position);
-        queue.advance(if number.is_some() { messages.len() as u64 } else { 0 });
+        queue.advance(if takes_offset { messages.len() as u64 } else { 0 });
         // The tag codes of RocketMQ's delay topic are times, which the index step reads.
         if first.topic != DELAY_TOPIC {
             self.indexer.pending.add(&draft.records, &draft.hashes);
@@ -299,7 +308,10 @@ pub fn write_changes(engine: &Engine, body: &[u8], purpose: Purpose) -> Result<R
 /// # Errors
 /// `Invalid` if the queue has that offset already, or those of [`Engine::write`].
 pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
-    let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
+    let queue = match engine.queues.find(view.topic(), view.queue()) {
+        Some(queue) => queue,
+        None => create_queue(engine, view.topic(), view.queue(), Purpose::Message)?,
+    };
     let queue_offset = view.queue_offset().get();
     if view.has_index_entry() && queue_offset < queue.next() {
         let text =
@@ -344,6 +356,20 @@ pub fn append_at(
         appender = limit_unindexed(engine, appender, purpose)?;
     }
     appender.append_at(position, records)
+}
+
+/// Creates the queue of a record that is written for `purpose`.
+#[cold]
+fn create_queue<'a>(
+    engine: &'a Engine,
+    topic: &str,
+    id: u32,
+    purpose: Purpose,
+) -> Result<QueueRef<'a>> {
+    if purpose == Purpose::Message && topic != JOURNAL_TOPIC {
+        limit_new_queues(engine);
+    }
+    engine.queues.find_or_claim(topic, id)
 }
 
 /// Indexes old records before the log takes more disk space: see [`Appender::must_be_indexed`].

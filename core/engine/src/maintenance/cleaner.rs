@@ -16,7 +16,6 @@ mod moves;
 mod room;
 mod rounds;
 mod state;
-mod unfreed;
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -604,6 +603,9 @@ impl Cleaner {
         };
         saved?;
         remove_files(engine, &deleted);
+        if let Err(error) = self.release_queues() {
+            log::debug!("cannot delete the files of empty queues yet: {error}");
+        }
         if is_persisted {
             return trimmed.map(|()| reports);
         }

@@ -2,9 +2,12 @@
 
 mod delete;
 mod end;
+pub(crate) mod forget;
 mod missing;
 mod open;
+pub(crate) mod release;
 mod restore;
+pub(crate) mod shorten;
 mod write;
 
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{CachePadded, Mutex};
 use crate::base::waiting::Interest;
+use crate::disk::Access;
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
@@ -43,6 +47,10 @@ pub struct ConsumeQueue {
     pub(super) topic: Arc<str>,
     pub(crate) totals: Arc<TopicTotals>,
     id: u32,
+    /// The `id` under which the table finds the queue, or `u64::MAX` once it is removed.
+    key: AtomicU64,
+    /// If the queue still ends at this offset, it is being forgotten, and no file lists it.
+    forgotten_end: AtomicU64,
     /// The queue's number within the store, assigned by the table.
     pub(super) number: u32,
     pub(super) files: EntryFiles,
@@ -93,6 +101,10 @@ struct Unwritten {
     is_changed: bool,
     /// Why the entries cannot be written to files, if an attempt failed.
     failure: Option<String>,
+    /// The directory of the queue was deleted while its next entry had this offset.
+    released_at: Option<u64>,
+    /// The position of the last message that the deleted directory had.
+    released_position: Option<Position>,
 }
 
 impl ConsumeQueue {
@@ -113,6 +125,8 @@ impl ConsumeQueue {
                 files.storage.limits.unlisted_queues,
             )),
             id,
+            key: AtomicU64::new(id.into()),
+            forgotten_end: AtomicU64::new(u64::MAX),
             number: u32::MAX,
             files,
             is_open: AtomicBool::new(is_open),
@@ -156,7 +170,7 @@ impl ConsumeQueue {
         self.totals.add_messages(self.id, max.wrapping_sub(before));
     }
 
-    /// Returns the queue's number within the store. It is stable while the store is open.
+    /// Returns the queue's number within the store. It is stable until the queue is removed.
     #[must_use]
     pub(crate) fn number(&self) -> u32 {
         self.number
@@ -257,7 +271,10 @@ impl ConsumeQueue {
         if offset == end && (1..=MAX_OFFSET).contains(&offset) {
             return true;
         }
-        if offset < end && self.is_empty(state) {
+        if offset < end && follows_writer(self) && (offset == 0 || self.is_empty(state)) {
+            begin_again(self, state);
+            end = 0;
+        } else if offset < end && self.is_empty(state) {
             // The end was read from the queue's files, but a crash had lost the files before them.
             // After recovery, this is a step that has failed and is repeated, and `next` is right.
             if self.files.storage.opener.get().is_none() {
@@ -336,10 +353,19 @@ impl ConsumeQueue {
         let mut at = from.get();
         while at < to {
             if at < self.written.load(Ordering::Acquire) {
+                let generation = self.files.generation();
                 self.open()?;
                 let written = self.written.load(Ordering::Acquire).min(to);
-                self.files.visit_bytes(at, written, visit)?;
-                at = at.max(written);
+                let outcome = self.files.visit_bytes(at, written, &mut |first, bytes| {
+                    if self.files.generation() == generation {
+                        visit(first, bytes);
+                        at = first + bytes.len() as u64 / INDEX_ENTRY_BYTES;
+                    }
+                });
+                if self.files.generation() == generation {
+                    outcome?;
+                    at = at.max(written);
+                }
                 continue;
             }
             let state = self.state.0.lock();
@@ -391,7 +417,17 @@ impl ConsumeQueue {
         if self.is_open() {
             self.files.refresh()?;
         }
-        self.raise_min(start)
+        self.raise_min(start)?;
+        let mut state = self.state.0.lock();
+        let max = self.max.load(Ordering::Acquire);
+        let has_lost = self.lost_from.load(Ordering::Acquire) != u64::MAX;
+        if self.min.load(Ordering::Acquire) >= max && state.end() == max && !has_lost {
+            // The writer may delete the files, and create others with the same names.
+            self.files.forget();
+            state.entries = Vec::new();
+            self.start_at(&mut state, max);
+        }
+        Ok(())
     }
 
     /// Discards all messages. The next message may have any offset.
@@ -452,11 +488,12 @@ impl ConsumeQueue {
         file: &mut Option<EntryFile>,
         offset: u64,
     ) -> Result<Option<IndexEntry>> {
-        if self.is_open() && offset < self.written.load(Ordering::Acquire) {
-            self.files.get_cached(file, offset)
-        } else {
-            Ok(None)
+        let generation = self.files.generation();
+        if !self.is_open() || offset >= self.written.load(Ordering::Acquire) {
+            return Ok(None);
         }
+        let outcome = self.files.get_cached(file, offset);
+        if self.files.generation() == generation { outcome } else { Ok(None) }
     }
 
     /// Returns the first entry of `from..to` that is not a filler, with its offset.
@@ -485,6 +522,54 @@ impl ConsumeQueue {
         let found = self.next_entry(from.max(min).get(), max.get())?;
         Ok(found.map(|(_, entry)| entry.position))
     }
+}
+
+/// Returns true if the queue is known to have files, or needs some for its messages.
+pub(super) fn takes_space(queue: &ConsumeQueue) -> bool {
+    let bounds = queue.entry_bounds();
+    bounds.min < bounds.max || queue.reserved_end().get() < queue.next() || has_files(queue)
+}
+
+fn has_files(queue: &ConsumeQueue) -> bool {
+    queue.files.covered().1 > 0
+}
+
+/// Returns true if the table finds the queue under this number within its topic.
+#[inline]
+pub(super) fn has_key(queue: &ConsumeQueue, id: u32) -> bool {
+    queue.key.load(Ordering::Relaxed) == u64::from(id)
+}
+
+/// Returns true if the queue is no longer in the table. That is stable only while the append
+/// lock is held.
+#[inline]
+pub(crate) fn is_removed(queue: &ConsumeQueue) -> bool {
+    queue.key.load(Ordering::Relaxed) == u64::MAX
+}
+
+pub(super) fn set_removed(queue: &ConsumeQueue) {
+    queue.key.store(u64::MAX, Ordering::Relaxed);
+}
+
+/// Returns true if the queue is being forgotten, so that its offset is no longer saved.
+pub(super) fn is_forgotten(queue: &ConsumeQueue) -> bool {
+    queue.forgotten_end.load(Ordering::Acquire) == queue.next()
+}
+
+/// Returns true if the queue belongs to a read-only store whose recovery has ended.
+fn follows_writer(queue: &ConsumeQueue) -> bool {
+    queue.files.storage.access == Access::Read && queue.files.storage.opener.get().is_some()
+}
+
+/// Empties a queue that the writing process has forgotten and created again.
+fn begin_again(queue: &ConsumeQueue, state: &mut Unwritten) {
+    queue.files.forget();
+    *state = Unwritten { is_listed: state.is_listed, ..Unwritten::default() };
+    // The total of the topic stays, because waiters rely on its growth.
+    for offset in [&queue.max, &queue.min, &queue.written, &queue.reserved, &queue.next.0] {
+        offset.store(0, Ordering::Release);
+    }
+    queue.forgotten_end.store(u64::MAX, Ordering::Release);
 }
 
 impl Unwritten {

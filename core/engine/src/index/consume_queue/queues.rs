@@ -14,10 +14,13 @@ use crate::files::{BATCH_QUEUES, is_unreadable};
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
-use crate::index::consume_queue::queue::{Bounds, ConsumeQueue};
-use crate::index::consume_queue::table::QueueTable;
+use crate::index::consume_queue::queue::{Bounds, ConsumeQueue, is_forgotten, takes_space};
+use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
 use crate::record::{MessageView, is_directory_name};
+
+/// Space that a directory or the last part of a file takes.
+pub(crate) const BLOCK_BYTES: u64 = 4096;
 
 /// Number of queues that a store with many opens at once, to notice if all files are missing.
 const SAMPLED_QUEUES: usize = 16;
@@ -44,6 +47,11 @@ pub struct Queues {
     pub(super) opening: Mutex<Option<(i64, Error)>>,
     /// The start of the log to which the minimum offsets of all queues were raised.
     start: AtomicU64,
+    /// Queues may have lost their last messages since cleaning has last looked.
+    pub(super) has_emptied: AtomicBool,
+    /// The number of queues that appends have created in the segment at `created_in`.
+    pub(super) created: AtomicU64,
+    pub(super) created_in: AtomicU64,
     times: Mutex<Times>,
     pub(super) worklists: Mutex<Worklists>,
     /// The number of queues whose entries could not be written.
@@ -84,11 +92,14 @@ pub(super) struct Syncing {
 }
 
 /// Returns the space of the files that are deleted with the log before `start`, in bytes. The last
-/// file of a queue never is.
+/// file of a queue counts with one block, if many queues lose all their messages.
 pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
-    let file_entries = queues.storage.file_len / INDEX_ENTRY_BYTES;
+    let file_entries = queues.storage.file_len() / INDEX_ENTRY_BYTES;
     let mut files = 0;
-    for queue in queues.all() {
+    let mut emptied = 0;
+    for queue in queues.all().into_iter().filter(|queue| takes_space(queue)) {
+        let has_none_left = queue.first_at(start).is_ok_and(|first| first == queue.next());
+        emptied += usize::from(has_none_left);
         let (mut first, mut end) = queue.files.covered();
         if first == end {
             // Its files are not open yet.
@@ -107,7 +118,8 @@ pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
             }
         }
     }
-    files.saturating_mul(queues.storage.file_len)
+    let blocks = if emptied > queues.storage.limits.expired_queues { emptied as u64 } else { 0 };
+    files.saturating_mul(queues.storage.file_len()).saturating_add(blocks * BLOCK_BYTES)
 }
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.
@@ -140,6 +152,9 @@ impl Queues {
             is_deferred: AtomicBool::new(false),
             opening: Mutex::default(),
             start: AtomicU64::new(0),
+            has_emptied: AtomicBool::new(true),
+            created: AtomicU64::new(0),
+            created_in: AtomicU64::new(0),
             times: Mutex::default(),
             worklists: Mutex::default(),
             failures: AtomicUsize::new(0),
@@ -186,7 +201,7 @@ impl Queues {
     /// Returns the queue if it exists.
     #[inline]
     #[must_use]
-    pub fn find(&self, topic: &str, id: u32) -> Option<&Arc<ConsumeQueue>> {
+    pub fn find(&self, topic: &str, id: u32) -> Option<QueueRef<'_>> {
         self.table.find(topic, id)
     }
 
@@ -199,9 +214,9 @@ impl Queues {
     /// Returns the space that the entries of all queues take in their sparse files, in bytes.
     /// Includes entries that are not written yet.
     pub(crate) fn file_bytes(&self) -> u64 {
-        let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
+        let file_entries = self.storage.file_len() / INDEX_ENTRY_BYTES;
         let mut entries = 0;
-        for queue in self.all() {
+        for queue in self.all().into_iter().filter(|queue| takes_space(queue)) {
             let (first, end) = queue.files.covered();
             let of_min = queue.entry_bounds().min.get() / file_entries * file_entries;
             entries += queue.next().saturating_sub(if first < end { first } else { of_min });
@@ -212,13 +227,13 @@ impl Queues {
     /// Returns the queue, and creates it if it does not exist. Files are created when its first
     /// entries are written.
     #[must_use]
-    pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
+    pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> QueueRef<'_> {
         if let Some(queue) = self.find(topic, id) {
             return queue;
         }
         let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
         let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
-        self.table.insert(queue)
+        QueueRef::Owned(self.table.insert(queue))
     }
 
     /// Returns the queues of a topic, ordered by number.
@@ -267,7 +282,7 @@ impl Queues {
         let has_checksum = view.has_record_checksum();
         let entry = IndexEntry::of(view, &self.delay_levels);
         if queue.add(view.queue_offset().get(), &[entry], has_checksum, gap_limit) {
-            unpublished.push(Arc::clone(queue));
+            unpublished.push(queue.into_owned());
         }
     }
 
@@ -421,6 +436,7 @@ impl Queues {
     /// Records that no minimum offset is that of a message below `start`.
     pub(crate) fn set_start(&self, start: Position) {
         self.start.fetch_max(start.get(), Ordering::AcqRel);
+        self.has_emptied.store(true, Ordering::Release);
     }
 
     /// Returns the position of [`Queues::set_start`].
@@ -583,7 +599,7 @@ fn each_bounds(
     let mut rows = Vec::new();
     for queue in queues.all() {
         let bounds = of(&queue);
-        if bounds.max > QueueOffset::ZERO {
+        if bounds.max > QueueOffset::ZERO && !is_forgotten(&queue) {
             rows.push(((queue.topic().to_owned(), queue.id()), bounds));
         }
     }

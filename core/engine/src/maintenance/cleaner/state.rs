@@ -12,7 +12,6 @@ use crate::base::sync::{Condvar, Mutex, wait_while};
 use crate::directory::retention::{Reason, SegmentDecision};
 use crate::files::segment::Segment;
 use crate::maintenance::cleaner::gain::VacateRequest;
-use crate::maintenance::cleaner::unfreed::Unfreed;
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
@@ -71,8 +70,6 @@ pub(super) struct State {
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     pub(super) in_use: Vec<Arc<Segment>>,
-    /// The latest forced deletions, if they have freed no space.
-    pub(super) unfreed: Option<Unfreed>,
     /// The last request for moves that would have freed too little, with the versions of the
     /// movable records at the time.
     pub(super) futile: Option<(VacateRequest, Vec<u64>)>,

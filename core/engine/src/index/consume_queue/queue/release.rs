@@ -1,0 +1,142 @@
+//! Deletes the files and directories of queues whose messages have all left the log. Such a queue
+//! is only a row of the offset table (docs/design/decisions/102-short-lived-topics.md).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{has_files, takes_space};
+use crate::base::offsets::Position;
+use crate::error::Result;
+use crate::index::consume_queue::{ConsumeQueue, Queues};
+
+/// A queue without messages that may have files, and its end when it was found.
+pub(crate) type Unused = (Arc<ConsumeQueue>, u64);
+
+/// Returns the end of the queue if it has had messages, and none is left in the log.
+pub(super) fn end_if_empty(queue: &ConsumeQueue) -> Option<u64> {
+    let bounds = queue.entry_bounds();
+    let is_empty = bounds.min == bounds.max && queue.had_messages();
+    if is_empty { Some(bounds.max.get()) } else { None }
+}
+
+/// Returns the position of the last message that was deleted with the topic, if it is known.
+#[must_use]
+pub fn last_deleted_position(queue: &ConsumeQueue) -> Option<Position> {
+    let end = queue.deleted_below();
+    if let Ok(Some((_, last))) = queue.next_entry(end.checked_sub(1)?, end) {
+        return Some(last.position);
+    }
+    let state = queue.state.0.lock();
+    if state.released_at == Some(end) { state.released_position } else { None }
+}
+
+/// Returns true if the queue, which ends at `end`, is known to have no directory.
+pub(super) fn is_released(queue: &ConsumeQueue, end: u64) -> bool {
+    !has_files(queue) && queue.state.0.lock().released_at == Some(end)
+}
+
+/// Deletes the directory of the queue, unless it has got a message since it ended at `end`.
+fn release_queue(queue: &ConsumeQueue, end: u64) -> Result<()> {
+    queue.open()?;
+    let position = queue.last_position().unwrap_or_default();
+    let mut state = queue.state.0.lock();
+    if queue.is_empty(&state) && state.end() == end {
+        queue.files.remove_all()?;
+        state.released_at = Some(end);
+        state.released_position = position;
+    }
+    Ok(())
+}
+
+/// Returns the number of queues that have files, or need some.
+pub(crate) fn count_with_files(queues: &Queues) -> usize {
+    queues.all().iter().filter(|queue| takes_space(queue)).count()
+}
+
+/// Returns the number of queues that have messages in the log.
+pub(crate) fn count_with_messages(queues: &Queues) -> usize {
+    queues.all().iter().filter(|queue| end_if_empty(queue).is_none()).count()
+}
+
+/// Returns the queues whose files can be deleted: those of deleted topics, and the other empty
+/// ones if there are many. `is_whole` is false if the log lacks messages that may return.
+pub(crate) fn unused(queues: &Queues, is_whole: bool) -> Result<Vec<Unused>> {
+    let start = queues.start();
+    let mut topics = None;
+    let mut deleted = Vec::new();
+    let mut expired = Vec::new();
+    for queue in queues.all() {
+        let Some(end) = end_if_empty(&queue) else { continue };
+        if is_released(&queue, end) || queues.is_batch_topic(queue.topic()) {
+            continue;
+        }
+        if !has_files(&queue) {
+            if topics.is_none() {
+                topics = Some(BTreeSet::from_iter(queues.directories(&queues.dir)?));
+            }
+            if topics.as_ref().is_some_and(|topics| !topics.contains(queue.topic())) {
+                queue.state.0.lock().released_at = Some(end);
+                continue;
+            }
+        }
+        // A restore needs the entries of lost messages.
+        if !is_whole && !matches!(queue.last_position(), Ok(Some(last)) if last < start) {
+            continue;
+        }
+        if queue.deleted_below() > 0 && queue.deleted_below() >= end {
+            deleted.push((queue, end));
+        } else {
+            expired.push((queue, end));
+        }
+    }
+    if expired.len() > queues.storage.limits.expired_queues {
+        deleted.append(&mut expired);
+    }
+    Ok(deleted)
+}
+
+/// Deletes the directories of these queues, and those of their topics if they are empty then.
+/// Requires: the checkpoint lock is held, and the saved offset table has no messages for them.
+pub(crate) fn delete_files(queues: &Queues, unused: &[Unused]) -> Result<()> {
+    let mut outcome = Ok(());
+    let mut topics = BTreeSet::new();
+    for (queue, end) in unused {
+        queues.syncing.lock().durable_dirs.remove(&queue.files.dir);
+        outcome = outcome.and(release_queue(queue, *end));
+        topics.insert(queue.topic());
+    }
+    for topic in topics {
+        let dir = queues.dir.join(topic);
+        queues.syncing.lock().durable_dirs.remove(&dir);
+        outcome = outcome.and(release_topic(queues, &dir));
+    }
+    outcome
+}
+
+fn release_topic(queues: &Queues, dir: &Path) -> Result<()> {
+    let disk = &queues.storage.disk;
+    if disk.stat(dir)?.is_some() && disk.list(dir)?.is_empty() {
+        disk.remove(dir)?;
+    }
+    Ok(())
+}
+
+/// Returns true if [`unused`] may have changed since the last call.
+pub(crate) fn take_emptied(queues: &Queues) -> bool {
+    queues.has_emptied.swap(false, Ordering::AcqRel)
+}
+
+/// Makes the next [`take_emptied`] return true.
+pub(crate) fn set_emptied(queues: &Queues) {
+    queues.has_emptied.store(true, Ordering::Release);
+}
+
+/// Counts a queue that an append creates in the segment at `base`. Returns their number.
+pub(crate) fn count_created(queues: &Queues, base: Position) -> u64 {
+    if queues.created_in.swap(base.get(), Ordering::Relaxed) != base.get() {
+        queues.created.store(0, Ordering::Relaxed);
+    }
+    queues.created.fetch_add(1, Ordering::Relaxed) + 1
+}

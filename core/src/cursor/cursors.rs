@@ -15,16 +15,19 @@ use spanlog_engine::record::Message;
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
-use crate::cursor::entry::{Entries, Entry};
+use crate::cursor::entry::{Entries, Entry, has_pending, is_full};
 use crate::cursor::hold::holder;
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
+use crate::cursor::progress::Detail;
+use crate::cursor::room::{Schedule, needed_bytes};
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
+use crate::cursor::unwritten::{expire_unwritten, remove_unwritten};
 use crate::cursor::view::DelayedCounts;
-use crate::journal::Journal;
+use crate::journal::{Claim, Journal};
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
@@ -46,6 +49,7 @@ pub struct Cursors {
     pub(super) next_delivery: AtomicU64,
     /// The wall clock minus the monotonic clock, when the cursors last saved their time.
     skew_ms: AtomicI64,
+    counting: Schedule,
     pub counters: CursorCounters,
     /// Appends dead letters.
     pub(super) append_dead_letter: AppendDeadLetter,
@@ -62,7 +66,7 @@ impl Cursors {
         for entry in saved.entries.values() {
             entry.state().time.update(engine.clock());
         }
-        Self {
+        let cursors = Self {
             engine: Arc::clone(engine),
             journal: saved.journal,
             failure: Mutex::new(saved.failure),
@@ -70,10 +74,24 @@ impl Cursors {
             joined: AtomicU32::new(0),
             next_delivery: AtomicU64::new(random_number()),
             skew_ms: AtomicI64::new(i64::MIN),
+            counting: Schedule::default(),
             counters: CursorCounters::default(),
             append_dead_letter,
             count_delayed,
+        };
+        // Otherwise the journal would give up the room that it has.
+        cursors.reserve_room();
+        cursors
+    }
+
+    /// Has the journal keep room for the backlog, if that may have grown by much.
+    pub fn reserve_room(&self) {
+        if !self.counting.take_due(&self.engine) {
+            return;
         }
+        let Ok(entries) = self.all() else { return };
+        let needed = entries.iter().map(|entry| needed_bytes(&self.engine, entry));
+        self.journal.reserve(Claim::Jobs, needed.fold(0, u64::saturating_add));
     }
 
     /// Counts the delayed messages of all topics. Requires: no lock of a cursor is held.
@@ -221,6 +239,27 @@ impl Cursors {
         self.journal()?.make_durable()
     }
 
+    /// Saves a cursor for which the journal had no room, after the others have given up theirs.
+    /// Requires: the state of no cursor is locked.
+    #[cold]
+    pub(super) fn save_beside_others(&self, entry: &Entry) -> Result<()> {
+        let mut outcome = Ok(());
+        for detail in Detail::REDUCED {
+            for other in self.all()? {
+                let mut state = other.state();
+                if has_pending(&state) {
+                    // It fails if an earlier save had even less detail.
+                    drop(other.save_with(&mut state, detail));
+                }
+            }
+            outcome = entry.save(&mut entry.state());
+            if !is_full(&outcome) {
+                break;
+            }
+        }
+        outcome
+    }
+
     /// Truncates the cursors to the ends of their queues, once the missing end of the log was
     /// abandoned.
     pub fn truncate(&self) -> Result<()> {
@@ -321,6 +360,7 @@ impl Cursors {
         for progress in state.queues.values_mut() {
             progress.abandon(0..=u32::MAX);
         }
+        remove_unwritten(&self.engine, &entry, &mut state, i64::MAX);
         state.dead_from = end_of_letters(&self.engine, to);
         state.is_redriving = false;
         self.put(topic, to, state)?;
@@ -355,6 +395,22 @@ fn no_cursor(topic: &str, name: &str) -> Error {
 }
 
 impl Hold for Cursors {
+    fn catch_up(&self) {
+        for entry in self.all().unwrap_or_default() {
+            expire_unwritten(&self.engine, &entry);
+        }
+        // A backlog shrinks without appends.
+        if self.journal.reserved(Claim::Jobs) > 0 {
+            self.counting.set_due();
+        }
+        self.reserve_room();
+    }
+
+    /// A cursor may have been created or set back.
+    fn reconsider(&self) {
+        self.counting.set_due();
+    }
+
     /// Returns the cursors that keep segments from being deleted, each with the first record that
     /// it has not acknowledged durably: a power failure sets it back to that record.
     fn holders(&self) -> Vec<Holder> {

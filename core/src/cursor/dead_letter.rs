@@ -10,6 +10,7 @@ use crate::cursor::lease::Lease;
 use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, source_mark};
 use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
+use crate::cursor::progress::Stage;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -42,6 +43,18 @@ pub(crate) enum Attempts {
     None,
 }
 
+impl Attempts {
+    /// Returns what to attempt after a failure.
+    fn after(self, failure: ErrorKind) -> Self {
+        match self {
+            // Only this job is unreadable.
+            _ if matches!(failure, ErrorKind::Corrupt | ErrorKind::Offline) => self,
+            Self::All => Self::Blocking,
+            Self::Blocking | Self::None => Self::None,
+        }
+    }
+}
+
 impl Member {
     pub fn dead_letter(&self, lease: Lease, reason: Option<&str>) -> Result<()> {
         let _moving = self.entry.moving.lock();
@@ -56,35 +69,57 @@ impl Member {
             Ok(Some(pending.attempts))
         })?;
         let Some(attempts) = attempts else { return Ok(()) };
-        self.move_message(lease, attempts, reason.and_then(clean_reason).as_deref())
+        let reason = reason.and_then(clean_reason);
+        match self.move_message(lease, attempts, reason.as_deref()) {
+            Err(error) if error.kind() == ErrorKind::Full => self.leave_unwritten(lease, reason),
+            outcome => outcome,
+        }
     }
 
     /// Moves the messages of a poll that were delivered too often, as far as `attempts` allows, and
     /// returns what to attempt next. A failure is not the consumer's error, who has to continue:
-    /// only that frees a full disk. The job stays pending, since none ends without its letter.
+    /// only that frees a full disk. The job is dead all the same, and gets its letter later.
     pub(crate) fn move_dead_letters(
         &self,
         exhausted: &[Lease],
         mut attempts: Attempts,
     ) -> Attempts {
+        let mut failure = None;
         for &lease in exhausted {
-            match attempts {
-                Attempts::All => {}
-                Attempts::Blocking if self.blocks_cleaning(lease) => {}
-                Attempts::Blocking => continue,
-                Attempts::None => break,
-            }
-            let Err(error) = self.move_exhausted(lease) else {
-                attempts = Attempts::All;
+            let _moving = self.entry.moving.lock();
+            let state = self.entry.state();
+            let Some(progress) = state.queues.get(&lease.queue) else { continue };
+            // Otherwise another poll moves it, because moving the messages before it took too long.
+            let Some(last) = progress.last_delivery(lease) else { continue };
+            if last.stage == Stage::Released {
+                // It was sent back meanwhile.
                 continue;
-            };
-            if attempts == Attempts::Blocking {
-                return Attempts::None;
             }
-            if error.kind() != ErrorKind::Closed {
-                log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
+            let reason = progress.reason(lease.offset.get());
+            drop(state);
+            if attempts == Attempts::All
+                || (attempts == Attempts::Blocking && self.blocks_cleaning(lease))
+            {
+                let Err(error) = self.move_message(lease, last.attempts, reason.as_deref()) else {
+                    attempts = Attempts::All;
+                    if last.stage == Stage::Dead {
+                        // There may be room for the next ones too.
+                        self.entry.state().letters_due_ms = Some(0);
+                    }
+                    continue;
+                };
+                attempts = attempts.after(error.kind());
+                failure = Some(error);
             }
-            attempts = Attempts::Blocking;
+            // After an error, the next save has this change as well.
+            if last.stage != Stage::Dead
+                && let Err(error) = self.leave_unwritten(lease, reason)
+            {
+                failure = Some(error);
+            }
+        }
+        if let Some(error) = failure.filter(|error| error.kind() != ErrorKind::Closed) {
+            log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
         }
         attempts
     }
@@ -102,17 +137,6 @@ impl Member {
         let [oldest, _, ..] = snapshot.segments() else { return false };
         let Some(queue) = engine.queues().find(self.topic(), lease.queue) else { return false };
         matches!(queue.position_from(lease.offset), Ok(Some(position)) if position < oldest.end())
-    }
-
-    fn move_exhausted(&self, lease: Lease) -> Result<()> {
-        let _moving = self.entry.moving.lock();
-        let state = self.entry.state();
-        let Some(progress) = state.queues.get(&lease.queue) else { return Ok(()) };
-        // Otherwise another poll moves it, because moving the messages before it took too long.
-        let Some(last) = progress.last_delivery(lease) else { return Ok(()) };
-        let reason = progress.reason(lease.offset.get()).map(str::to_owned);
-        drop(state);
-        self.move_message(lease, last.attempts, reason.as_deref())
     }
 
     /// Requires: `Entry::moving` is held.

@@ -11,15 +11,13 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::read::Watcher;
 
-use crate::cursor::pages::{Part, encode_changes, saved_parts, set_terse, set_unsaved};
+use crate::cursor::pages::{Part, encode_changes, reduce_detail, saved_parts, set_unsaved};
+use crate::cursor::progress::Detail;
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
 use crate::journal::{Change, Journal};
-
-/// Number of pending messages from which a cursor may be the reason why the journal is full.
-const MANY_PENDING: usize = 128;
 
 /// Number of changes whose memory is kept. A delivery or an acknowledgement seldom makes more.
 const SPARE_CHANGES: usize = 4;
@@ -95,6 +93,7 @@ impl Entry {
                 push_decimal(&mut key, page);
             }
             Part::Lost => key.push_str("/lost"),
+            Part::Samples => key.push_str("/samples"),
         }
         key
     }
@@ -223,16 +222,24 @@ impl Entry {
     /// # Errors
     /// `Closed`, or any error of the disk. The next call saves the changes as well.
     pub fn save(&self, state: &mut CursorState) -> Result<()> {
-        let Err(error) = self.save_changes(state) else { return Ok(()) };
-        let pending: usize = state.queues.values().map(|progress| progress.pending().len()).sum();
-        if error.kind() != ErrorKind::Full || pending < MANY_PENDING {
-            return Err(error);
+        let mut outcome = self.save_changes(state);
+        for detail in Detail::REDUCED {
+            // The journal cannot grow, and this change would make all later ones fail as well.
+            if !is_full(&outcome) || !has_pending(state) {
+                break;
+            }
+            outcome = self.save_with(state, detail);
         }
-        // The journal cannot grow, and this change would make all later ones fail as well.
+        outcome
+    }
+
+    /// Saves all pending messages again, with less detail.
+    #[cold]
+    pub(super) fn save_with(&self, state: &mut CursorState, detail: Detail) -> Result<()> {
         let now_ms = state.time.last_ms();
-        state.queues.values_mut().for_each(|progress| set_terse(progress, now_ms));
+        state.queues.values_mut().for_each(|progress| reduce_detail(progress, detail, now_ms));
         let outcome = self.save_changes(state);
-        state.queues.values_mut().for_each(|progress| progress.pages.terse_ms = None);
+        state.queues.values_mut().for_each(|progress| progress.pages.detail = Detail::Exact);
         outcome
     }
 
@@ -317,9 +324,15 @@ impl Entry {
     }
 }
 
+/// Returns true if a save has failed because the journal cannot grow.
+pub fn is_full(outcome: &Result<()>) -> bool {
+    outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full)
+}
+
 /// Returns true if the cursor has messages with a time, without which its own does not matter.
-fn has_pending(state: &CursorState) -> bool {
-    state.queues.unfinished().any(|(_, progress)| !progress.pending().is_empty())
+pub fn has_pending(state: &CursorState) -> bool {
+    state.letters_due_ms.is_some()
+        || state.queues.unfinished().any(|(_, progress)| !progress.pending().is_empty())
 }
 
 /// Appends a number. `write!` would take ten times as long, twice for each job.

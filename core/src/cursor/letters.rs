@@ -91,16 +91,17 @@ pub fn read_letters(
     Ok(Some(batch))
 }
 
-/// Calls `append` with the job that a dead letter contains. Returns false for a corrupt one.
+/// Calls `append` with the job of `queue` that a dead letter contains. Returns false for a corrupt
+/// one.
 pub fn send_back(
     letter: &MessageView<'_>,
+    queue: u32,
     (topic, name): (&str, &str),
     append: impl Fn(&Message<'_>) -> Result<()>,
 ) -> Result<bool> {
     if letter.verify().is_err() || letter.property(CORRUPT).is_some() {
         return Ok(false);
     }
-    let Some(queue) = source_queue(letter, topic) else { return Ok(false) };
     let recipient = format!("{topic}/{name}");
     let kept = letter.stored_properties().filter(|(name, _)| is_sent_back(name));
     let properties: Vec<_> = kept.chain([(RECIPIENT, &*recipient)]).collect();

@@ -54,7 +54,7 @@ impl Member {
 
     /// Makes the skipped messages due that were restored. After an error, the next poll continues.
     pub(super) fn requeue_restored(&self, queue: &ConsumeQueue, progress: &mut Progress) {
-        if !progress.has_lost() || progress.pending().len() >= MAX_REQUEUED {
+        if !progress.has_lost() || progress.alive() >= MAX_REQUEUED {
             return;
         }
         let version = self.engine.losses_version();
@@ -86,7 +86,7 @@ impl Member {
         offsets: &mut Range<u64>,
         still: &mut Skipped,
     ) -> Result<()> {
-        while !offsets.is_empty() && progress.pending().len() < MAX_REQUEUED {
+        while !offsets.is_empty() && progress.alive() < MAX_REQUEUED {
             let from = QueueOffset::new(offsets.start);
             let name = (queue.topic(), queue.id());
             let batch = self.read_matching(name, from, ReadLimits::new())?;

@@ -13,7 +13,7 @@ use spanlog_engine::record::check_topic;
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::cursors::Cursors;
-use crate::cursor::entry::Entry;
+use crate::cursor::entry::{Entry, is_full};
 use crate::cursor::hold::note_finished;
 use crate::cursor::lease::{Lease, cursor_id};
 use crate::cursor::letters::end_of_letters;
@@ -256,8 +256,11 @@ impl Member {
             (None, _) => false,
         };
         let is_unblocked = is_all_due_sooner && (state.is_ordered || state.settings.ordered());
-        let outcome = self.entry.save(&mut state);
+        let mut outcome = self.entry.save(&mut state);
         drop(state);
+        if is_full(&outcome) {
+            outcome = self.cursors.save_beside_others(&self.entry);
+        }
         self.unflushed.add(term);
         note_finished(&self.engine, self.topic(), queue, finished);
         if is_sooner || is_back || has_room || is_unblocked {
@@ -335,7 +338,7 @@ impl Member {
         let included =
             state.queues.unfinished().filter(|(queue, _)| self.options.includes(**queue));
         let due_ms = included.filter_map(|(_, progress)| settings.redelivery_ms(progress)).min();
-        due_ms.filter(|&due_ms| due_ms != NEVER)
+        due_ms.into_iter().chain(state.letters_due_ms).min().filter(|&due_ms| due_ms != NEVER)
     }
 
     /// Makes the messages of this handle due again, and flushes. If the store was closed, that has

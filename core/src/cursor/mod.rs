@@ -4,16 +4,18 @@
 //! [`Cursors`] has an `Entry` for each cursor of a store, with a [`Progress`] for each of its
 //! queues. Each open handle of a cursor is a [`Member`]. `poll`, `dead_letter` and `reclaim` add
 //! one activity each to it. The journal saves all cursors; `saved` loads them, and `state`, `pages`
-//! and `time` have the encoding of their values.
+//! and `time` have the encoding of their values. `sets` and `reasons` keep those short.
 //!
 //! `view` counts and lists the jobs of a cursor, with the help of a `tally` of earlier reports.
 //! `purge` discards them or sends dead letters back, whose properties are in `letters`.
+//! `unwritten` has the dead jobs whose letters wait for space, and `room` reserves the journal's.
 //!
 //! # Lock order
 //!
 //! `Cursors::entries`, then `Entry::state` of one cursor, then the locks of the journal and of the
 //! engine. `Entry::moving` is taken before `Entry::state`, and held while a dead letter is read and
-//! appended. So are `Entry::redriving`, while letters are sent back, and after it `Entry::tally`.
+//! appended. Before it comes `Entry::redriving`, while letters are sent back, and after that one
+//! `Entry::tally`.
 //! Deleting a topic locks the states of all its cursors, in the order of their names.
 
 mod configure;
@@ -37,10 +39,13 @@ mod poll;
 mod progress;
 mod progress_map;
 mod purge;
+mod reasons;
 mod reclaim;
 mod report;
+mod room;
 mod saved;
 mod seek;
+mod sets;
 mod settings;
 mod state;
 mod tally;
@@ -48,6 +53,7 @@ mod tally;
 mod tests;
 mod time;
 mod unflushed;
+mod unwritten;
 mod view;
 
 pub(crate) use configure::Origin;

@@ -4,13 +4,14 @@
 //! Each other page with pending messages has a value of its own.
 //!
 //! A page consists of *runs* of consecutive messages with the same state. Retries have random
-//! delays, so each takes a run of about 20 bytes. If the journal cannot grow, pages become *terse*:
-//! the messages that wait form *sets*, which take 10 bytes however many messages they have.
+//! delays, so each takes a run of about 20 bytes. Dead messages form *sets*, which take about 10
+//! bytes however many messages they have. If the journal cannot grow, so do all that wait.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 
-use crate::cursor::progress::{PAGE_LEN, Pending, Progress, Stage, UNCLAIMED};
+use crate::cursor::progress::{Detail, PAGE_LEN, Pending, Progress, Stage, UNCLAIMED};
+use crate::cursor::reasons::{MAX_SAMPLES, Reason};
+use crate::cursor::sets::{Set, join_sets};
 
 /// The unit of the time of a set, in milliseconds.
 const MINUTE_MS: u64 = 60_000;
@@ -18,11 +19,17 @@ const MINUTE_MS: u64 = 60_000;
 /// A set begins with this number plus that of its stage. No run begins so far into its page.
 const SET: u64 = PAGE_LEN;
 
+/// Added to that number if the set has a reason.
+const WITH_REASON: u64 = 8;
+
+/// A reason that has a sample begins with this number plus that of the sample. No text is so long.
+const SAMPLE: u64 = 2048;
+
 const _: () = assert!(PAGE_LEN == u32::BITS as u64, "a set has a bit for each offset of its page");
 
 /// The stages as they are loaded, by their number in the journal.
-const STAGES: [Stage; 4] =
-    [Stage::Abandoned, Stage::Kept(UNCLAIMED), Stage::Rejected, Stage::Released];
+const STAGES: [Stage; 5] =
+    [Stage::Abandoned, Stage::Kept(UNCLAIMED), Stage::Rejected, Stage::Released, Stage::Dead];
 
 /// Added to the number of an open stage for [`Pending::is_alone`].
 const ALONE: usize = 4;
@@ -33,6 +40,7 @@ pub enum Part {
     Head,
     Page(u64),
     Lost,
+    Samples,
 }
 
 /// Appends a value to a buffer.
@@ -59,6 +67,15 @@ pub fn encode_changes(progress: &Progress, mut write: impl FnMut(Part, Option<En
         let encode: Encoder<'_> = &|out| encode_lost(&progress.lost.offsets, out);
         write(Part::Lost, progress.has_lost().then_some(encode));
     }
+    if progress.reasons.is_changed {
+        let encode: Encoder<'_> =
+            &|out| progress.reasons.samples().for_each(|text| put_text(out, text));
+        write(Part::Samples, saves_samples(progress).then_some(encode));
+    }
+}
+
+fn saves_samples(progress: &Progress) -> bool {
+    progress.reasons.has_samples() && progress.pages.detail != Detail::Bare
 }
 
 /// Records that the values of [`encode_changes`] were saved.
@@ -72,6 +89,10 @@ pub fn set_saved(progress: &mut Progress) {
     }
     progress.pages.is_head_changed = false;
     progress.lost.is_changed = false;
+    if progress.reasons.is_changed {
+        progress.reasons.is_changed = false;
+        progress.reasons.is_saved = saves_samples(progress);
+    }
 }
 
 /// Records that the journal has no value of this progress.
@@ -80,19 +101,25 @@ pub fn set_unsaved(progress: &mut Progress) {
     progress.pages.saved.clear();
     progress.pages.is_head_changed = true;
     progress.lost.is_changed = progress.has_lost();
+    progress.reasons.is_changed = progress.reasons.has_samples();
+    progress.reasons.is_saved = false;
 }
 
-/// Has all pages saved again, in as few bytes as possible, until `terse_ms` is reset.
-pub fn set_terse(progress: &mut Progress, now_ms: i64) {
+/// Has all pages saved again with less detail, until that is reset.
+pub fn reduce_detail(progress: &mut Progress, detail: Detail, now_ms: i64) {
     progress.pages.changed.extend(&progress.pages.saved);
     progress.pages.is_head_changed = true;
-    progress.pages.terse_ms = Some(now_ms);
+    progress.pages.detail = detail;
+    progress.pages.now_ms = now_ms;
+    progress.reasons.is_changed |= progress.reasons.has_samples();
 }
 
 /// Returns the values that the journal may have.
 pub fn saved_parts(progress: &Progress) -> impl Iterator<Item = Part> {
     let lost = (progress.lost.is_changed || progress.has_lost()).then_some(Part::Lost);
-    progress.pages.saved.iter().map(|&page| Part::Page(page)).chain([Part::Head]).chain(lost)
+    let samples = progress.reasons.is_saved.then_some(Part::Samples);
+    let pages = progress.pages.saved.iter().map(|&page| Part::Page(page));
+    pages.chain([Part::Head]).chain(lost).chain(samples)
 }
 
 fn offsets(page: u64) -> Range<u64> {
@@ -113,22 +140,18 @@ fn encode_head(progress: &Progress, pages: usize, out: &mut Vec<u8>) {
 
 /// Appends the pending messages in a page.
 fn encode_page(progress: &Progress, page: u64, out: &mut Vec<u8>) {
-    let messages = progress.pending().range(offsets(page));
-    let start = offsets(page).start;
-    if let Some(now_ms) = progress.pages.terse_ms {
-        return encode_terse(messages, start, now_ms, out);
+    let is_exact = progress.pages.detail == Detail::Exact;
+    if !is_exact || !progress.dead().is_empty() || !progress.reasons.are_few() {
+        return encode_with_sets(progress, page, out);
     }
-    let has_reasons = progress.saves_reasons();
-    let saved = |(&offset, pending)| {
-        let reason = if has_reasons { progress.reason(offset) } else { None };
-        (offset, (as_saved(pending), reason))
-    };
-    encode_runs(messages.map(saved), start, out);
+    let messages = progress.pending().range(offsets(page));
+    let saved = |(&offset, pending)| (offset, (as_saved(pending), progress.reasons.get(offset)));
+    encode_runs(messages.map(saved), offsets(page).start, out);
 }
 
 /// Appends the runs of messages with their reasons, in a page that begins at `start`.
 fn encode_runs<'a>(
-    messages: impl Iterator<Item = (u64, (Pending, Option<&'a str>))>,
+    messages: impl Iterator<Item = (u64, (Pending, Option<&'a Reason>))>,
     start: u64,
     out: &mut Vec<u8>,
 ) {
@@ -142,14 +165,15 @@ fn encode_runs<'a>(
         let (pending, reason) = state;
         let stage = stage_number(pending.stage);
         let stage = if pending.is_alone && pending.stage.is_open() { stage | ALONE } else { stage };
-        let reason = reason.unwrap_or_default();
         let due_ms = pending.due_ms.max(0).unsigned_abs();
         for number in [first - end, count, pending.attempts.into(), due_ms, stage as u64] {
             put_number(out, number);
         }
         out.extend(pending.delivery.to_be_bytes());
-        put_number(out, reason.len() as u64);
-        out.extend(reason.as_bytes());
+        match reason {
+            Some(reason) => put_reason(out, reason),
+            None => out.push(0),
+        }
         end = first + count;
     }
 }
@@ -170,43 +194,81 @@ fn stage_number(stage: Stage) -> usize {
     STAGES.iter().position(|&other| other == stage).expect("it is saved")
 }
 
-/// Appends the runs of the messages that are in process, and the sets of the others. A set is due
-/// with its last message. So none is retried early, and none waits more than twice as long.
+/// Like [`encode_page`], if some messages may belong into sets, or need shorter reasons.
 #[cold]
-fn encode_terse<'a>(
-    messages: impl Iterator<Item = (&'a u64, &'a Pending)>,
-    start: u64,
-    now_ms: i64,
-    out: &mut Vec<u8>,
-) {
-    let mut open = Vec::new();
-    let mut waiting = Vec::new();
-    for (&offset, pending) in messages {
-        if pending.stage.is_open() {
-            open.push((offset, (as_saved(pending), None)));
-        } else {
-            let due_ms = if pending.due_ms > now_ms.max(0) { pending.due_ms } else { 0 };
-            let kind = (stage_number(pending.stage), pending.attempts);
-            waiting.push((kind, Reverse(due_ms), offset - start));
-        }
-    }
-    encode_runs(open.into_iter(), start, out);
-    waiting.sort_unstable();
-    let mut waiting = waiting.into_iter().peekable();
-    while let Some((kind, Reverse(last_ms), at)) = waiting.next() {
-        let is_alike = |&(other, Reverse(due_ms), _): &(_, Reverse<i64>, _)| {
-            other == kind && last_ms - due_ms <= due_ms.saturating_sub(now_ms).max(0)
+fn encode_with_sets(progress: &Progress, page: u64, out: &mut Vec<u8>) {
+    let start = offsets(page).start;
+    let detail = progress.pages.detail;
+    let now_ms = progress.pages.now_ms;
+    let mut runs = Vec::new();
+    let mut sets = Vec::new();
+    for (&offset, pending) in progress.pending().range(offsets(page)) {
+        let reason = match detail {
+            Detail::Exact if progress.reasons.are_few() => progress.reasons.get(offset).cloned(),
+            Detail::Bare => None,
+            _ => progress.reasons.get(offset).map(Reason::shortened),
         };
-        let mut members = 1_u32 << at;
-        while let Some((_, _, at)) = waiting.next_if(is_alike) {
-            members |= 1 << at;
+        if pending.stage.is_open() || (detail == Detail::Exact && pending.stage != Stage::Dead) {
+            runs.push((offset, as_saved(pending), reason));
+        } else {
+            sets.push(Set::of(offset - start, pending, reason, now_ms));
         }
-        let (stage, attempts) = kind;
-        put_number(out, SET + stage as u64);
-        put_number(out, attempts.into());
-        put_number(out, last_ms.unsigned_abs().div_ceil(MINUTE_MS));
-        out.extend(members.to_be_bytes());
     }
+    let runs = runs.iter().map(|(offset, pending, reason)| (*offset, (*pending, reason.as_ref())));
+    encode_runs(runs, start, out);
+    join_sets(&mut sets, detail, now_ms);
+    for Set { stage, attempts, due_ms, reason, members } in sets {
+        let flag = if reason.is_some() { WITH_REASON } else { 0 };
+        put_number(out, SET + flag + stage_number(stage) as u64);
+        put_number(out, attempts.into());
+        put_number(out, due_ms.unsigned_abs().div_ceil(MINUTE_MS));
+        out.extend(members.to_be_bytes());
+        if let Some(reason) = reason {
+            put_reason(out, &reason);
+        }
+    }
+}
+
+fn put_reason(out: &mut Vec<u8>, reason: &Reason) {
+    if let Some(sample) = reason.sample {
+        put_number(out, SAMPLE + u64::from(sample));
+        put_number(out, reason.prefix.into());
+        put_number(out, reason.suffix.into());
+    }
+    put_text(out, &reason.text);
+}
+
+fn take_reason(from: &mut &[u8]) -> Option<Reason> {
+    let mut rest = *from;
+    let Some(sample) = take_number(&mut rest)?.checked_sub(SAMPLE) else {
+        return take_text(from).map(Reason::plain);
+    };
+    *from = rest;
+    let sample = u8::try_from(sample).ok().filter(|&sample| usize::from(sample) < MAX_SAMPLES)?;
+    let prefix = u16::try_from(take_number(from)?).ok()?;
+    let suffix = u16::try_from(take_number(from)?).ok()?;
+    Some(Reason { sample: Some(sample), prefix, suffix, text: take_text(from)?.into() })
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    put_number(out, text.len() as u64);
+    out.extend(text.as_bytes());
+}
+
+fn take_text<'a>(from: &mut &'a [u8]) -> Option<&'a str> {
+    let len = take_number(from).filter(|&len| len < SAMPLE)?;
+    str::from_utf8(from.split_off(..len as usize)?).ok()
+}
+
+/// Decodes the samples of a queue's reasons.
+#[must_use]
+pub fn decode_samples(progress: &mut Progress, mut from: &[u8]) -> Option<()> {
+    for number in 0..MAX_SAMPLES {
+        if !from.is_empty() {
+            progress.reasons.load_sample(number, take_text(&mut from)?);
+        }
+    }
+    from.is_empty().then_some(())
 }
 
 /// Decodes the head of a queue.
@@ -255,27 +317,40 @@ fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> 
         let is_alone = number & ALONE != 0;
         let stage = *STAGES.get(number & !ALONE)?;
         let delivery = u64::from_be_bytes(from.split_off(..8)?.try_into().ok()?);
-        let reason_len = usize::try_from(take_number(&mut from)?).ok()?;
-        let reason = str::from_utf8(from.split_off(..reason_len)?).ok()?;
+        let reason = take_reason(&mut from)?;
         end = run.end;
         for offset in run {
-            let reason = (!reason.is_empty()).then(|| reason.to_owned());
-            progress.set(offset, Pending { attempts, due_ms, delivery, stage, is_alone }, reason);
+            load(
+                progress,
+                offset,
+                Pending { attempts, due_ms, delivery, stage, is_alone },
+                &reason,
+            );
         }
     }
     Some(())
 }
 
+/// Adds a message that was saved. An empty reason is none.
+fn load(progress: &mut Progress, offset: u64, pending: Pending, reason: &Reason) {
+    progress.set(offset, pending, None);
+    if *reason != Reason::default() {
+        progress.reasons.insert(offset, reason.clone());
+    }
+}
+
 /// Decodes a set whose messages have to be `within` a range, which starts with their page.
 fn take_set(from: &mut &[u8], progress: &mut Progress, within: &Range<u64>) -> Option<()> {
-    let number = usize::try_from(take_number(from)?.checked_sub(SET)?).ok()?;
-    let stage = *STAGES.get(number).filter(|stage| !stage.is_open())?;
+    let number = take_number(from)?.checked_sub(SET)?;
+    let stage = STAGES.get(usize::try_from(number & !WITH_REASON).ok()?);
+    let stage = *stage.filter(|stage| !stage.is_open())?;
     let attempts = u32::try_from(take_number(from)?).ok()?;
     let due_ms = i64::try_from(take_number(from)?.saturating_mul(MINUTE_MS)).unwrap_or(i64::MAX);
     let members = u32::from_be_bytes(from.split_off(..4)?.try_into().ok()?);
+    let reason = if number & WITH_REASON == 0 { Reason::default() } else { take_reason(from)? };
     for at in (0..PAGE_LEN).filter(|at| members & (1 << at) != 0) {
         let offset = within.start.checked_add(at).filter(|offset| within.contains(offset))?;
-        progress.set(offset, Pending::new(attempts, due_ms, 0, stage), None);
+        load(progress, offset, Pending::new(attempts, due_ms, 0, stage), &reason);
     }
     Some(())
 }

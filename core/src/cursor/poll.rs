@@ -36,8 +36,6 @@ impl Member {
         }
         // The clock is read only if nothing can be delivered at once.
         let deadline = LazyCell::new(|| Deadline::after(timeout));
-        // By then, the first jobs whose letters have failed are due again.
-        let sweep_end = LazyCell::new(|| Deadline::after(Duration::from_millis(MOVE_MS as u64)));
         let mut attempts = Attempts::All;
         loop {
             self.engine.check_open()?;
@@ -50,9 +48,8 @@ impl Member {
                 return delivery.or_first_failure();
             }
             let left = deadline.remaining();
-            // A timeout of zero checks all messages, but each only once.
-            let is_repeating = attempts != Attempts::All && sweep_end.remaining().is_zero();
-            if has_more && ((timeout.is_zero() && !is_repeating) || !left.is_zero()) {
+            // A timeout of zero checks all messages.
+            if has_more && (timeout.is_zero() || !left.is_zero()) {
                 continue;
             }
             if left.is_zero() {
@@ -93,6 +90,9 @@ impl Member {
         delivery.settings = settings;
         delivery.due_ms = state.time.after(self.engine.clock(), settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
+        if state.letters_due_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+            delivery.exhausted = self.next_unwritten(&mut state, now_ms);
+        }
         let (queues, has_more) =
             self.ready_queues(&mut state, &mut delivery, limits.max_messages, now_ms);
         for (at, queue) in queues.iter().enumerate() {

@@ -12,6 +12,7 @@ use spanlog_engine::error::Result;
 
 use crate::cursor::jobs::{JobCounts, JobState};
 use crate::cursor::lease::Lease;
+use crate::cursor::reasons::Reasons;
 
 /// Number of offsets whose pending messages are saved together.
 pub const PAGE_LEN: u64 = 32;
@@ -22,9 +23,6 @@ pub const UNCLAIMED: u32 = u32::MAX;
 /// Minimum number of superseded deliveries that a queue remembers.
 const REMEMBERED: usize = 1 << 14;
 
-/// Maximum total length of the saved reasons of a queue. On a full disk, the journal cannot grow.
-const MAX_SAVED_REASON_BYTES: usize = 64 << 10;
-
 /// Progress in one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -33,6 +31,8 @@ pub struct Progress {
     pending: BTreeMap<u64, Pending>,
     /// Times of the next delivery, with the offsets of the pending messages.
     due: BTreeSet<(i64, u64)>,
+    /// The pending messages in the stage [`Stage::Dead`]. They are never due.
+    dead: BTreeSet<u64>,
     /// The members with the offsets of the messages that they process.
     leased: BTreeSet<(u32, u64)>,
     /// Number of messages in the stage [`Stage::Running`].
@@ -40,10 +40,8 @@ pub struct Progress {
     /// The pending messages by state, as of `counted_ms`.
     counts: JobCounts,
     counted_ms: i64,
-    /// Why messages failed their last attempt, by offset.
-    reasons: BTreeMap<u64, String>,
-    /// Their total length.
-    reason_bytes: usize,
+    /// Why messages failed their last attempt.
+    pub reasons: Reasons,
     /// Offsets and ids of recent deliveries that were not ended by their acknowledgement, in two
     /// generations. Only they tell a late acknowledgement from a repeated one. Not saved.
     superseded: [BTreeSet<(u64, u64)>; 2],
@@ -69,8 +67,29 @@ pub struct Pages {
     pub saved: BTreeSet<u64>,
     /// How many those were according to the queue's value, when it was loaded.
     pub expected: u64,
-    /// The time of the current save, if that omits what it can because the journal has no room.
-    pub terse_ms: Option<i64>,
+    /// How much the current save omits, because the journal has no room.
+    pub detail: Detail,
+    /// The time of that save, if it omits anything.
+    pub now_ms: i64,
+}
+
+/// How exactly the messages are saved that no worker has. It only matters after a restart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Detail {
+    #[default]
+    Exact,
+    /// Retries may wait up to twice as long, and reasons are shortened.
+    Terse,
+    /// The messages of a page have the earliest time and the fewest attempts among them, and what
+    /// their reasons have in common.
+    Coarse,
+    /// The same without reasons. That limits the length of a page.
+    Bare,
+}
+
+impl Detail {
+    /// What is tried in turn if the journal cannot grow.
+    pub const REDUCED: [Self; 3] = [Self::Terse, Self::Coarse, Self::Bare];
 }
 
 /// The lost messages that a cursor has skipped. It delivers them if they are restored.
@@ -106,7 +125,7 @@ impl Skipped {
 pub struct Pending {
     /// Number of deliveries in which it may have been processed.
     pub attempts: u32,
-    /// Time of the next delivery.
+    /// Time of the next delivery, or that at which a dead message has failed.
     pub due_ms: i64,
     /// [`Lease::delivery`] of the last delivery.
     pub delivery: u64,
@@ -133,6 +152,7 @@ impl Pending {
     /// Returns the number among `counts` that includes this message.
     fn counter<'a>(&self, counts: &'a mut JobCounts, now_ms: i64) -> &'a mut u64 {
         match self.stage.member() {
+            _ if self.stage == Stage::Dead => &mut counts.dead,
             _ if self.due_ms <= now_ms => &mut counts.ready,
             Some(_) => &mut counts.running,
             None => &mut counts.delayed,
@@ -141,7 +161,7 @@ impl Pending {
 }
 
 /// What became of the last delivery of a pending message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// A member is processing the message. It is due when the member ends.
     Running(u32),
@@ -153,6 +173,8 @@ pub enum Stage {
     Rejected,
     /// It was not processed.
     Released,
+    /// It was the last one, and the message stands for its dead letter until that can be written.
+    Dead,
 }
 
 impl Stage {
@@ -168,7 +190,7 @@ impl Stage {
     /// Returns true if no consumer has reported the outcome of the delivery.
     #[must_use]
     pub fn is_open(self) -> bool {
-        !matches!(self, Self::Rejected | Self::Released)
+        !matches!(self, Self::Rejected | Self::Released | Self::Dead)
     }
 }
 
@@ -200,14 +222,20 @@ impl Progress {
 
     /// Returns why a message failed its last attempt, if that is known.
     #[must_use]
-    pub fn reason(&self, offset: u64) -> Option<&str> {
-        self.reasons.get(&offset).map(String::as_str)
+    pub fn reason(&self, offset: u64) -> Option<String> {
+        self.reasons.text(offset)
     }
 
-    /// Returns true if the reasons are few enough to be saved.
+    /// Returns the offsets of the pending messages that are dead.
     #[must_use]
-    pub fn saves_reasons(&self) -> bool {
-        self.reason_bytes <= MAX_SAVED_REASON_BYTES
+    pub fn dead(&self) -> &BTreeSet<u64> {
+        &self.dead
+    }
+
+    /// Returns the number of the other pending messages.
+    #[must_use]
+    pub fn alive(&self) -> usize {
+        self.due.len()
     }
 
     /// Returns the number of messages that count towards `max_pending`.
@@ -254,7 +282,7 @@ impl Progress {
                 let later = self.due.range((now_ms, u64::MAX)..).map(|&(_, at)| with_state(at));
                 later.filter(|(_, one)| one.stage.member().is_none()).take(max).collect()
             }
-            JobState::Dead => Vec::new(),
+            JobState::Dead => self.dead.iter().map(|&at| with_state(at)).take(max).collect(),
         }
     }
 
@@ -287,15 +315,18 @@ impl Progress {
         self.remove(offset);
         self.insert(offset, pending);
         if let Some(reason) = reason {
-            self.reason_bytes += reason.len();
-            self.reasons.insert(offset, reason);
+            self.reasons.add(offset, &reason);
         }
     }
 
     fn insert(&mut self, offset: u64, pending: Pending) {
         let old = self.pending.insert(offset, pending);
         debug_assert!(old.is_none(), "the previous state was removed");
-        self.due.insert((pending.due_ms, offset));
+        if pending.stage == Stage::Dead {
+            self.dead.insert(offset);
+        } else {
+            self.due.insert((pending.due_ms, offset));
+        }
         self.leased.extend(pending.stage.member().map(|member| (member, offset)));
         self.in_hand += usize::from(matches!(pending.stage, Stage::Running(_)));
         *pending.counter(&mut self.counts, self.counted_ms) += 1;
@@ -304,16 +335,14 @@ impl Progress {
 
     fn remove(&mut self, offset: u64) -> Option<Pending> {
         let old = self.pending.remove(&offset)?;
-        let was_listed = self.due.remove(&(old.due_ms, offset));
-        debug_assert!(was_listed, "each pending message has a time");
+        let was_listed = self.due.remove(&(old.due_ms, offset)) || self.dead.remove(&offset);
+        debug_assert!(was_listed, "each pending message has a time, or is dead");
         if let Some(member) = old.stage.member() {
             self.leased.remove(&(member, offset));
         }
         self.in_hand -= usize::from(matches!(old.stage, Stage::Running(_)));
         *old.counter(&mut self.counts, self.counted_ms) -= 1;
-        if let Some(reason) = self.reasons.remove(&offset) {
-            self.reason_bytes -= reason.len();
-        }
+        self.reasons.remove(offset);
         self.note_change(offset);
         Some(old)
     }
@@ -360,9 +389,12 @@ impl Progress {
         }
     }
 
-    /// Ends all deliveries, and continues at `next`.
+    /// Ends all deliveries, and continues at `next`. The dead messages before it remain.
     pub fn seek(&mut self, next: u64) {
-        self.forget(0..u64::MAX);
+        while let Some(&(_, offset)) = self.due.first() {
+            self.supersede(offset);
+        }
+        self.forget(next..u64::MAX);
         self.set_next(next);
         self.pages.is_head_changed = true;
         self.lost.is_changed |= self.has_lost();
@@ -383,7 +415,7 @@ impl Progress {
         !self.lost.offsets.is_empty()
     }
 
-    /// Makes a message due that was skipped because it was lost.
+    /// Makes a message due that was skipped, for example because it was lost.
     pub fn requeue(&mut self, offset: u64) {
         if offset < self.next && !self.pending.contains_key(&offset) {
             self.insert(offset, Pending::new(0, 0, 0, Stage::Released));
@@ -428,7 +460,8 @@ impl Progress {
     #[must_use]
     pub fn is_acknowledged(&self, lease: Lease) -> bool {
         let offset = lease.offset.get();
-        let is_finished = offset < self.next && !self.pending.contains_key(&offset);
+        let is_alive = self.pending.get(&offset).is_some_and(|one| one.stage != Stage::Dead);
+        let is_finished = offset < self.next && !is_alive;
         is_finished
             && !self.superseded.iter().any(|ended| ended.contains(&(offset, lease.delivery)))
     }
@@ -453,6 +486,13 @@ impl Progress {
         } else {
             self.supersede(lease.offset.get());
         }
+    }
+
+    /// Like [`Progress::finish`], for a message whose dead letter cannot be written yet.
+    pub fn set_dead(&mut self, lease: Lease, now_ms: i64, reason: Option<String>) -> Result<()> {
+        let old = self.last_delivery(lease).ok_or_else(|| lease.lost())?;
+        self.set(lease.offset.get(), Pending::new(old.attempts, now_ms, 0, Stage::Dead), reason);
+        Ok(())
     }
 
     /// Acknowledges the messages below `end` that `member` is processing.
@@ -490,12 +530,12 @@ impl Progress {
     /// Ends the last delivery of a message that has no attempts left, and reserves the message
     /// until `due_ms` for the poll `delivery`, which moves it to the dead letters.
     pub fn exhaust(&mut self, offset: u64, delivery: u64, due_ms: i64) {
-        let given = self.reasons.get(&offset).cloned();
+        let given = self.reason(offset);
         let old = self.supersede(offset).expect("the message is pending");
         let reason = match old.stage {
             Stage::Abandoned | Stage::Running(UNCLAIMED) => Some("worker ended".to_owned()),
             Stage::Running(_) | Stage::Kept(_) => Some("lease expired".to_owned()),
-            Stage::Rejected | Stage::Released => given,
+            Stage::Rejected | Stage::Released | Stage::Dead => given,
         };
         self.set(offset, Pending { due_ms, delivery, stage: Stage::Rejected, ..old }, reason);
     }

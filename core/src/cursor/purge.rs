@@ -9,16 +9,16 @@ use spanlog_engine::read::Batch;
 use spanlog_engine::record::Message;
 
 use crate::cursor::cursors::Cursors;
-use crate::cursor::dead_letter::Attempts;
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{end_of_letters, read_letters, send_back};
+use crate::cursor::letters::{end_of_letters, read_letters, send_back, source_queue};
 use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::Sum;
+use crate::cursor::unwritten::{remove_unwritten, send_back_unwritten};
 use crate::cursor::view::sum_of_restored;
 
 /// Where the jobs go that are sent back.
@@ -31,24 +31,23 @@ pub trait Appender {
 }
 
 impl Cursors {
-    /// Moves the jobs whose last attempt was rejected to the dead letters. The next poll would do
-    /// that, but the workers may have stopped.
+    /// Moves the jobs whose last attempt was rejected to the dead letters, and writes the letters
+    /// that had no room. The next poll would do that, but the workers may have stopped.
     pub fn finish_failed(self: &Arc<Self>, entry: &Entry) -> Result<()> {
         if self.journal.is_followed() {
             return Ok(());
         }
         let state = entry.state();
-        let Some(most) = state.settings.max_attempts() else { return Ok(()) };
         let mut failed = Vec::new();
         for (&queue, progress) in state.queues.iter() {
             // Such a job is due at the time 0.
             for (offset, pending) in progress.due(0) {
-                if pending.stage == Stage::Rejected && pending.attempts >= most {
+                if pending.stage == Stage::Rejected && state.settings.is_exhausted(&pending) {
                     failed.push((queue, QueueOffset::new(offset), pending.delivery));
                 }
             }
         }
-        if failed.is_empty() {
+        if failed.is_empty() && state.letters_due_ms.is_none() {
             return Ok(());
         }
         let mut queues = None;
@@ -63,7 +62,8 @@ impl Cursors {
         for (queue, offset, delivery) in failed {
             leases.push(Lease { cursor, delivery, queue, offset });
         }
-        member.move_dead_letters(&leases, Attempts::All);
+        let attempts = member.write_unwritten();
+        member.move_dead_letters(&leases, attempts);
         Ok(())
     }
 
@@ -85,12 +85,15 @@ impl Cursors {
 
     fn purge_dead(&self, entry: &Entry) -> Result<u64> {
         let _redriving = entry.redriving.lock();
+        let moving = entry.moving.lock();
+        let unwritten = remove_unwritten(&self.engine, entry, &mut entry.state(), i64::MAX);
+        drop(moving);
         let view = entry.view(&self.engine);
         let mut tally = view.tally.lock();
         tally.validate(&self.engine);
         view.update_letters(&mut tally)?;
         entry.set_dead_from(&mut entry.state(), tally.letters.end)?;
-        Ok(tally.letters.offsets.len() as u64)
+        Ok(unwritten + tally.letters.offsets.len() as u64)
     }
 
     fn purge_queues(&self, entry: &Entry, purged: JobState) -> Result<u64> {
@@ -118,13 +121,21 @@ impl Cursors {
         Ok(count)
     }
 
-    /// Sends up to `max` dead letters back, oldest first. Returns their number.
+    /// Sends up to `max` dead letters back: those that were not written, which needs no room, and
+    /// then the others, oldest first. Returns their number.
     pub fn redrive(&self, entry: &Entry, max: u64, appender: &dyn Appender) -> Result<u64> {
         let _redriving = entry.redriving.lock();
+        let moving = entry.moving.lock();
         entry.view(&self.engine).index_jobs(JobState::Dead)?;
         // Jobs that fail again are appended after this.
         let end = end_of_letters(&self.engine, &entry.name);
-        let mut redrive = Redrive { entry, appender, end, max, sent: 0 };
+        let append = |job: &Message<'_>, original| {
+            appender.append(job, original).and_then(|()| appender.secure())
+        };
+        let sent = send_back_unwritten(&self.engine, entry, max, &append);
+        drop(moving);
+        self.engine.wake_topic(&entry.queues);
+        let mut redrive = Redrive { entry, appender, end, max, sent: sent? };
         entry.state().is_redriving = true;
         let outcome = redrive.run(&self.engine);
         entry.state().is_redriving = false;
@@ -219,7 +230,10 @@ impl Redrive<'_> {
                 return Ok(());
             }
             if let Ok(letter) = stored.decode()
-                && send_back(&letter, cursor, |job| self.appender.append(job, stored.position()))?
+                && let Some(queue) = source_queue(&letter, cursor.0)
+                && send_back(&letter, queue, cursor, |job| {
+                    self.appender.append(job, stored.position())
+                })?
             {
                 self.sent += 1;
             } else {

@@ -13,7 +13,7 @@ use spanlog_engine::record::check_topic;
 
 use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::name::{check_name, dead_letter_topic};
-use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_page};
+use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_page, decode_samples};
 use crate::cursor::state::{CursorState, decode_settings};
 use crate::cursor::time::CursorTime;
 use crate::journal::{CURSORS, Journal, Values, journal_path};
@@ -126,7 +126,12 @@ pub fn decode_cursors(values: &Values) -> Result<BTreeMap<(String, String), Curs
             return Err(corrupt("the cursors have too many pending messages".to_owned()));
         }
     }
-    cursors.values_mut().flat_map(|state| state.queues.values_mut()).for_each(check_pages);
+    for state in cursors.values_mut() {
+        state.queues.values_mut().for_each(check_pages);
+        if state.queues.values().any(|progress| !progress.dead().is_empty()) {
+            state.letters_due_ms = Some(0);
+        }
+    }
     Ok(cursors)
 }
 
@@ -147,6 +152,10 @@ pub fn decode_value(
     if let Some(queue) = queue.strip_suffix("/lost") {
         state.queues.entry(queue.parse().ok()?).or_default().lost.offsets = decode_lost(value)?;
         return Some(0);
+    }
+    if let Some(queue) = queue.strip_suffix("/samples") {
+        let progress = state.queues.entry(queue.parse().ok()?).or_default();
+        return decode_samples(progress, value).map(|()| 0);
     }
     if let Some((queue, page)) = queue.split_once('/') {
         let progress = state.queues.entry(queue.parse().ok()?).or_default();

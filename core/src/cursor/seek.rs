@@ -10,7 +10,6 @@ use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::{Boundary, offset_at};
 
 use crate::cursor::cursors::Cursors;
-use crate::cursor::progress::Progress;
 
 /// Where a cursor continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +39,7 @@ impl Cursors {
         let mut queues = self.engine.queues().of_topic(topic);
         queues.retain(|queue| !state.fixed_queues || state.queues.contains_key(&queue.id()));
         for (queue, offset) in targets(&self.engine, topic, &queues, seek)? {
-            state.queues.insert(queue, Progress::new(offset));
+            state.queues.entry(queue).or_default().seek(offset);
         }
         self.put(topic, name, state)?;
         self.make_durable()

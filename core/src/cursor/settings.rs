@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cursor::progress::{Pending, Progress};
+use crate::cursor::progress::{Pending, Progress, Stage};
 
 /// A value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl Settings {
 
     /// Returns how many more messages may be delivered before one is acknowledged.
     pub fn free_slots(self, progress: &Progress) -> usize {
-        let is_blocked = self.ordered() && !progress.pending().is_empty();
+        let is_blocked = self.ordered() && progress.alive() > 0;
         let free = self.max_pending().saturating_sub(progress.in_hand());
         if is_blocked { 0 } else { free }
     }
@@ -76,8 +76,9 @@ impl Settings {
             return progress.due(now_ms).take(count).collect();
         }
         // Only the first, so that the others keep their attempts if it fails again.
-        if let Some((&offset, &pending)) = progress.pending().first_key_value()
-            && self.is_due(progress, now_ms)
+        if self.is_due(progress, now_ms)
+            && let Some((&offset, &pending)) =
+                progress.pending().iter().find(|(_, one)| one.stage != Stage::Dead)
         {
             return vec![(offset, pending)];
         }

@@ -28,6 +28,9 @@ pub struct CursorState {
     pub queues: ProgressMap,
     /// The offset of the dead-letter topic before which its letters were sent back or purged.
     pub dead_from: u64,
+    /// When a poll tries to write the letters of dead jobs, if there may be any. Not saved.
+    #[serde(skip)]
+    pub letters_due_ms: Option<i64>,
     /// True while dead letters are sent back. Not saved.
     #[serde(skip)]
     pub is_redriving: bool,

@@ -6,7 +6,9 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::ErrorKind;
 
 use super::history::SavedOption;
-use super::pages::{Part, check_pages, decode_head, decode_page, encode_changes, set_saved};
+use super::pages::{
+    Part, check_pages, decode_head, decode_page, decode_samples, encode_changes, set_saved,
+};
 use super::progress::Stage;
 use super::state::{decode_settings, encode_settings};
 use super::*;
@@ -37,6 +39,9 @@ fn due(progress: &Progress, now_ms: i64) -> Vec<(u64, u32)> {
     progress.due(now_ms).map(|(offset, pending)| (offset, pending.attempts)).collect()
 }
 
+/// The key of the samples in [`Saved`].
+const SAMPLES: Option<u64> = Some(u64::MAX);
+
 /// The values of a queue in the journal: its head as `None`, and its pages by number.
 type Saved = std::collections::BTreeMap<Option<u64>, Vec<u8>>;
 
@@ -49,7 +54,11 @@ fn save(progress: &mut Progress, saved: &mut Saved) -> usize {
             encode(&mut value);
             value
         });
-        let key = if let Part::Page(page) = part { Some(page) } else { None };
+        let key = match part {
+            Part::Page(page) => Some(page),
+            Part::Samples => SAMPLES,
+            _ => None,
+        };
         bytes += 1 + value.as_ref().map_or(0, Vec::len);
         match value {
             Some(value) => saved.insert(key, value),
@@ -63,9 +72,10 @@ fn save(progress: &mut Progress, saved: &mut Saved) -> usize {
 fn load(saved: &Saved) -> Progress {
     let mut progress = Progress::default();
     for (key, value) in saved {
-        match key {
+        match *key {
             None => progress = decode_head(value).unwrap(),
-            Some(page) => decode_page(&mut progress, *page, value).unwrap(),
+            SAMPLES => decode_samples(&mut progress, value).unwrap(),
+            Some(page) => decode_page(&mut progress, page, value).unwrap(),
         }
     }
     check_pages(&mut progress);
@@ -171,8 +181,11 @@ fn saved_pages_always_have_the_state_in_memory() {
         let next = progress.next();
         let offset = next - below(100);
         let due_ms = below(9).cast_signed();
-        let reason = (below(2) == 0).then(|| "why".to_owned());
-        match below(20) {
+        // There are more kinds of reasons than samples.
+        let text = char::from(b'a' + below(12) as u8).to_string().repeat(below(20) as usize);
+        let reason = (below(4) > 0).then(|| format!("{text}{}\u{e9}{text}", below(20)));
+        match below(22) {
+            20.. => drop(progress.set_dead(lease(offset), 60_000, reason)),
             0..3 => deliver(&mut progress, next..next + below(70), 100),
             3..10 => drop(progress.acknowledge(lease(offset))),
             10..16 => drop(progress.give_back(lease(offset), Stage::Rejected, due_ms, reason)),
@@ -182,7 +195,7 @@ fn saved_pages_always_have_the_state_in_memory() {
         }
         save(&mut progress, &mut saved);
         let state = |progress: &Progress| -> Vec<_> {
-            let row = |(&at, &pending)| (at, pending, progress.reason(at).map(str::to_owned));
+            let row = |(&at, &pending)| (at, pending, progress.reason(at));
             progress.pending().iter().map(row).collect()
         };
         let mut expected = progress.clone();

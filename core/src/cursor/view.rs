@@ -16,7 +16,7 @@ use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{ATTEMPTS, REASON, is_for_another, read_letters, source_queue};
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::progress::Progress;
+use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::{Sum, Tally};
@@ -45,18 +45,20 @@ struct Excerpt {
     next: u64,
     /// The pending messages that retention has not deleted.
     pending: JobCounts,
-    /// The offsets of the first ones.
+    /// The offsets of the first ones that are not dead.
     sample: Vec<u64>,
     lost: Vec<Range<u64>>,
 }
 
 impl Excerpt {
     fn of(progress: &mut Progress, min: u64, now_ms: i64) -> Self {
+        let alive = progress.pending().range(min..).filter(|(_, one)| one.stage != Stage::Dead);
+        let sample = alive.map(|(&at, _)| at).take(SAMPLED).collect();
         Self {
             floor: progress.floor(),
             next: progress.next(),
             pending: progress.counts_from(min, now_ms),
-            sample: progress.pending().range(min..).map(|(&at, _)| at).take(SAMPLED).collect(),
+            sample,
             lost: progress.lost.offsets.clone(),
         }
     }
@@ -89,7 +91,7 @@ impl CursorView<'_> {
         if let Err(error) = self.update_letters(&mut tally) {
             log::debug!("cannot count all dead letters of cursor {}: {error}", self.name);
         }
-        report.counts.dead = tally.letters.offsets.len() as u64;
+        report.counts.dead += tally.letters.offsets.len() as u64;
         Ok(report)
     }
 
@@ -167,6 +169,7 @@ impl CursorView<'_> {
             report.counts.ready += waiting.messages + excerpt.pending.ready;
             report.counts.running += excerpt.pending.running;
             report.counts.delayed += excerpt.pending.delayed;
+            report.counts.dead += excerpt.pending.dead;
         }
         report.lag = report.lag.add(lag);
         let acknowledged = QueueOffset::new(excerpt.floor);
@@ -195,10 +198,10 @@ impl CursorView<'_> {
 
     /// Returns the first jobs in a state, apart from those that are parked.
     pub fn list(&self, state: JobState, max: usize) -> Result<Vec<JobReport>> {
-        self.index_jobs(state)?;
         if state == JobState::Dead {
             return self.list_dead(max);
         }
+        self.index_jobs(state)?;
         let mut ids = self.queue_ids();
         if self.state.lock().settings.by_priority() {
             ids.reverse();
@@ -227,6 +230,11 @@ impl CursorView<'_> {
             let has_time = state != JobState::Ready && pending.due_ms != NEVER;
             job.due_ms = if has_time { Some(time.to_wall_ms(pending.due_ms)) } else { None };
             job.attempts = pending.attempts;
+            if state == JobState::Dead {
+                job.queue_offset = None;
+                job.store_ms = job.due_ms.take().unwrap_or(job.store_ms);
+                job.reason = self.with_progress(id, |progress, _| progress.reason(offset));
+            }
             jobs.push(job);
         }
         if state == JobState::Ready {
@@ -264,6 +272,12 @@ impl CursorView<'_> {
     }
 
     fn list_dead(&self, max: usize) -> Result<Vec<JobReport>> {
+        // First, so that a job is not omitted if it gets its letter meanwhile.
+        let mut unwritten = Vec::new();
+        for id in self.queue_ids() {
+            unwritten.extend(self.list_queue(id, JobState::Dead, max - unwritten.len())?);
+        }
+        self.index_jobs(JobState::Dead)?;
         let mut jobs = Vec::new();
         let mut from = self.state.lock().dead_from;
         while jobs.len() < max
@@ -280,6 +294,8 @@ impl CursorView<'_> {
                 });
             }
         }
+        jobs.append(&mut unwritten);
+        jobs.truncate(max);
         Ok(jobs)
     }
 }

@@ -218,7 +218,8 @@ impl Cursor {
     /// name of the cursor. Has no effect if this lease has already acknowledged or moved it.
     ///
     /// The copy has the properties `DLQ_ATTEMPTS`, and `DLQ_REASON` with the first 1024 bytes of
-    /// `reason`. After a crash, the message may be both copied and pending, but never neither.
+    /// `reason`. After a crash, the message may be both copied and pending, but never neither. If
+    /// there is no space for the copy, the message is dead all the same, and is copied later.
     ///
     /// # Errors
     /// As [`Cursor::ack`], [`Store::read`](crate::Store::read) and

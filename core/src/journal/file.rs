@@ -45,6 +45,8 @@ pub(super) struct JournalFile {
     number: i64,
     start: u64,
     end: u64,
+    /// Where its frames have to end.
+    limit: u64,
     /// The CRC of its header, which the checksum of each frame covers.
     header_crc: u32,
     /// The moment of the first frame of the current half.
@@ -85,6 +87,7 @@ impl JournalFile {
             number: 0,
             start: 0,
             end: 0,
+            limit: 0,
             header_crc: 0,
             first: Moment::default(),
             next: 0,
@@ -158,13 +161,12 @@ impl JournalFile {
             logged
         });
         let len = self.frame.len() as u64;
-        let limit = self.start + file.len_bytes() / 2;
-        if self.end + len > limit {
+        if self.end + len > self.limit {
             return Ok(false);
         }
         let is_fast = self.gauge.count_write(len);
         if is_fast && !self.has_tried_map {
-            self.map = writer(file.as_ref(), self.end..limit);
+            self.map = writer(file.as_ref(), self.end..self.limit);
             self.has_tried_map = true;
         }
         match &mut self.map {
@@ -181,7 +183,7 @@ impl JournalFile {
     /// Writes the whole map into the other half, or into a new file if this one is too short. Waits
     /// for the disk only then, or if there was no flush since the current half began.
     pub fn start_half(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
-        let Some(file) = self.file.clone() else { return self.replace(content, flush_log) };
+        let Some(file) = self.file.clone() else { return self.create(content, flush_log) };
         let image = Image::of(content);
         let half = half_of(file.as_ref());
         if self.sizing.is_cramped(half, image.len_bytes) {
@@ -209,6 +211,20 @@ impl JournalFile {
         self.sizing.is_busy |= !self.is_stale && self.written > self.begun;
         self.begin(start..start + image.len_bytes as u64, content.moment);
         Ok(())
+    }
+
+    /// Like [`JournalFile::replace`], if there is no usable file. One without reserved room is
+    /// better than none.
+    fn create(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
+        match self.replace(content, flush_log) {
+            Err(error) if error.kind() == ErrorKind::Full && self.sizing.reserved() > 0 => {
+                let claims = std::mem::take(&mut self.sizing.claims);
+                let outcome = self.replace(content, flush_log);
+                self.sizing.claims = claims;
+                outcome
+            }
+            outcome => outcome,
+        }
     }
 
     /// Returns true if the map should get a longer file. It still has room when this becomes true.
@@ -336,7 +352,7 @@ impl JournalFile {
         let mut successor = Successor::create(disk, root, half_bytes)?;
         image.write(number, successor.file.as_ref(), 0, self.limits)?;
         successor.image_bytes = image.len_bytes;
-        successor.finish(self.limits)?;
+        successor.finish(self.limits, self.sizing)?;
         let temporary = self.link_temporary(successor.file.as_ref())?;
         disk.rename_over(&temporary, &self.path).inspect_err(|_| drop(disk.remove(&temporary)))?;
         disk.sync_dir(dir)
@@ -353,6 +369,8 @@ impl JournalFile {
         self.has_tried_map = false;
         self.start = image.start;
         self.end = image.end;
+        let used = self.sizing.used_part(self.half_bytes(), (image.end - image.start) as usize);
+        self.limit = image.start + used as u64;
         self.first = moment;
         self.next = moment.next;
         self.is_compact = false;

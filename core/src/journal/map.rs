@@ -30,6 +30,7 @@ use crate::journal::reading::load_file;
 #[cfg(feature = "replication")]
 use crate::journal::records::INCOMPLETE;
 use crate::journal::records::{Incoming, next_offset};
+use crate::journal::sizing::Claim;
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
 use crate::journal::values::Values;
@@ -323,7 +324,8 @@ impl Journal {
     }
 
     /// Like [`Journal::update`], for changes that a deletion needs. It does not wait for followers,
-    /// which may be waiting for room, and may exceed the capacity.
+    /// which may be waiting for room, may exceed the capacity, and may use the room of
+    /// [`Claim::Ids`].
     pub fn update_now(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.update_with(Charge::Waived, change)
     }
@@ -344,12 +346,60 @@ impl Journal {
                 return Err(error.with_limit(MAX_BYTES as u64));
             }
             let image_bytes = state.content.image_bytes() - before + after;
-            let has_room = after <= before || state.file().has_room_for(image_bytes);
+            let mut unclaimed = image_bytes;
+            if charge == Charge::Waived {
+                let claimed = state.file().sizing.claims[Claim::Ids as usize];
+                unclaimed = image_bytes.saturating_sub(claimed);
+            }
+            let has_room = after <= before || state.file().has_room_for(unclaimed);
             if !has_room && charge == Charge::Required {
                 state.charge(&self.engine, image_bytes)?;
             }
             state.write(&self.engine, &mut changes, has_room)
         })
+    }
+
+    /// Has the file keep room for entries of this length, which may have to be saved on a full
+    /// disk. The flush step resizes it.
+    pub fn reserve(&self, claim: Claim, bytes: u64) {
+        let is_wanted = self.with(|state| {
+            let Some(file) = &mut state.file else { return Ok(false) };
+            file.sizing.capacity = self.engine.policy().capacity;
+            file.sizing.reserve(claim, bytes);
+            Ok(state.wants_successor())
+        });
+        if is_wanted.unwrap_or(false) {
+            self.engine.notifiers().flush.notify_always();
+        }
+    }
+
+    /// Creates the file unless it exists, so that later changes need no space.
+    pub fn create_file(&self) -> Result<()> {
+        self.with(|state| {
+            let Some((file, content)) = state.file_and_map() else { return Ok(()) };
+            if file.half_bytes() > 0 {
+                return Ok(());
+            }
+            file.start_half(content, &|end| try_flush_log(&self.engine, end))?;
+            self.engine.notifiers().probe.notify_always();
+            Ok(())
+        })
+    }
+
+    /// Returns the bytes of each half that neither the map nor a claim needs.
+    pub fn excess_bytes(&self) -> usize {
+        let excess = self.with(|state| {
+            let Some((file, content)) = state.file_and_map() else { return Ok(0) };
+            Ok(file.half_bytes().saturating_sub(file.sizing.half_for(content.image_bytes())))
+        });
+        excess.unwrap_or(0)
+    }
+
+    /// Returns the bytes that are reserved for a claim.
+    pub fn reserved(&self, claim: Claim) -> usize {
+        let state = self.state.lock();
+        let file = state.as_ref().ok().and_then(|state| state.file.as_ref());
+        file.map_or(0, |file| file.sizing.claims[claim as usize])
     }
 
     /// Gives the changes so far the durability of an append.
@@ -489,13 +539,14 @@ impl Journal {
         let _one_at_a_time = self.flushing.lock();
         let planned = self.with(|state| state.plan_successor(engine))?;
         let Some(half_bytes) = planned else { return Ok(()) };
+        let sizing = self.with(|state| Ok(state.file().sizing))?;
         let mut successor = Successor::create(engine.disk().as_ref(), engine.root(), half_bytes)?;
         let begun = self.with(|state| {
             let Some((file, content)) = state.file_and_map() else { return Ok(None) };
             Ok(file.begin_successor(&mut successor, content)?.then_some(content.moment.position))
         })?;
         let Some(position) = begun else { return Ok(()) };
-        successor.finish(engine.disk().limits())?;
+        successor.finish(engine.disk().limits(), sizing)?;
         // There will be no older half to which recovery could return.
         flush_log(engine, position)?;
         let has_switched = self.with(|state| {

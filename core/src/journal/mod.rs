@@ -45,5 +45,6 @@ pub(crate) use format::{Change, TABLE};
 pub(crate) use map::{CURSORS, IDS, Journal, source_of};
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
+pub(crate) use sizing::Claim;
 pub(crate) use state::{journal_path, needed_capacity};
 pub(crate) use values::Values;

@@ -2,7 +2,8 @@
 //!
 //! **The file takes at most three times its image**, which is the start of a half with the whole
 //! map, unless it has the minimum length. The rest of a half is *spare room* for changes. The less
-//! there is, the more often the image is written.
+//! there is, the more often the image is written. In addition, each half has the room that is
+//! *reserved* for entries which may have to be saved on a full disk (decision 100).
 
 use spanlog_engine::disk::Limits;
 
@@ -14,6 +15,18 @@ const BLOCK_BYTES: usize = 4096;
 /// Spare room that is not known to be needed takes at most this share of a capacity.
 const CAPACITY_PER_SPARE_BYTE: u64 = 64;
 
+/// Maximum room for one claim. It is enough for about as many retries as fit into memory.
+const MAX_RESERVED_BYTES: u64 = 64 << 20;
+
+/// What room is reserved for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// The retries and failures of the jobs that wait for a worker.
+    Jobs,
+    /// The ids of the messages that cleaning may delete.
+    Ids,
+}
+
 /// Decides about the length of a half. All lengths are in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizing {
@@ -22,34 +35,66 @@ pub(super) struct Sizing {
     pub capacity: u64,
     /// Changes have filled a half of the current file. A map that only grows gets a new file first.
     pub is_busy: bool,
+    /// The reserved room, by [`Claim`].
+    pub claims: [usize; 2],
 }
 
 impl Sizing {
     pub fn new(limits: Limits) -> Self {
-        Self { min_half: limits.journal_half_bytes, capacity: 0, is_busy: false }
+        Self { min_half: limits.journal_half_bytes, capacity: 0, is_busy: false, claims: [0; 2] }
+    }
+
+    /// Reserves at least `needed` bytes, up to a limit. The room changes in large steps, because
+    /// each may replace the file.
+    pub fn reserve(&mut self, claim: Claim, needed: u64) {
+        let mut most = MAX_RESERVED_BYTES;
+        if self.capacity != 0 {
+            most = most.min(self.capacity / CAPACITY_PER_SPARE_BYTE);
+        }
+        let needed = needed.min(most) as usize;
+        let room = &mut self.claims[claim as usize];
+        if needed < self.min_half / 16 {
+            // The table leaves that much anyway.
+            *room = 0;
+        } else if needed > *room || needed <= *room / 4 {
+            *room = needed.next_power_of_two();
+        }
+        *room = (*room).min(most as usize);
+    }
+
+    #[inline]
+    pub fn reserved(self) -> usize {
+        self.claims[0] + self.claims[1]
+    }
+
+    /// Returns the length of the part of a half that changes fill. They do not use the reserved
+    /// room before the image needs it, because a longer mapping would be written to the disk twice.
+    pub fn used_part(self, half: usize, image: usize) -> usize {
+        half.saturating_sub(self.reserved()).max(self.min_half).max(2 * image).min(half)
     }
 
     /// Returns the length of a half of a new file.
     pub fn half_for(self, image: usize) -> usize {
-        let half = (image + self.spare(image)).next_multiple_of(BLOCK_BYTES);
+        let half = (image + self.spare(image) + self.reserved()).next_multiple_of(BLOCK_BYTES);
         half.clamp(self.min_half, MAX_HALF_BYTES)
     }
 
     /// Returns true if the map should get a shorter file.
     pub fn is_too_long(self, half: usize, image: usize) -> bool {
-        half > (image + image / 2).max(self.half_for(image))
+        half > (image + image / 2 + self.reserved()).max(self.half_for(image))
     }
 
     /// Returns true if it should get a longer one. It still has room when this becomes true.
     #[inline]
     pub fn is_short(self, half: usize, image: usize) -> bool {
         // The first condition spares most changes the others.
-        half < 2 * image && half < (image + self.spare(image) / 2).min(MAX_HALF_BYTES)
+        let least = image + self.reserved();
+        half < least + image && half < (least + self.spare(image) / 2).min(MAX_HALF_BYTES)
     }
 
     /// Returns true if the table may grow to this image. It leaves the rest to the cursors.
     pub fn has_room(self, half: usize, image: usize) -> bool {
-        image + self.least_spare(image) / 3 <= half
+        image + self.least_spare(image) / 3 + self.reserved() <= half
     }
 
     /// Returns true if the cursors have used up so much of the rest that a change should wait for a
@@ -90,10 +135,12 @@ mod tests {
             image in prop_oneof![0..4_usize << 20, 0..512_usize << 20],
             capacity in prop_oneof![Just(0), 0..1_u64 << 32],
             is_busy: bool,
+            needed in prop_oneof![Just(0), 0..1_u64 << 30],
         ) {
-            let sizing = Sizing { capacity, is_busy, ..Sizing::new(Limits::DEFAULT) };
+            let mut sizing = Sizing { capacity, is_busy, ..Sizing::new(Limits::DEFAULT) };
+            sizing.reserve(Claim::Jobs, needed);
             let half = sizing.half_for(image);
-            assert!(2 * half <= (3 * image).max(2 * sizing.min_half));
+            assert!(2 * half <= (3 * image).max(2 * sizing.min_half) + 2 * sizing.reserved());
             for sizing in [sizing, Sizing { is_busy: false, ..sizing }] {
                 assert!(!sizing.is_too_long(half, image) && !sizing.is_short(half, image));
                 assert!(sizing.has_room(half, image) && !sizing.is_cramped(half, image));

@@ -9,6 +9,7 @@ use spanlog_engine::disk::{Disk, File, Limits};
 use spanlog_engine::error::Result;
 
 use crate::journal::format::UNWRITTEN;
+use crate::journal::sizing::Sizing;
 
 /// A new file, which has no name yet.
 #[derive(Debug)]
@@ -27,13 +28,16 @@ impl Successor {
         Ok(Self { file, predecessor: None, image_bytes: 0 })
     }
 
-    /// Writes the rest of the file after the image, and makes all of it durable.
-    pub fn finish(&self, limits: Limits) -> Result<()> {
-        let len_bytes = self.file.len_bytes();
+    /// Writes the rest of the file after the image, and makes all of it durable. Reserved room is
+    /// only written if that is needed to allocate it.
+    pub fn finish(&self, limits: Limits, sizing: Sizing) -> Result<()> {
+        let half = (self.file.len_bytes() / 2) as usize;
+        let used = if self.file.is_reserved() { sizing.used_part(half, 0) } else { half };
         let unwritten = vec![UNWRITTEN; limits.journal_half_bytes];
-        for at in (self.image_bytes as u64..len_bytes).step_by(unwritten.len()) {
-            let len = unwritten.len().min((len_bytes - at) as usize);
-            self.file.write_at(at, &unwritten[..len])?;
+        for part in [self.image_bytes..used, half..half + used] {
+            for at in part.clone().step_by(unwritten.len()) {
+                self.file.write_at(at as u64, &unwritten[..unwritten.len().min(part.end - at)])?;
+            }
         }
         self.file.sync()
     }

@@ -1,7 +1,8 @@
 //! [`DeletedIds`]: the ids of messages that cleaning has deleted within the option `id_window`.
 //!
 //! Before a segment is deleted, its recent ids become a few entries of the journal, called blocks.
-//! So they survive restarts, and reach backups and followers (decision 74).
+//! So they survive restarts, and reach backups and followers (decision 74). The journal reserves
+//! room for them in advance, because the disk may be full by then (decision 100).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -23,7 +24,7 @@ use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
 
 use crate::encoding::{decode, encode};
-use crate::journal::{IDS, Journal, Values};
+use crate::journal::{Claim, IDS, Journal, Values};
 use crate::store::id_records::{Entry, Key, Written, is_deleted, read_ids};
 
 /// Maximum number of ids. They take about 20 MB of the journal, and 60 MB of memory.
@@ -31,6 +32,12 @@ const MAX_IDS: u64 = 500_000;
 
 /// Bytes of the capacity for each id. With its spare room, the journal takes an eighth of them.
 const CAPACITY_PER_ID: u64 = 1024;
+
+/// The length of an id in a block, rounded up.
+const ID_BYTES: u64 = 48;
+
+/// The record of a message with an id is longer than this.
+const MIN_RECORD_BYTES: u64 = 128;
 
 /// Maximum number of ids in a block.
 const BLOCK_IDS: usize = 256;
@@ -54,6 +61,17 @@ impl ClockSetting {
     }
 }
 
+/// Counts the ids of the last one to two windows.
+#[derive(Debug, Default)]
+struct RecentIds {
+    /// The number of those since `since_ms`, a steady time, and in the window before it.
+    current: u64,
+    previous: u64,
+    since_ms: i64,
+    /// The number for which the journal was last asked for room.
+    reserved: u64,
+}
+
 /// The ids of the deleted messages of an open store. Thread-safe.
 #[derive(Debug)]
 pub struct DeletedIds {
@@ -66,6 +84,8 @@ pub struct DeletedIds {
     /// Held until the journal has the ids that were added. Taken before `blocks`.
     collecting: Mutex<()>,
     setting: Mutex<ClockSetting>,
+    /// No other lock is taken while this one is held.
+    recent: Mutex<RecentIds>,
     /// The steady time at which the store was opened, or got the journal of another one.
     opened_ms: AtomicI64,
 }
@@ -80,8 +100,56 @@ impl DeletedIds {
             blocks: Mutex::default(),
             collecting: Mutex::default(),
             setting: Mutex::new(ClockSetting::of(engine.clock())),
+            recent: Mutex::default(),
             opened_ms: AtomicI64::new(engine.clock().steady_ms()),
         }
+    }
+
+    /// Keeps the room that the journal may have for the ids from before the opening. Requires: the
+    /// cursors have reserved theirs.
+    pub fn keep_room(&self) {
+        let engine = &*self.engine;
+        let mut previous = self.journal.excess_bytes() as u64 / ID_BYTES;
+        if previous > 0 {
+            let first = position_before(engine, self.start_ms()).max(engine.log().start());
+            let bytes = engine.log().appended().get().saturating_sub(first.get());
+            previous = previous.min(bytes / MIN_RECORD_BYTES);
+        }
+        let since_ms = engine.clock().steady_ms();
+        *self.recent.lock() = RecentIds { previous, since_ms, ..RecentIds::default() };
+        self.reserve_room();
+    }
+
+    /// Has the journal keep room for the ids within the window, if their number has changed.
+    pub fn reserve_room(&self) {
+        let window_ms = millis(self.engine.policy().id_window);
+        let most = self.most_ids();
+        let now_ms = self.engine.clock().steady_ms();
+        let mut recent = self.recent.lock();
+        if now_ms.abs_diff(recent.since_ms) > window_ms {
+            recent.previous = mem::take(&mut recent.current);
+            recent.since_ms = now_ms;
+        }
+        let count = (recent.previous + recent.current).min(most);
+        let before = mem::replace(&mut recent.reserved, count);
+        drop(recent);
+        if count == before {
+            return;
+        }
+        self.journal.reserve(Claim::Ids, count * ID_BYTES);
+        // After a failure, the next attempt waits until the number has doubled.
+        if count.checked_ilog2() > before.checked_ilog2()
+            && self.is_writer()
+            && let Err(error) = self.journal.create_file()
+        {
+            log::debug!("cannot reserve room for the ids of messages yet: {error}");
+        }
+    }
+
+    /// Returns the maximum number of ids.
+    fn most_ids(&self) -> u64 {
+        let capacity = self.engine.policy().capacity;
+        if capacity == 0 { MAX_IDS } else { MAX_IDS.min(capacity / CAPACITY_PER_ID) }
     }
 
     /// Discards the state in memory, after the log or the journal got the data of another store.
@@ -92,11 +160,15 @@ impl DeletedIds {
         self.ids_end.fetch_max(self.engine.log().appended().get(), Ordering::SeqCst);
     }
 
-    /// Calls `write`, which appends messages with ids. Requires: no other thread does so.
-    pub fn appending<T>(&self, write: impl FnOnce() -> T) -> T {
+    /// Calls `write`, which appends up to `count` messages with ids. Requires: no other thread does
+    /// so.
+    pub fn appending<T>(&self, count: usize, write: impl FnOnce() -> Result<T>) -> Result<T> {
         self.ids_end.store(u64::MAX, Ordering::SeqCst);
         let outcome = write();
         self.ids_end.store(self.engine.log().appended().get(), Ordering::SeqCst);
+        if outcome.is_ok() {
+            self.recent.lock().current += count as u64;
+        }
         outcome
     }
 
@@ -156,8 +228,7 @@ impl DeletedIds {
         let start_ms = self.start_ms();
         let from = from.max(position_before(engine, start_ms));
         let now_ms = engine.clock().now_ms();
-        let capacity = engine.policy().capacity;
-        let most = if capacity == 0 { MAX_IDS } else { MAX_IDS.min(capacity / CAPACITY_PER_ID) };
+        let most = self.most_ids();
         let steady_ms = engine.clock().steady_ms();
         let mut add = |key, entry: Entry| {
             let entry = Entry { time_ms: entry.time_ms.min(now_ms), ..entry };
@@ -212,6 +283,7 @@ impl Hold for DeletedIds {
     }
 
     fn catch_up(&self) {
+        self.reserve_room();
         if self.is_writer()
             && let Err(error) = self.save(Position::ZERO)
         {

@@ -39,6 +39,11 @@ impl Ids {
         Self { engine: Arc::clone(engine), deleted, window: Mutex::default() }
     }
 
+    /// See [`DeletedIds::reserve_room`].
+    pub fn reserve_room(&self) {
+        self.deleted.reserve_room();
+    }
+
     /// Discards the ids in memory. Must be called after the log got records of another store.
     pub fn reset(&self) {
         *self.window.lock() = None;
@@ -88,7 +93,7 @@ impl Ids {
             return Ok(joined(duplicates.into_iter()));
         }
 
-        let records = self.deleted.appending(|| write(&new))?;
+        let records = self.deleted.appending(new.len(), || write(&new))?;
         assert_eq!(records.len(), new.len(), "each message has a record");
         let time_ms = window.now_ms(engine);
         for (message, &record) in new.iter().zip(&records) {

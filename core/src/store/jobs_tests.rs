@@ -226,21 +226,19 @@ fn failed_jobs_of_a_full_store_wait_for_their_dead_letters() {
             assert!(world.poll(10).is_empty());
             world.clock.advance(5000);
         }
-        let [ready, _, delayed, dead] = world.counts();
-        assert!(
-            ready > 0 && ready + delayed + dead == jobs,
-            "{ready} and {dead} of {jobs} are left"
-        );
-        assert_eq!(world.store.metrics().unwrap().dead_letters, dead);
+        assert_eq!(world.counts(), [0, 0, 0, jobs]);
+        let letters = || world.store.metrics().unwrap().dead_letters;
+        assert!(letters() < jobs, "all letters had room");
         if is_forced {
             let error = put(0).unwrap_err();
             assert!(error.message().contains("cursor workers of topic jobs"), "{error}");
             world.disk.set_capacity(Path::new("/"), 1 << 40);
+            world.clock.advance(5000);
             assert!(world.poll(10).is_empty());
-            assert_eq!(world.counts(), [0, 0, 0, jobs]);
+            assert_eq!((world.counts(), letters()), ([0, 0, 0, jobs], jobs));
         } else {
-            assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), ready);
-            assert_eq!(world.counts(), [0, 0, 0, dead]);
+            assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), jobs);
+            assert_eq!(world.counts(), [0; 4]);
         }
     }
 }

@@ -158,6 +158,7 @@ impl LocalStore {
             Cleaner::new(&engine, holds)
         });
         let cursors = cursors.expect("created with the cleaner");
+        deleted_ids.keep_room();
         let ids = Arc::new(Ids::new(&engine, deleted_ids));
         let set_fenced = set_fenced(&parking, &cursors, &ids);
         Self {
@@ -217,9 +218,12 @@ impl LocalStore {
             Task::Flush => {
                 let journal = Arc::clone(&self.journal);
                 let cursors = Arc::clone(&self.cursors);
+                let ids = Arc::clone(&self.ids);
                 let mut flush = flush_step(engine);
                 Box::new(move |now_ms| {
                     cursors.save_clock_step();
+                    cursors.reserve_room();
+                    ids.reserve_room();
                     journal.step(now_ms);
                     flush(now_ms)
                 })

@@ -125,6 +125,13 @@ fn redrive(world: &mut World, before: &Listing) -> Checked {
     let max = world.rng.bool().then(|| world.rng.u32(..3));
     let dead = before.numbers(JobState::Dead);
     world.note(format!("  send back {max:?} of {dead:?}"));
+    for job in &before.jobs[JobState::Dead as usize] {
+        let message = &mut world.model.messages[number(job)];
+        // A job whose letter was not written is delivered again itself.
+        if message.place(0).is_some_and(|place| place.position == job.position.get()) {
+            message.ack = Ack::Maybe;
+        }
+    }
     let count = world.any_store().redrive(JOBS, CURSOR, max)?;
     if !is_exact(world) {
         return Ok(());

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Clock, MemDisk};
+use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Options, Receipt, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
@@ -126,6 +127,36 @@ fn the_id_of_a_deleted_message_is_known_for_its_window_after_any_restart() {
             assert!(!put(&store, "a").is_duplicate);
             assert!(!put(&open(NOW_MS + WINDOW_MS), "a").is_duplicate);
         }
+    }
+}
+
+/// The second number of ids is more than the shortest journal has room for.
+#[test]
+fn an_id_is_known_although_its_message_was_deleted_on_a_full_disk() {
+    for count in [1, 300] {
+        let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+        let disk = Arc::new(MemDisk::with_limits(limits));
+        disk.set_capacity(Path::new(ROOT), 1 << 30);
+        let options = options().key_index(false);
+        let store = open(&disk, options.clone()).unwrap();
+        (0..count).for_each(|id| _ = put(&store, &id.to_string()));
+        store.run(Task::Flush).unwrap();
+        // The room outlives the process.
+        store.close().unwrap();
+        let store = open(&disk, options.clone()).unwrap();
+        store.run(Task::Flush).unwrap();
+        append(&store, 0..20);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        let journal = disk.stat(&Path::new(ROOT).join(".spanlog/journal")).unwrap().unwrap();
+        assert!(journal.len > 2 * 40 * count, "{} bytes for {count} ids", journal.len);
+        disk.set_capacity(Path::new(ROOT), disk.space(Path::new(ROOT)).unwrap().used);
+        store.trim(store.watermarks().unwrap().appended).unwrap();
+        let killed = Arc::new(disk.kill());
+        killed.set_capacity(Path::new(ROOT), 1 << 30);
+        let store = open(&killed, options).unwrap();
+        assert!(store.watermarks().unwrap().start.get() > 200 * count);
+        assert!((0..count).all(|id| put(&store, &id.to_string()).is_duplicate));
     }
 }
 

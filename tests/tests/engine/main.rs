@@ -8,6 +8,7 @@ mod corruption;
 mod delay_levels;
 mod descriptor_failures;
 mod failing_disks;
+mod failing_jobs;
 mod full_disks;
 mod golden;
 mod handles;

@@ -41,6 +41,26 @@ fn an_id_is_known_while_its_disk_is_dead() {
 }
 
 #[test]
+fn an_id_is_known_although_its_segment_was_unreadable_when_it_was_deleted() {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    store.append(&with_id("a")).unwrap();
+    let dead = active_directory(&store);
+    append(&store, 0..20);
+    store.close().unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let store = open(&disk, options()).unwrap();
+    assert_ne!(active_directory(&store), dead);
+    let failing = vec![dead];
+    let shut_down = failing.clone();
+    disk.set_conditions(Conditions { failing, shut_down, is_evicted: true, ..Default::default() });
+    trim_all(&store);
+    disk.set_conditions(Conditions::default());
+    let is_duplicate = store.append(&with_id("a")).unwrap().is_duplicate;
+    known_fault("deletion-under-faults-forgets-ids", is_duplicate);
+}
+
+#[test]
 fn a_kill_and_a_lost_disk_reuse_no_offset() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();

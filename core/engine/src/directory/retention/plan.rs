@@ -164,7 +164,8 @@ impl Reason {
     pub fn way_out(&self) -> Option<&'static str> {
         Some(match self {
             Self::KeptForCursor { .. } => {
-                "acknowledge its messages, delete the cursor, or open it with hold_bytes=0"
+                "acknowledge its messages, purge its dead letters, delete the cursor, or open it \
+                 with hold_bytes=0"
             }
             Self::KeptForUnreadableCursors => {
                 "bring back or remove any offline directory, or repair the store"

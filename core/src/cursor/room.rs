@@ -1,0 +1,62 @@
+//! Room in the journal for the jobs that wait for a worker (decision 100).
+//!
+//! Any of them may fail when the disk is full and the journal cannot grow. Only workers can free
+//! space then, so the room is reserved while the backlog grows.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use spanlog_engine::Engine;
+
+use crate::cursor::entry::Entry;
+use crate::cursor::progress::{PAGE_LEN, Progress};
+
+/// The length of a page with the least detail, and of its key apart from the names in it.
+const PAGE_BYTES: u64 = 52;
+
+/// The backlog is counted again when the log has grown by this many of the shortest halves. The
+/// jobs in between need about a seventh of such a half.
+const HALVES_PER_COUNT: u64 = 8;
+
+/// Decides when the backlog is counted, which visits every queue of every cursor.
+#[derive(Debug, Default)]
+pub struct Schedule {
+    /// The end of the log at which the next count is due.
+    due: AtomicU64,
+}
+
+impl Schedule {
+    /// Returns true if a count is due, and schedules the next one.
+    pub fn take_due(&self, engine: &Engine) -> bool {
+        let appended = engine.log().appended().get();
+        if appended < self.due.load(Ordering::Relaxed) {
+            return false;
+        }
+        let step = HALVES_PER_COUNT * engine.disk().limits().journal_half_bytes as u64;
+        self.due.store(appended.saturating_add(step), Ordering::Relaxed);
+        true
+    }
+
+    pub fn set_due(&self) {
+        self.due.store(0, Ordering::Relaxed);
+    }
+}
+
+/// Returns the bytes that the journal needs if all jobs fail that a cursor has yet to deliver. One
+/// without a hold needs none: cleaning frees space without its workers.
+pub fn needed_bytes(engine: &Engine, entry: &Entry) -> u64 {
+    if !entry.state().holds() {
+        return 0;
+    }
+    let mut jobs = 0_u64;
+    for queue in engine.queues().of_topic(&entry.topic) {
+        let bounds = queue.bounds();
+        let state = entry.state();
+        let next = state.queues.get(&queue.id()).map(Progress::next);
+        if next.is_some() || !state.fixed_queues {
+            let first = next.unwrap_or(0).max(bounds.min.get());
+            jobs = jobs.saturating_add(queue.next().max(bounds.max.get()).saturating_sub(first));
+        }
+    }
+    let names = (entry.topic.len() + entry.name.len()) as u64;
+    (jobs / PAGE_LEN).saturating_mul(PAGE_BYTES + names)
+}

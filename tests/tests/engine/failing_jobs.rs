@@ -1,0 +1,327 @@
+//! Jobs that fail while there is no space: for their dead letters, or for a longer journal.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use spanlog::embedding::{Next, Task};
+use spanlog::internal::Limits;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::jobs::{JobState, Seek};
+use spanlog::{Cursor, CursorOptions, Delivery, ErrorKind, Message, Options, ReadLimits, Store};
+use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const HOUR_MS: i64 = 3_600_000;
+
+/// The shortest half of a journal. It is shorter than usual, so that few jobs fill it.
+const HALF_BYTES: usize = 4096;
+
+struct World {
+    cursor: Cursor,
+    store: Store,
+    disk: Arc<MemDisk>,
+    clock: Arc<Clock>,
+}
+
+impl World {
+    fn new(half_bytes: usize, options: CursorOptions) -> Self {
+        let limits = Limits { journal_half_bytes: half_bytes, ..Limits::DEFAULT };
+        Self::open(MemDisk::with_limits(limits), fixed_clock(), options)
+    }
+
+    fn open(disk: MemDisk, clock: Arc<Clock>, options: CursorOptions) -> Self {
+        let disk = Arc::new(disk);
+        let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, store_options());
+        let store = store.unwrap();
+        let cursor = store.cursor(TOPIC, "workers", options).unwrap();
+        Self { cursor, store, disk, clock }
+    }
+
+    fn after_kill(&self) -> Self {
+        Self::open(self.disk.kill(), Arc::clone(&self.clock), CursorOptions::new())
+    }
+
+    fn put(&self, count: usize) {
+        for first in (0..count).step_by(100) {
+            let jobs = vec![Message::new(TOPIC, 0, b"job"); 100.min(count - first)];
+            self.store.append_many(&jobs).unwrap();
+        }
+    }
+
+    /// Lets another program take the whole disk, after the background steps have run.
+    fn fill_disk(&self) {
+        self.store.run(Task::Flush).unwrap();
+        self.store.flush().unwrap();
+        self.store.wait_indexed().unwrap();
+        self.disk.set_capacity(Path::new("/"), 0);
+        // The rest of the active segment would take some letters.
+        while self.store.append(&Message::new("other", 0, &[])).is_ok() {}
+    }
+
+    fn free_disk(&self) {
+        self.disk.set_capacity(Path::new("/"), 1 << 40);
+    }
+
+    fn clean(&self) {
+        self.clock.advance(60_000);
+        self.store.run(Task::Probe).unwrap();
+        while self.store.run(Task::Clean).unwrap() == Next::Again {}
+        self.store.run(Task::Flush).unwrap();
+    }
+
+    /// Rejects all jobs that are ready.
+    fn fail_all(&self, mut reason: impl FnMut(u64) -> String) {
+        loop {
+            let jobs = poll(&self.cursor);
+            if jobs.is_empty() {
+                return;
+            }
+            for job in &jobs {
+                let reason = reason(job.queue_offset().get());
+                self.cursor.nack(job.lease(), Duration::ZERO, Some(&reason)).unwrap();
+            }
+        }
+    }
+
+    fn counts(&self) -> [u64; 4] {
+        let counts = self.cursor.counts().unwrap();
+        JobState::ALL.map(|state| counts.of(state))
+    }
+
+    fn reasons(&self) -> Vec<String> {
+        let dead = self.cursor.jobs(JobState::Dead, usize::MAX).unwrap();
+        dead.into_iter().map(|job| job.reason.unwrap_or_default()).collect()
+    }
+
+    fn letters(&self) -> u64 {
+        self.store.wait_indexed().unwrap();
+        self.store.bounds("%DLQ%workers", 0).unwrap().unwrap_or_default().max.get()
+    }
+
+    fn journal_bytes(&self) -> u64 {
+        self.disk.stat(&Path::new(ROOT).join(".spanlog/journal")).unwrap().unwrap().len
+    }
+}
+
+fn store_options() -> Options {
+    let options = bare_options().segment_size(1 << 16).queue_file_size(100_000);
+    options.key_index(false).retention(24 * HOUR)
+}
+
+fn poll(cursor: &Cursor) -> Delivery {
+    cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap()
+}
+
+fn once() -> CursorOptions {
+    CursorOptions::new().max_attempts(1)
+}
+
+/// Like those of one outage, these differ in a small part.
+fn traceback(offset: u64) -> String {
+    format!("{} for order {offset}: {}", "\u{e9}".repeat(200), "timeout ".repeat(60))
+}
+
+/// Returns a store in which so many jobs have failed without room for a letter.
+fn failed_on_a_full_disk(count: usize) -> World {
+    let world = World::new(4 * HALF_BYTES, once());
+    world.put(count);
+    world.fill_disk();
+    world.fail_all(traceback);
+    assert_eq!((world.counts(), world.letters()), ([0, 0, 0, count as u64], 0));
+    world
+}
+
+/// The reasons are more than ten times as long as the journal.
+#[test]
+fn jobs_that_fail_on_a_full_disk_keep_their_reasons() {
+    let world = failed_on_a_full_disk(300);
+    let expected: Vec<_> = (0..300).map(traceback).collect();
+    assert!(world.reasons() == expected);
+    assert_eq!(world.cursor.lag().unwrap().messages, 0);
+    let reader = store_options().read_only(true);
+    let reader = Store::open_on(world.disk.clone(), fixed_clock(), ROOT, reader).unwrap();
+    assert_eq!(reader.jobs(TOPIC, "workers", JobState::Dead, 7).unwrap().len(), 7);
+
+    world.free_disk();
+    let world = world.after_kill();
+    assert!(poll(&world.cursor).is_empty());
+    assert_eq!((world.letters(), world.counts()), (300, [0, 0, 0, 300]));
+    assert!(world.reasons() == expected);
+    // Nothing of them remains in the journal.
+    assert_eq!(world.after_kill().cursor.report().unwrap().queues[0].acknowledged.get(), 300);
+}
+
+/// No journal has room for those. They are complete until a restart, which loses no job.
+#[test]
+fn reasons_that_have_nothing_in_common_stop_no_worker() {
+    let world = World::new(HALF_BYTES, once());
+    world.put(200);
+    world.fill_disk();
+    let random = |offset| {
+        let mut rng = Rng::with_seed(offset);
+        (0..500).map(|_| rng.alphanumeric()).collect()
+    };
+    world.fail_all(random);
+    assert!(world.reasons() == (0..200).map(random).collect::<Vec<_>>());
+    world.free_disk();
+    let world = world.after_kill();
+    assert_eq!(world.counts(), [0, 0, 0, 200]);
+    for (offset, reason) in (0..).zip(world.reasons()) {
+        let whole = random(offset);
+        let (start, end) = reason.split_once("...").unwrap_or((&reason, ""));
+        assert!(whole.starts_with(start) && whole.ends_with(end), "{offset}: {reason}");
+    }
+}
+
+#[test]
+fn dead_jobs_are_sent_back_and_purged_without_space() {
+    let world = failed_on_a_full_disk(40);
+    assert_eq!(world.cursor.redrive(Some(10)).unwrap(), 10);
+    assert_eq!(world.counts(), [10, 0, 0, 30]);
+    for job in &poll(&world.cursor) {
+        assert_eq!(job.attempt(), 1);
+        world.cursor.ack(job.lease()).unwrap();
+    }
+    assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), 0);
+    assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), 30);
+    world.free_disk();
+    assert_eq!(world.after_kill().counts(), [0; 4]);
+}
+
+#[test]
+fn dead_jobs_without_letters_expire() {
+    let world = failed_on_a_full_disk(10);
+    for (hours, dead) in [(23, 10), (1, 0)] {
+        world.clock.advance(hours * HOUR_MS);
+        world.clock.advance(60_000);
+        // Cleaning cannot save the start of the log on this disk.
+        drop(world.store.run(Task::Clean));
+        assert_eq!(world.counts(), [0, 0, 0, dead]);
+    }
+}
+
+/// Like a letter, it is not affected by a seek, and does not belong to a copy of the cursor.
+#[test]
+fn a_dead_job_stays_with_its_cursor() {
+    let world = failed_on_a_full_disk(10);
+    world.cursor.seek(Seek::End).unwrap();
+    world.store.copy_cursor(TOPIC, "workers", "audit").unwrap();
+    assert_eq!(world.store.job_counts(TOPIC, "audit").unwrap().dead, 0);
+    assert_eq!(world.counts(), [0, 0, 0, 10]);
+}
+
+#[test]
+fn giving_up_needs_no_space_and_unblocks_an_ordered_queue() {
+    let world = World::new(HALF_BYTES, CursorOptions::new().ordered(true));
+    world.put(3);
+    world.fill_disk();
+    for offset in 0..3 {
+        let job = world.cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO).unwrap();
+        let lease = job.iter().next().unwrap().lease();
+        assert_eq!(lease.offset.get(), offset);
+        for _ in 0..2 {
+            world.cursor.dead_letter(lease, Some("bad")).unwrap();
+        }
+    }
+    assert_eq!(world.reasons(), ["bad"; 3]);
+    // A worker that sleeps until this time writes the letters.
+    world.free_disk();
+    world.store.run(Task::Probe).unwrap();
+    world.clock.advance(world.cursor.next_due_ms().unwrap().unwrap() - world.clock.now_ms());
+    assert!(poll(&world.cursor).is_empty());
+    assert_eq!((world.letters(), world.cursor.next_due_ms().unwrap()), (3, None));
+}
+
+/// It would expire again at once, so it needs a copy.
+#[test]
+fn an_expired_job_is_only_sent_back_without_its_time_to_live() {
+    let world = World::new(HALF_BYTES, once());
+    world.store.append(&Message::new(TOPIC, 0, b"job").ttl(HOUR)).unwrap();
+    world.put(1);
+    world.fill_disk();
+    world.clock.advance(2 * HOUR_MS);
+    world.fail_all(traceback);
+    assert_eq!(world.cursor.redrive(None).unwrap_err().kind(), ErrorKind::Full);
+    assert_eq!((world.counts(), world.reasons()), ([1, 0, 0, 1], vec!["expired".to_owned()]));
+}
+
+/// The letters are twice as long as the jobs, so the store has no room for most of them.
+#[test]
+fn a_store_that_is_full_of_dead_jobs_says_so_and_can_be_purged() {
+    let world = World::new(4 * HALF_BYTES, once());
+    world.disk.set_capacity(Path::new("/"), 2 << 20);
+    let put = || world.store.append(&Message::new(TOPIC, 0, &[1; 1000]));
+    let accepted = (0..).take_while(|_| put().is_ok()).count() as u64;
+    world.fail_all(|_| "x".repeat(1000));
+    assert_eq!(world.counts(), [0, 0, 0, accepted]);
+    assert!(world.letters() < accepted);
+    let error = put().unwrap_err();
+    assert!(error.message().contains("dead letters"), "{error}");
+    assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), accepted);
+    put().unwrap();
+}
+
+/// Finishes every second job, and lets the others wait for a random time. Returns their number.
+fn work_with_retries(cursor: &Cursor) -> u64 {
+    let mut rng = Rng::with_seed(0);
+    let mut retries = 0;
+    loop {
+        let jobs = poll(cursor);
+        if jobs.is_empty() {
+            return retries;
+        }
+        for job in &jobs {
+            if rng.bool() {
+                cursor.ack(job.lease()).unwrap();
+            } else {
+                let delay = Duration::from_secs(60 << rng.u32(..16));
+                cursor.nack(job.lease(), delay, None).unwrap();
+                retries += 1;
+            }
+        }
+    }
+}
+
+/// Only workers can free the disk. The backlog is far more than the shortest journal has room for.
+#[test]
+fn retries_do_not_stop_the_workers_of_any_backlog() {
+    let world = World::new(HALF_BYTES, CursorOptions::new());
+    world.put(6000);
+    world.store.run(Task::Flush).unwrap();
+    // The room outlives the process, and the state cannot take it.
+    let world = world.after_kill();
+    world.fill_disk();
+    let error = world.store.set_state("key", Some(&[0; HALF_BYTES])).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Full);
+    let retries = work_with_retries(&world.cursor);
+    world.free_disk();
+    let world = world.after_kill();
+    assert_eq!(world.counts(), [0, 0, retries, 0]);
+}
+
+#[test]
+fn the_room_for_a_backlog_follows_the_cursors() {
+    let world = World::new(HALF_BYTES, CursorOptions::new());
+    world.put(3000);
+    for (seek, has_room) in [(Seek::End, false), (Seek::Start, true), (Seek::End, false)] {
+        world.cursor.seek(seek).unwrap();
+        world.clean();
+        assert_eq!(world.journal_bytes() > 2 * HALF_BYTES as u64, has_room, "{seek:?}");
+    }
+}
+
+/// The first cursor saves its retries exactly for as long as they fit.
+#[test]
+fn the_retries_of_one_cursor_do_not_stop_another() {
+    let world = World::new(HALF_BYTES, CursorOptions::new());
+    world.put(380);
+    let names = ["second", "third", "fourth"];
+    let others = names.map(|name| world.store.cursor(TOPIC, name, CursorOptions::new()).unwrap());
+    world.fill_disk();
+    let retries = work_with_retries(&world.cursor);
+    for cursor in &others {
+        assert_eq!(work_with_retries(cursor), retries);
+    }
+}

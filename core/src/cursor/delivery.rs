@@ -43,6 +43,8 @@ pub struct Delivery {
     /// Messages that were delivered too often, or that have expired.
     #[serde(skip)]
     pub(crate) exhausted: Vec<Lease>,
+    /// It is time to try the letters of dead jobs again.
+    pub(super) are_letters_due: bool,
     /// No more messages may be added, because one has to be delivered without others.
     #[serde(skip)]
     pub(super) is_closed: bool,
@@ -136,6 +138,7 @@ impl Delivery {
             due_ms: 0,
             moved_ms: 0,
             exhausted: Vec::new(),
+            are_letters_due: false,
             is_closed: false,
             is_incomplete: false,
         }

@@ -42,7 +42,8 @@ impl Member {
             self.check_readable()?;
             let seen = if timeout.is_zero() { 0 } else { self.events() };
             let mut delivery = self.collect(limits);
-            let has_more = delivery.is_incomplete || !delivery.exhausted.is_empty();
+            let has_written = delivery.are_letters_due && self.write_unwritten(&mut attempts);
+            let has_more = has_written || delivery.is_incomplete || !delivery.exhausted.is_empty();
             attempts = self.move_dead_letters(&mem::take(&mut delivery.exhausted), attempts);
             if !delivery.has_nothing() || !delivery.failures().is_empty() {
                 return delivery.or_first_failure();
@@ -90,9 +91,7 @@ impl Member {
         delivery.settings = settings;
         delivery.due_ms = state.time.after(self.engine.clock(), settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
-        if state.letters_due_ms.is_some_and(|due_ms| due_ms <= now_ms) {
-            delivery.exhausted = self.next_unwritten(&mut state, now_ms);
-        }
+        delivery.are_letters_due = state.letters_due_ms.is_some_and(|due_ms| due_ms <= now_ms);
         let (queues, has_more) =
             self.ready_queues(&mut state, &mut delivery, limits.max_messages, now_ms);
         for (at, queue) in queues.iter().enumerate() {

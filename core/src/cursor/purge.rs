@@ -9,6 +9,7 @@ use spanlog_engine::read::Batch;
 use spanlog_engine::record::Message;
 
 use crate::cursor::cursors::Cursors;
+use crate::cursor::dead_letter::Attempts;
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
@@ -62,7 +63,8 @@ impl Cursors {
         for (queue, offset, delivery) in failed {
             leases.push(Lease { cursor, delivery, queue, offset });
         }
-        let attempts = member.write_unwritten();
+        let mut attempts = Attempts::All;
+        while member.write_unwritten(&mut attempts) {}
         member.move_dead_letters(&leases, attempts);
         Ok(())
     }

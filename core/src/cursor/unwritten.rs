@@ -37,8 +37,7 @@ impl Member {
     }
 
     /// Returns the oldest dead jobs of each queue, and sets the time of the next attempt.
-    #[cold]
-    pub(super) fn next_unwritten(&self, state: &mut CursorState, now_ms: i64) -> Vec<Lease> {
+    fn next_unwritten(&self, state: &mut CursorState, now_ms: i64) -> Vec<Lease> {
         let queues = || state.queues.iter().filter(|(_, progress)| !progress.dead().is_empty());
         let share = BATCH.div_ceil(queues().count().max(1));
         let mut leases = Vec::new();
@@ -52,19 +51,15 @@ impl Member {
         leases
     }
 
-    /// Writes letters of dead jobs for as long as that succeeds. Returns what to attempt next.
-    pub(super) fn write_unwritten(&self) -> Attempts {
-        let mut attempts = Attempts::All;
-        loop {
-            let mut state = self.entry.state();
-            let now_ms = state.time.update(self.engine.clock());
-            let leases = self.next_unwritten(&mut state, now_ms);
-            drop(state);
-            attempts = self.move_dead_letters(&leases, attempts);
-            if self.entry.state().letters_due_ms != Some(0) {
-                return attempts;
-            }
-        }
+    /// Tries to write some letters of dead jobs. Returns true if there may be room for more.
+    #[cold]
+    pub(super) fn write_unwritten(&self, attempts: &mut Attempts) -> bool {
+        let mut state = self.entry.state();
+        let now_ms = state.time.update(self.engine.clock());
+        let leases = self.next_unwritten(&mut state, now_ms);
+        drop(state);
+        *attempts = self.move_dead_letters(&leases, *attempts);
+        self.entry.state().letters_due_ms == Some(0)
     }
 }
 

@@ -46,11 +46,11 @@ pub(crate) enum Attempts {
 impl Attempts {
     /// Returns what to attempt after a failure.
     fn after(self, failure: ErrorKind) -> Self {
-        match self {
-            // Only this job is unreadable.
-            _ if matches!(failure, ErrorKind::Corrupt | ErrorKind::Offline) => self,
-            Self::All => Self::Blocking,
-            Self::Blocking | Self::None => Self::None,
+        match (failure, self) {
+            // The cause is this job, so the next one may succeed.
+            (ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge, _) => self,
+            (_, Self::All) => Self::Blocking,
+            (_, Self::Blocking | Self::None) => Self::None,
         }
     }
 }

@@ -10,7 +10,8 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use crate::journal::format::{
     Change, EVERYTHING, FRAME_HEADER_BYTES, HEADER_BYTES, Moment, change_bytes,
 };
-use crate::journal::source::{Frame, Half, Source};
+use crate::journal::short::Previous;
+use crate::journal::source::{Frame, Half, LaterFrame, Source, invalid_change};
 use crate::journal::values::Values;
 
 /// The number of removed keys that are remembered for the log even if the map is empty.
@@ -96,11 +97,26 @@ impl Content {
         let mut content = Self::default();
         for area in areas {
             let mut at = area.first_frame();
+            let mut previous = Previous::default();
             while let Ok(Some(end)) = source.frame_end(&area, at) {
-                if let Ok(Some(frame)) = source.frame(&area, at)
-                    && source.visit_changes(&frame, drop).is_ok()
-                {
-                    drop(source.visit_changes(&frame, |mut change| content.apply(&mut change)));
+                // After an invalid frame, the last key is unknown.
+                let last = mem::take(&mut previous);
+                let mut apply = |mut change: Change| {
+                    previous.set(Moment::default(), Some(&change.0));
+                    content.apply(&mut change);
+                };
+                match source.later_frame(&area, at) {
+                    Ok(Some((LaterFrame::Long(frame), _)))
+                        if source.visit_changes(&frame, drop).is_ok() =>
+                    {
+                        drop(source.visit_changes(&frame, apply));
+                    }
+                    Ok(Some((LaterFrame::Short(bytes), _))) => {
+                        if let Some((_, change)) = last.decode(&bytes) {
+                            apply(change);
+                        }
+                    }
+                    _ => {}
                 }
                 at = end;
             }
@@ -252,26 +268,54 @@ impl Loaded {
             end: first.end,
             is_ahead: false,
         };
-        loaded.apply_frame(source, &first, next)?;
-        while let Some(frame) = source.frame(&area, loaded.end)? {
-            if limit < frame.moment.position {
-                loaded.is_ahead = true;
-                break;
+        loaded.apply_frame(source, &first, next, |_| {})?;
+        let mut previous = Previous::at(first.moment);
+        while let Some((frame, end)) = source.later_frame(&area, loaded.end)? {
+            match frame {
+                LaterFrame::Long(frame) if frame.moment.position <= limit => {
+                    previous.set(frame.moment, None);
+                    let note = |key: &str| previous.set(frame.moment, Some(key));
+                    loaded.apply_frame(source, &frame, next, note)?;
+                }
+                LaterFrame::Long(_) => return Ok(Self { is_ahead: true, ..loaded }),
+                LaterFrame::Short(bytes) => {
+                    let decoded = previous.decode(&bytes);
+                    let (moment, mut change) = decoded.ok_or_else(|| invalid_change(loaded.end))?;
+                    if limit < moment.position {
+                        return Ok(Self { is_ahead: true, ..loaded });
+                    }
+                    previous.set(moment, Some(&change.0));
+                    loaded.advance(moment, next);
+                    loaded.content.apply_unlogged(&mut change);
+                }
             }
-            loaded.apply_frame(source, &frame, next)?;
-            loaded.end = frame.end;
+            loaded.end = end;
         }
         Ok(loaded)
     }
 
-    fn apply_frame(&mut self, source: &mut Source<'_>, frame: &Frame, next: u64) -> Result<()> {
+    /// Begins a frame with this moment.
+    fn advance(&mut self, moment: Moment, next: u64) {
         let content = &mut self.content;
-        if content.moment.next < frame.moment.next && frame.moment.next <= next {
-            content.set_logged(frame.moment.next);
+        if content.moment.next < moment.next && moment.next <= next {
+            content.set_logged(moment.next);
         }
-        content.moment = frame.moment;
+        content.moment = moment;
+    }
+
+    /// Applies a long frame, and calls `note` with each key.
+    fn apply_frame(
+        &mut self,
+        source: &mut Source<'_>,
+        frame: &Frame,
+        next: u64,
+        mut note: impl FnMut(&str),
+    ) -> Result<()> {
+        self.advance(frame.moment, next);
+        let content = &mut self.content;
         let mut count = 0;
         source.visit_changes(frame, |mut change| {
+            note(&change.0);
             if count < frame.logged {
                 content.apply(&mut change);
             } else {

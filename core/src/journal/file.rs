@@ -19,6 +19,7 @@ use crate::journal::content::{Content, Loaded};
 use crate::journal::format::{Change, MAX_HALF_BYTES, Moment, header, put_change, put_frame};
 use crate::journal::image::Image;
 use crate::journal::reading::{digest, older_digest};
+use crate::journal::short::Previous;
 use crate::journal::sizing::Sizing;
 use crate::journal::source::Source;
 use crate::journal::successor::Successor;
@@ -53,6 +54,7 @@ pub(super) struct JournalFile {
     first: Moment,
     /// [`Moment::next`] of its last frame.
     pub next: u64,
+    previous: Previous,
     /// Number of writes so far, and how many of them are durable.
     written: u64,
     flushed: u64,
@@ -91,6 +93,7 @@ impl JournalFile {
             header_crc: 0,
             first: Moment::default(),
             next: 0,
+            previous: Previous::default(),
             written: 0,
             flushed: 0,
             begun: 0,
@@ -156,10 +159,14 @@ impl JournalFile {
         let Some(file) = &self.file else { return Ok(false) };
         self.frame.clear();
         self.frame.shrink_to(self.limits.journal_half_bytes);
-        put_frame(&mut self.frame, self.header_crc, moment, |out| {
-            changes.iter().for_each(|(key, value)| put_change(out, key, value.as_deref()));
-            logged
-        });
+        let frame = &mut self.frame;
+        if logged > 0 || self.previous.put_frame(frame, self.header_crc, moment, changes).is_none()
+        {
+            put_frame(frame, self.header_crc, moment, |out| {
+                changes.iter().for_each(|(key, value)| put_change(out, key, value.as_deref()));
+                logged
+            });
+        }
         let len = self.frame.len() as u64;
         if self.end + len > self.limit {
             return Ok(false);
@@ -175,6 +182,7 @@ impl JournalFile {
         }
         self.is_compact = false;
         self.end += len;
+        self.previous.set(moment, changes.last().map(|(key, _)| key.as_str()));
         self.next = moment.next;
         self.written += 1;
         Ok(true)
@@ -372,6 +380,7 @@ impl JournalFile {
         let used = self.sizing.used_part(self.half_bytes(), (image.end - image.start) as usize);
         self.limit = image.start + used as u64;
         self.first = moment;
+        self.previous = Previous::at(moment);
         self.next = moment.next;
         self.is_compact = false;
         self.is_stale = false;

@@ -17,7 +17,7 @@
 //! | 24-27 | number of the leading changes that the log has too |
 //! | 28- | changes: i16 length of the key, key, i32 length of the value or -1 if removed, value |
 //!
-//! The first invalid frame ends a half.
+//! The first invalid frame ends a half. `short` has another form for the frames of cursors.
 
 use spanlog_engine::base::bytes::{array, put, read_i16, read_i32, read_i64};
 use spanlog_engine::base::crc::extend_checksum;
@@ -49,6 +49,9 @@ pub(super) const EVERYTHING: &str = "";
 
 /// The prefix of the keys of the host's table.
 pub const TABLE: &str = "#";
+
+/// The keys of cursors begin with their topics, so they are the keys from this one on.
+pub const CURSORS: &str = "%";
 
 /// A new value for a key, or `None` to remove it.
 pub type Change = (String, Option<Vec<u8>>);

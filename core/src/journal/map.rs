@@ -45,9 +45,6 @@ const ORIGIN: &str = "$origin";
 /// The prefix of the keys of the ids of deleted messages.
 pub const IDS: &str = "$ids/";
 
-/// The keys of cursors begin with their topics, so they are the keys from this one on.
-pub const CURSORS: &str = "%";
-
 /// Maximum total length of the entries up to which the table may grow.
 const MAX_BYTES: usize = 256 << 20;
 

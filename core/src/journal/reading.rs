@@ -48,7 +48,7 @@ impl Seen {
         if has_later_half || !current.head.starts_with(&header(self.number)) {
             return Ok(true);
         }
-        Ok(source.frame(current, self.end)?.is_some())
+        Ok(source.later_frame(current, self.end)?.is_some())
     }
 }
 
@@ -115,7 +115,7 @@ fn is_closed(source: &mut Source<'_>, halves: &[Half], limits: Limits) -> Result
     let has_unwritten = source.areas()?.iter().any(|area| area.head.starts_with(&[UNWRITTEN; 4]));
     Ok(source.len_bytes() / 2 >= limits.journal_half_bytes as u64
         && (halves.len() == 2 || has_unwritten)
-        && source.frame(&current.area, current.first.end)?.is_none())
+        && source.later_frame(&current.area, current.first.end)?.is_none())
 }
 
 /// Returns the [`digest`] of the older half of a file that was closed. It differs from that of the

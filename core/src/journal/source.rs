@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog_engine::base::bytes::{array, read_i16, read_i32};
-use spanlog_engine::base::crc::{CHECKSUM_MASK, crc, extend_crc};
+use spanlog_engine::base::crc::{CHECKSUM_MASK, crc, extend_checksum, extend_crc};
 use spanlog_engine::disk::{Access, Disk, EntryKind, File};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
@@ -15,6 +15,7 @@ use crate::journal::format::{
     Change, FRAME_HEADER_BYTES, HEADER_BYTES, MAX_HALF_BYTES, Moment, PREFIX_BYTES,
     decode_frame_header, decode_header,
 };
+use crate::journal::short::{SHORT_PREFIX_BYTES, short_frame_bytes};
 
 /// Length of the header of a half, and of the length and the checksum of its first frame.
 const HEAD_BYTES: usize = HEADER_BYTES + PREFIX_BYTES;
@@ -48,12 +49,25 @@ pub(super) struct Frame {
     pub end: u64,
 }
 
+/// A valid frame after the first one of its half.
+#[derive(Debug)]
+pub(super) enum LaterFrame {
+    Long(Frame),
+    /// The bytes after its checksum. They need the previous frame.
+    Short(Vec<u8>),
+}
+
 /// A half of a file whose first frame is valid.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Half {
     pub area: Area,
     pub number: i64,
     pub first: Frame,
+}
+
+/// Returns the error for a change at this offset that cannot be decoded.
+pub(super) fn invalid_change(at: u64) -> Error {
+    Error::new(ErrorKind::Corrupt, "invalid change in the journal").with_offset(at)
 }
 
 /// The bytes of a file.
@@ -165,12 +179,29 @@ impl<'a> Source<'a> {
         if payload > area.end {
             return Ok(None);
         }
-        let len = read_i32(self.get(at, PREFIX_BYTES)?, 0).and_then(|len| u64::try_from(len).ok());
+        let prefix = self.get(at, PREFIX_BYTES)?;
+        if let Some(len) = short_frame_bytes(prefix[0]) {
+            return Ok(Some(at + len as u64).filter(|end| *end <= area.end));
+        }
+        let len = read_i32(prefix, 0).and_then(|len| u64::try_from(len).ok());
         Ok(len.map(|len| payload + len).filter(|end| *end <= area.end))
     }
 
-    /// Returns the frame at an offset, if it is valid.
-    pub fn frame(&mut self, area: &Area, at: u64) -> Result<Option<Frame>> {
+    /// Returns the frame of either form at an offset, if it is valid, and its end.
+    pub fn later_frame(&mut self, area: &Area, at: u64) -> Result<Option<(LaterFrame, u64)>> {
+        let Some(end) = self.frame_end(area, at)? else { return Ok(None) };
+        let Some(len) =
+            short_frame_bytes(self.get(at, 1)?[0]).filter(|&len| at + len as u64 == end)
+        else {
+            return Ok(self.frame(area, at)?.map(|frame| (LaterFrame::Long(frame), frame.end)));
+        };
+        let (prefix, rest) = self.get(at, len)?.split_at(SHORT_PREFIX_BYTES);
+        let is_valid = prefix[1..] == extend_checksum(area.header_crc, rest).to_be_bytes();
+        Ok(is_valid.then(|| (LaterFrame::Short(rest.to_vec()), end)))
+    }
+
+    /// Returns the long frame at an offset, if it is valid.
+    fn frame(&mut self, area: &Area, at: u64) -> Result<Option<Frame>> {
         let changes = at + FRAME_HEADER_BYTES as u64;
         let Some(end) = self.frame_end(area, at)?.filter(|end| *end >= changes) else {
             return Ok(None);
@@ -192,8 +223,7 @@ impl<'a> Source<'a> {
         while !rest.is_empty() {
             let start = rest.start;
             let Some(change) = self.take_change(&mut rest)? else {
-                let error = Error::new(ErrorKind::Corrupt, "invalid change in the journal");
-                return Err(error.with_offset(start));
+                return Err(invalid_change(start));
             };
             visit(change);
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use spanlog_engine::base::crc::crc;
 use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::record::Message;
 
 use super::content::ENDLESS;
 use super::format::{HEADER_BYTES, Moment, put_frame};
@@ -314,4 +315,45 @@ fn the_length_of_the_image_includes_the_removals_that_the_log_lacks() {
         }
         assert_eq!(content.image_bytes(), Image::of(&content).len_bytes, "round {round}");
     }
+}
+
+/// The keys, lengths and distances are on both sides of the limits of a short frame.
+#[test]
+fn short_and_long_frames_follow_each_other_in_any_order() {
+    let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+    let disk = Arc::new(MemDisk::with_limits(limits));
+    let store = open(&disk);
+    let long = "t".repeat(256);
+    let keys = ["t/a/0", "t/a/0", "t/a/1", "t/\u{e9}", "t/\u{e8}", "#t", &long, &long, "t"];
+    for round in 0..600_usize {
+        let key = keys[round * round / 7 % keys.len()].to_owned();
+        let value = (round % 11 > 0).then(|| vec![round as u8; round % 130]);
+        store.journal.write(&mut [(key, value)]).unwrap();
+        let loaded = load_file(disk.as_ref(), Path::new(PATH), ENDLESS).unwrap().unwrap();
+        assert_eq!(to_map(loaded.content.values()), values(&store), "round {round}");
+        let end = store.engine.log().appended();
+        assert_eq!(loaded.content.moment.position, end, "round {round}");
+        for _ in 0..[0, 1, 0, 0, 3][round % 5] * usize::from(round < 40) {
+            store.append(&[Message::new("other", 0, &[0; 25_000])], false).unwrap();
+        }
+    }
+}
+
+#[test]
+fn bytes_of_a_short_frame_are_stable() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    let set = |key: &str| store.journal.write(&mut [(key.to_owned(), Some(vec![9]))]).unwrap();
+    set("t/a");
+    set("t/a/0");
+    let start = current_half(&disk).1 as usize;
+    set("t/a/1");
+    let bytes = disk.read(Path::new(PATH)).unwrap().unwrap();
+    assert_eq!(
+        (bytes[start], &bytes[start + 5..start + 13]),
+        (135, &b"\0\0\0\x04\x011\x09\xFF"[..])
+    );
+    disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
+    let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
+    assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
 }

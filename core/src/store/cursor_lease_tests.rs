@@ -232,7 +232,7 @@ fn dead_letter_that_cannot_be_appended_stops_no_other_job() {
     cursor.nack(take(&cursor), Duration::ZERO, None).unwrap();
     cursor.ack(take(&cursor)).unwrap();
     world.clock.advance(60_000);
-    assert_eq!((poll(&cursor, 9), cursor.lag().unwrap().messages), (vec![], 1));
+    assert_eq!((poll(&cursor, 9), cursor.counts().unwrap().dead), (vec![], 1));
     assert!(cursor.next_due_ms().unwrap() > Some(world.clock.now_ms()), "it is tried again later");
 }
 

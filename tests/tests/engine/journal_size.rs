@@ -2,10 +2,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
-use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::{Access, Clock, Disk, MemDisk};
 use spanlog::state::StateUpdate;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, Result, Store};
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
@@ -196,3 +197,46 @@ fn entries_can_be_replaced_by_others_on_a_full_disk() {
         world.store.update_state(&update).unwrap();
     }
 }
+
+/// Returns the bytes of the journal that are written for a job, beside so many entries of 1 KB.
+fn journal_bytes_per_job(entries: usize) -> u64 {
+    let limits = Limits { journal_half_bytes: 16 << 10, ..Limits::DEFAULT };
+    let disk = Arc::new(MemDisk::with_limits(limits));
+    let options = bare_options().segment_size(1 << 20).queue_file_size(100_000).key_index(false);
+    let store = open(&disk, options).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    (0..entries).for_each(|key| store.set_state(&key.to_string(), Some(&[7; 1000])).unwrap());
+    store.run(Task::Flush).unwrap();
+    let file = disk.open(&Path::new(ROOT).join(".spanlog/journal"), Access::Read).unwrap();
+    let half = file.len_bytes() / 2;
+    let headers = || {
+        let mut headers = [[0; 16]; 2];
+        file.read_at(0, &mut headers[0]).unwrap();
+        file.read_at(half, &mut headers[1]).unwrap();
+        headers
+    };
+    let jobs_until_next_half = || {
+        let before = headers();
+        let mut jobs = 0;
+        while headers() == before {
+            store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+            cursor.ack(cursor.get(Duration::ZERO).unwrap().unwrap().lease()).unwrap();
+            jobs += 1;
+        }
+        jobs
+    };
+    jobs_until_next_half();
+    half / jobs_until_next_half()
+}
+
+/// Regression test: with less spare room, a job wrote 600 bytes beside a large state instead of up
+/// to 242. The state has just grown, so its spare room is near the minimum.
+#[test]
+fn a_job_writes_few_bytes_to_the_journal_even_beside_a_large_state() {
+    for (entries, most) in [(0, 45), (200, 260)] {
+        let bytes = journal_bytes_per_job(entries);
+        assert!(bytes <= most, "{bytes} bytes beside {entries} entries");
+    }
+}
+#[test]
+fn zz_measure() { for n in [0, 200, 5000] { eprintln!("MEASURE {n} {}", journal_bytes_per_job(n)); } }

@@ -3,12 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
 
 use spanlog::embedding::Task;
-use spanlog::internal::Limits;
-use spanlog::internal::disk::{Access, Clock, Disk, MemDisk};
-use spanlog::{CursorOptions, Message, QueueOffset, ReadLimits, Store};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::{Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::sleeping::spawn_sleeping;
@@ -113,41 +111,4 @@ fn the_first_deletion_opens_only_the_queues_of_deleted_messages() {
     let opened = disk.count(Operation::Open) - before;
     assert_eq!(store.bounds("first", 0).unwrap().unwrap().min.get(), 4);
     known_fault("first-deletion-opens-every-queue", opened < u64::from(QUEUES / 2));
-}
-
-/// Returns the bytes of the journal that are written for a job, beside so many entries of 1 KB.
-fn journal_bytes_per_job(entries: usize) -> u64 {
-    let limits = Limits { journal_half_bytes: 16 << 10, ..Limits::DEFAULT };
-    let disk = Arc::new(MemDisk::with_limits(limits));
-    let options = bare_options().segment_size(1 << 20).queue_file_size(100_000).key_index(false);
-    let store = open(&disk, options).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    (0..entries).for_each(|key| store.set_state(&key.to_string(), Some(&[7; 1000])).unwrap());
-    store.run(Task::Flush).unwrap();
-    let file = disk.open(&Path::new(ROOT).join(".spanlog/journal"), Access::Read).unwrap();
-    let half = file.len_bytes() / 2;
-    let headers = || {
-        let mut headers = [[0; 16]; 2];
-        file.read_at(0, &mut headers[0]).unwrap();
-        file.read_at(half, &mut headers[1]).unwrap();
-        headers
-    };
-    let jobs_until_next_half = || {
-        let before = headers();
-        let mut jobs = 0;
-        while headers() == before {
-            store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
-            cursor.ack(cursor.get(Duration::ZERO).unwrap().unwrap().lease()).unwrap();
-            jobs += 1;
-        }
-        jobs
-    };
-    jobs_until_next_half();
-    half / jobs_until_next_half()
-}
-
-#[test]
-fn a_large_state_at_most_doubles_what_a_job_writes_to_the_journal() {
-    let is_cheap = journal_bytes_per_job(200) <= 2 * journal_bytes_per_job(0);
-    known_fault("large-state-makes-jobs-write-more", is_cheap);
 }

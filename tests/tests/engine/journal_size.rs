@@ -238,5 +238,3 @@ fn a_job_writes_few_bytes_to_the_journal_even_beside_a_large_state() {
         assert!(bytes <= most, "{bytes} bytes beside {entries} entries");
     }
 }
-#[test]
-fn zz_measure() { for n in [0, 200, 5000] { eprintln!("MEASURE {n} {}", journal_bytes_per_job(n)); } }

@@ -168,7 +168,8 @@ impl CursorView<'_> {
             }
             report.counts.ready += waiting.messages + excerpt.pending.ready;
             report.counts.running += excerpt.pending.running;
-            report.counts.delayed += excerpt.pending.delayed;
+            // The work is not done until the readers of the dead letters can get all of them.
+            report.counts.delayed += excerpt.pending.delayed + excerpt.pending.dead;
             report.counts.dead += excerpt.pending.dead;
         }
         report.lag = report.lag.add(lag);

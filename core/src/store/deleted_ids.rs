@@ -68,6 +68,8 @@ struct RecentIds {
     current: u64,
     previous: u64,
     since_ms: i64,
+    /// The steady time by which all of them were appended.
+    last_ms: i64,
     /// The number for which the journal was last asked for room.
     reserved: u64,
 }
@@ -116,7 +118,8 @@ impl DeletedIds {
             previous = previous.min(bytes / MIN_RECORD_BYTES);
         }
         let since_ms = engine.clock().steady_ms();
-        *self.recent.lock() = RecentIds { previous, since_ms, ..RecentIds::default() };
+        *self.recent.lock() =
+            RecentIds { previous, since_ms, last_ms: since_ms, ..RecentIds::default() };
         self.reserve_room();
     }
 
@@ -129,6 +132,10 @@ impl DeletedIds {
         if now_ms.abs_diff(recent.since_ms) > window_ms {
             recent.previous = mem::take(&mut recent.current);
             recent.since_ms = now_ms;
+        }
+        if now_ms.abs_diff(recent.last_ms) > window_ms {
+            recent.previous = 0;
+            recent.current = 0;
         }
         let count = (recent.previous + recent.current).min(most);
         let before = mem::replace(&mut recent.reserved, count);
@@ -167,7 +174,9 @@ impl DeletedIds {
         let outcome = write();
         self.ids_end.store(self.engine.log().appended().get(), Ordering::SeqCst);
         if outcome.is_ok() {
-            self.recent.lock().current += count as u64;
+            let mut recent = self.recent.lock();
+            recent.current += count as u64;
+            recent.last_ms = self.engine.clock().steady_ms();
         }
         outcome
     }

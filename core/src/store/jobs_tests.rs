@@ -226,8 +226,8 @@ fn failed_jobs_of_a_full_store_wait_for_their_dead_letters() {
             assert!(world.poll(10).is_empty());
             world.clock.advance(5000);
         }
-        assert_eq!(world.counts(), [0, 0, 0, jobs]);
         let letters = || world.store.metrics().unwrap().dead_letters;
+        assert_eq!(world.counts(), [0, 0, jobs - letters(), jobs]);
         assert!(letters() < jobs, "all letters had room");
         if is_forced {
             let error = put(0).unwrap_err();

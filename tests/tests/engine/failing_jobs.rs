@@ -129,7 +129,7 @@ fn failed_on_a_full_disk(count: usize) -> World {
     world.put(count);
     world.fill_disk();
     world.fail_all(traceback);
-    assert_eq!((world.counts(), world.letters()), ([0, 0, 0, count as u64], 0));
+    assert_eq!((world.counts(), world.letters()), ([0, 0, count as u64, count as u64], 0));
     world
 }
 
@@ -179,7 +179,7 @@ fn reasons_that_have_nothing_in_common_stop_no_worker() {
 fn dead_jobs_are_sent_back_and_purged_without_space() {
     let world = failed_on_a_full_disk(40);
     assert_eq!(world.cursor.redrive(Some(10)).unwrap(), 10);
-    assert_eq!(world.counts(), [10, 0, 0, 30]);
+    assert_eq!(world.counts(), [10, 0, 30, 30]);
     for job in &poll(&world.cursor) {
         assert_eq!(job.attempt(), 1);
         world.cursor.ack(job.lease()).unwrap();
@@ -198,7 +198,7 @@ fn dead_jobs_without_letters_expire() {
         world.clock.advance(60_000);
         // Cleaning cannot save the start of the log on this disk.
         drop(world.store.run(Task::Clean));
-        assert_eq!(world.counts(), [0, 0, 0, dead]);
+        assert_eq!(world.counts(), [0, 0, dead, dead]);
     }
 }
 
@@ -209,7 +209,7 @@ fn a_dead_job_stays_with_its_cursor() {
     world.cursor.seek(Seek::End).unwrap();
     world.store.copy_cursor(TOPIC, "workers", "audit").unwrap();
     assert_eq!(world.store.job_counts(TOPIC, "audit").unwrap().dead, 0);
-    assert_eq!(world.counts(), [0, 0, 0, 10]);
+    assert_eq!(world.counts(), [0, 0, 10, 10]);
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn an_expired_job_is_only_sent_back_without_its_time_to_live() {
     world.clock.advance(2 * HOUR_MS);
     world.fail_all(traceback);
     assert_eq!(world.cursor.redrive(None).unwrap_err().kind(), ErrorKind::Full);
-    assert_eq!((world.counts(), world.reasons()), ([1, 0, 0, 1], vec!["expired".to_owned()]));
+    assert_eq!((world.counts(), world.reasons()), ([1, 0, 1, 1], vec!["expired".to_owned()]));
 }
 
 /// The letters are twice as long as the jobs, so the store has no room for most of them.
@@ -255,7 +255,7 @@ fn a_store_that_is_full_of_dead_jobs_says_so_and_can_be_purged() {
     let put = || world.store.append(&Message::new(TOPIC, 0, &[1; 1000]));
     let accepted = (0..).take_while(|_| put().is_ok()).count() as u64;
     world.fail_all(|_| "x".repeat(1000));
-    assert_eq!(world.counts(), [0, 0, 0, accepted]);
+    assert_eq!(world.counts(), [0, 0, accepted - world.letters(), accepted]);
     assert!(world.letters() < accepted);
     let error = put().unwrap_err();
     assert!(error.message().contains("dead letters"), "{error}");

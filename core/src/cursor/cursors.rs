@@ -84,6 +84,14 @@ impl Cursors {
         cursors
     }
 
+    /// Gives up the room that the backlog no longer needs. It shrinks without appends.
+    pub fn release_room(&self) {
+        if self.journal.reserved(Claim::Jobs) > 0 {
+            self.counting.set_due();
+            self.reserve_room();
+        }
+    }
+
     /// Has the journal keep room for the backlog, if that may have grown by much.
     pub fn reserve_room(&self) {
         if !self.counting.take_due(&self.engine) {
@@ -399,10 +407,7 @@ impl Hold for Cursors {
         for entry in self.all().unwrap_or_default() {
             expire_unwritten(&self.engine, &entry);
         }
-        // A backlog shrinks without appends.
-        if self.journal.reserved(Claim::Jobs) > 0 {
-            self.counting.set_due();
-        }
+        self.release_room();
         self.reserve_room();
     }
 

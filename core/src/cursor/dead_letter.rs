@@ -2,6 +2,7 @@
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
 use spanlog_engine::base::counters::count;
+use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::{offset_id, property};
@@ -11,6 +12,7 @@ use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, source_mark};
 use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Stage;
+use crate::cursor::state::CursorState;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -31,6 +33,9 @@ const REPLACED: [&str; 8] = [
 
 /// Time for moving a message, in milliseconds. If that fails, a poll tries again afterwards.
 pub(super) const MOVE_MS: i64 = 5000;
+
+/// Number of letters that are written at a time, so that a poll is not delayed for long.
+const BATCH: usize = 256;
 
 /// The dead letters that a poll tries to write. On a full store, each failure costs a round of
 /// cleaning.
@@ -122,6 +127,47 @@ impl Member {
             log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
         }
         attempts
+    }
+
+    /// Makes a job dead without writing its letter. Requires: `Entry::moving` is held.
+    fn leave_unwritten(&self, lease: Lease, reason: Option<String>) -> Result<()> {
+        let outcome = self.change_leased(lease, &|progress, time| {
+            progress.set_dead(lease, time.last_ms(), reason.clone())
+        });
+        let mut state = self.entry.state();
+        if state.letters_due_ms.is_none() {
+            state.letters_due_ms = Some(state.time.last_ms().saturating_add(MOVE_MS));
+            drop(state);
+            // Waiting polls have to wake up at that time.
+            self.engine.wake_topic(&self.entry.queues);
+        }
+        outcome
+    }
+
+    /// Returns the oldest dead jobs of each queue, and sets the time of the next attempt.
+    fn next_unwritten(&self, state: &mut CursorState, now_ms: i64) -> Vec<Lease> {
+        let queues = || state.queues.iter().filter(|(_, progress)| !progress.dead().is_empty());
+        let share = BATCH.div_ceil(queues().count().max(1));
+        let mut leases = Vec::new();
+        for (&queue, progress) in queues() {
+            for &offset in progress.dead().iter().take(share) {
+                let offset = QueueOffset::new(offset);
+                leases.push(Lease { cursor: self.cursor_id, delivery: 0, queue, offset });
+            }
+        }
+        state.letters_due_ms = (!leases.is_empty()).then(|| now_ms.saturating_add(MOVE_MS));
+        leases
+    }
+
+    /// Tries to write some letters of dead jobs. Returns true if there may be room for more.
+    #[cold]
+    pub(super) fn write_unwritten(&self, attempts: &mut Attempts) -> bool {
+        let mut state = self.entry.state();
+        let now_ms = state.time.update(self.engine.clock());
+        let leases = self.next_unwritten(&mut state, now_ms);
+        drop(state);
+        *attempts = self.move_dead_letters(&leases, *attempts);
+        self.entry.state().letters_due_ms == Some(0)
     }
 
     /// Returns true if space is short, and this job keeps forced cleaning from deleting the oldest

@@ -2,6 +2,7 @@
 //!
 //! Such a job stays pending in the stage `Dead`, and its record stands for its letter: it
 //! is counted, listed, purged and sent back as one, and expires like one. None of that appends.
+//! `dead_letter` puts jobs into that stage, and writes their letters later.
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
@@ -10,58 +11,9 @@ use spanlog_engine::options::millis;
 use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::Message;
 
-use crate::cursor::dead_letter::{Attempts, MOVE_MS};
 use crate::cursor::entry::Entry;
-use crate::cursor::lease::Lease;
 use crate::cursor::letters::send_back;
-use crate::cursor::member::Member;
 use crate::cursor::state::CursorState;
-
-/// Number of letters that are written at a time, so that a poll is not delayed for long.
-const BATCH: usize = 256;
-
-impl Member {
-    /// Makes a job dead without writing its letter. Requires: `Entry::moving` is held.
-    pub(super) fn leave_unwritten(&self, lease: Lease, reason: Option<String>) -> Result<()> {
-        let outcome = self.change_leased(lease, &|progress, time| {
-            progress.set_dead(lease, time.last_ms(), reason.clone())
-        });
-        let mut state = self.entry.state();
-        if state.letters_due_ms.is_none() {
-            state.letters_due_ms = Some(state.time.last_ms().saturating_add(MOVE_MS));
-            drop(state);
-            // Waiting polls have to wake up at that time.
-            self.engine.wake_topic(&self.entry.queues);
-        }
-        outcome
-    }
-
-    /// Returns the oldest dead jobs of each queue, and sets the time of the next attempt.
-    fn next_unwritten(&self, state: &mut CursorState, now_ms: i64) -> Vec<Lease> {
-        let queues = || state.queues.iter().filter(|(_, progress)| !progress.dead().is_empty());
-        let share = BATCH.div_ceil(queues().count().max(1));
-        let mut leases = Vec::new();
-        for (&queue, progress) in queues() {
-            for &offset in progress.dead().iter().take(share) {
-                let offset = QueueOffset::new(offset);
-                leases.push(Lease { cursor: self.cursor_id, delivery: 0, queue, offset });
-            }
-        }
-        state.letters_due_ms = (!leases.is_empty()).then(|| now_ms.saturating_add(MOVE_MS));
-        leases
-    }
-
-    /// Tries to write some letters of dead jobs. Returns true if there may be room for more.
-    #[cold]
-    pub(super) fn write_unwritten(&self, attempts: &mut Attempts) -> bool {
-        let mut state = self.entry.state();
-        let now_ms = state.time.update(self.engine.clock());
-        let leases = self.next_unwritten(&mut state, now_ms);
-        drop(state);
-        *attempts = self.move_dead_letters(&leases, *attempts);
-        self.entry.state().letters_due_ms == Some(0)
-    }
-}
 
 /// Removes the dead jobs that have failed by the time `end_ms`. Returns the number of those that
 /// retention had not deleted. The caller has to save the state.

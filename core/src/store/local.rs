@@ -23,7 +23,7 @@ use spanlog_engine::{Engine, recovery};
 
 use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
-use crate::journal::Journal;
+use crate::journal::{Claim, Journal};
 use crate::options::Options;
 use crate::replication::{Grants, Replica, can_refetch, saved_group};
 use crate::store::deleted_ids::DeletedIds;
@@ -286,6 +286,11 @@ impl LocalStore {
         self.cleaner.wait_for_deletion();
         self.cleaner.note_clock_step();
         self.cursors.save_clock_step();
+        // Closing shortens the journal, so it should have no room that is no longer needed.
+        self.cursors.release_room();
+        if self.journal.reserved(Claim::Ids) > 0 {
+            self.ids.reserve_room();
+        }
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories().close();

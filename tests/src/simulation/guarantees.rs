@@ -232,7 +232,9 @@ impl World {
         }
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
         let counts = cursor.counts;
-        let is_complete = counts.ready + counts.running + counts.delayed == lag + parked;
+        // A dead job whose letter is not written also counts as delayed.
+        let expected = lag + parked..=lag + parked + counts.dead.min(counts.delayed);
+        let is_complete = expected.contains(&(counts.ready + counts.running + counts.delayed));
         ensure!(Jobs, is_complete, "{counts:?}, but {lag} are unfinished and {parked} parked");
         Ok(())
     }

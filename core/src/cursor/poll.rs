@@ -37,23 +37,21 @@ impl Member {
         }
         // The clock is read only if nothing can be delivered at once.
         let deadline = LazyCell::new(|| Deadline::after(timeout));
-        // By then, the first jobs whose letters have failed are due again.
-        let sweep_end = LazyCell::new(|| Deadline::after(Duration::from_millis(MOVE_MS as u64)));
         let mut attempts = Attempts::All;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
             let seen = if timeout.is_zero() { 0 } else { self.events() };
             let mut delivery = self.collect(limits);
-            let has_more = delivery.is_incomplete || !delivery.exhausted.is_empty();
+            let has_written = delivery.are_letters_due && self.write_unwritten(&mut attempts);
+            let has_more = has_written || delivery.is_incomplete || !delivery.exhausted.is_empty();
             attempts = self.move_dead_letters(&mem::take(&mut delivery.exhausted), attempts);
             if !delivery.has_nothing() || !delivery.failures().is_empty() {
                 return delivery.or_first_failure();
             }
             let left = deadline.remaining();
-            // A timeout of zero checks all messages, but each only once.
-            let is_repeating = attempts != Attempts::All && sweep_end.remaining().is_zero();
-            if has_more && ((timeout.is_zero() && !is_repeating) || !left.is_zero()) {
+            // A timeout of zero checks all messages.
+            if has_more && (timeout.is_zero() || !left.is_zero()) {
                 continue;
             }
             if left.is_zero() {
@@ -94,6 +92,7 @@ impl Member {
         delivery.settings = settings;
         delivery.due_ms = state.time.after(self.engine.clock(), settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
+        delivery.are_letters_due = state.letters_due_ms.is_some_and(|due_ms| due_ms <= now_ms);
         let (queues, has_more) =
             self.ready_queues(&mut state, &mut delivery, limits.max_messages, now_ms);
         for (at, queue) in queues.iter().enumerate() {

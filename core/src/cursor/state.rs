@@ -31,6 +31,9 @@ pub struct CursorState {
     /// The dead letters that were moved out of their segments.
     #[serde(skip)]
     pub moved_letters: Moved,
+    /// When a poll tries to write the letters of dead jobs, if there may be any. Not saved.
+    #[serde(skip)]
+    pub letters_due_ms: Option<i64>,
     /// True while dead letters are sent back. Not saved.
     #[serde(skip)]
     pub is_redriving: bool,

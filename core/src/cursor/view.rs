@@ -19,7 +19,7 @@ use crate::cursor::letters::{
 };
 use crate::cursor::moved::{Piece, Place, copies, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::progress::Progress;
+use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::{Sum, Tally};
@@ -48,7 +48,7 @@ struct Excerpt {
     next: u64,
     /// The pending messages that retention has not deleted.
     pending: JobCounts,
-    /// The offsets of the first ones.
+    /// The offsets of the first ones that are not dead.
     sample: Vec<u64>,
     lost: Vec<Range<u64>>,
     /// The unfinished messages of which only copies are left, and their states.
@@ -64,13 +64,15 @@ impl Excerpt {
         for piece in &moved {
             progress.add_counts(&mut moved_counts, piece.offsets.clone());
         }
+        let alive = progress.pending().range(min..).filter(|(_, one)| one.stage != Stage::Dead);
+        let sample = alive.map(|(&at, _)| at).take(SAMPLED).collect();
         Self {
             floor: progress.floor(),
             next: progress.next(),
             pending,
             moved,
             moved_counts,
-            sample: progress.pending().range(min..).map(|(&at, _)| at).take(SAMPLED).collect(),
+            sample,
             lost: progress.lost.offsets.clone(),
         }
     }
@@ -103,7 +105,7 @@ impl CursorView<'_> {
         if let Err(error) = self.update_letters(&mut tally) {
             log::debug!("cannot count all dead letters of cursor {}: {error}", self.name);
         }
-        report.counts.dead = tally.letters.offsets.len() as u64;
+        report.counts.dead += tally.letters.offsets.len() as u64;
         Ok(report)
     }
 
@@ -206,7 +208,9 @@ impl CursorView<'_> {
             }
             report.counts.ready += waiting.messages + excerpt.pending.ready;
             report.counts.running += excerpt.pending.running;
-            report.counts.delayed += excerpt.pending.delayed;
+            // The work is not done until the readers of the dead letters can get all of them.
+            report.counts.delayed += excerpt.pending.delayed + excerpt.pending.dead;
+            report.counts.dead += excerpt.pending.dead;
         }
         let lag = lag.add(self.add_moved(report, id, &excerpt)?);
         report.lag = report.lag.add(lag);
@@ -277,10 +281,10 @@ impl CursorView<'_> {
 
     /// Returns the first jobs in a state, apart from those that are parked.
     pub fn list(&self, state: JobState, max: usize) -> Result<Vec<JobReport>> {
-        self.index_jobs(state)?;
         if state == JobState::Dead {
             return self.list_dead(max);
         }
+        self.index_jobs(state)?;
         let mut ids = self.queue_ids();
         if self.state.lock().settings.by_priority() {
             ids.reverse();
@@ -309,6 +313,11 @@ impl CursorView<'_> {
             let has_time = state != JobState::Ready && pending.due_ms != NEVER;
             job.due_ms = if has_time { Some(time.to_wall_ms(pending.due_ms)) } else { None };
             job.attempts = pending.attempts;
+            if state == JobState::Dead {
+                job.queue_offset = None;
+                job.store_ms = job.due_ms.take().unwrap_or(job.store_ms);
+                job.reason = self.with_progress(id, |progress, _| progress.reason(offset));
+            }
             jobs.push(job);
         }
         if state == JobState::Ready {
@@ -346,6 +355,12 @@ impl CursorView<'_> {
     }
 
     fn list_dead(&self, max: usize) -> Result<Vec<JobReport>> {
+        // First, so that a job is not omitted if it gets its letter meanwhile.
+        let mut unwritten = Vec::new();
+        for id in self.queue_ids() {
+            unwritten.extend(self.list_queue(id, JobState::Dead, max - unwritten.len())?);
+        }
+        self.index_jobs(JobState::Dead)?;
         let mut jobs = Vec::new();
         let mut from = self.state.lock().dead_from;
         while jobs.len() < max
@@ -363,6 +378,8 @@ impl CursorView<'_> {
                 });
             }
         }
+        jobs.append(&mut unwritten);
+        jobs.truncate(max);
         Ok(jobs)
     }
 }

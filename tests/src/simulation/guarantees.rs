@@ -1,5 +1,6 @@
 //! The guarantees of `docs/reference/guarantees.md`, and the checks that run after every step.
 
+use spanlog::internal::disk::Disk;
 use spanlog::read::KeyQuery;
 use spanlog::{Error, ErrorKind, Position, Store};
 
@@ -122,7 +123,13 @@ impl World {
         self.check_options(&reader)?;
         self.model.check(&view)?;
         let may_hang = self.past_faults.contains(&Fault::FrozenDisk);
-        let has_fault = self.may_fail() || may_hang || self.skew_ms != 0;
+        // A journal that exists has room for the ids.
+        let has_journal = self.has_journal;
+        let is_harmless = |fault: Fault| fault == Fault::FullDisk && has_journal;
+        let may_fail = self.past_faults.iter().any(|&one| one.fails_calls() && !is_harmless(one));
+        let has_fault = may_fail || may_hang || self.skew_ms != 0;
+        self.has_journal =
+            matches!(self.mem.stat(&self.root.join(".spanlog/journal")), Ok(Some(_)));
         self.may_lack_ids |= view.start > self.model.start && has_fault;
         for name in self.model.learn(&view, self.skew_ms) {
             self.excuse(name);
@@ -234,7 +241,9 @@ impl World {
         }
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
         let counts = cursor.counts;
-        let is_complete = counts.ready + counts.running + counts.delayed == lag + parked;
+        // A dead job whose letter is not written also counts as delayed.
+        let expected = lag + parked..=lag + parked + counts.dead.min(counts.delayed);
+        let is_complete = expected.contains(&(counts.ready + counts.running + counts.delayed));
         ensure!(Jobs, is_complete, "{counts:?}, but {lag} are unfinished and {parked} parked");
         Ok(())
     }

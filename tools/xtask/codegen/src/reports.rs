@@ -143,7 +143,7 @@ pub fn definitions() -> Result<Definitions> {
         match item {
             Item::Struct(item) => {
                 if !derives(&item.attrs).contains("Serialize")
-                    || matches!(item.vis, syn::Visibility::Inherited)
+                    || !matches!(item.vis, syn::Visibility::Public(_))
                     || NOT_REPORTS.iter().any(|name| item.ident == name)
                 {
                     continue;

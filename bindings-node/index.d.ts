@@ -1071,7 +1071,9 @@ export class Store {
    * read-only see the change after their next {@link Store.refresh}.
    *
    * This frees no space and erases nothing. The records stay in the log until their segments are
-   * deleted, and {@link Store.get} and RocketMQ can still read them.
+   * deleted, and {@link Store.get} and RocketMQ can still read them. Then the queues lose their
+   * files. Once there are more than 1,024 such queues, this call forgets them, and their names
+   * begin at offset 0 again.
    *
    * @param topic The topic.
    * @param options.force Whether to delete a topic that is in use. Its delayed messages are
@@ -1086,6 +1088,44 @@ export class Store {
    * Either all messages are deleted or none; call again to finish.
    */
   deleteTopic(topic: string, options?: { force?: boolean }): Promise<void>;
+  /**
+   * Replaces both limits of a topic, durably. The topic need not exist, and keeps them if it is
+   * deleted. Without limits, this removes them.
+   *
+   * Messages that are older than the retention expire in the next round of cleaning, and are no
+   * longer returned. The first unfinished job of a queue keeps itself and all later messages.
+   * **Their space returns only with whole segments**: when the oldest one has no other messages, or
+   * the retention of the store deletes it.
+   *
+   * An append that would exceed the quota fails with `Full`, and its error has the topic. Each
+   * message counts with the length of its record, also while it is delayed or prepared, until it is
+   * deleted, or is both finished and older than the retention of the topic.
+   *
+   * @param topic The topic.
+   * @param options.retentionMs The age at which its messages expire; with 0, as soon as they are
+   * finished. The retention of the store applies too.
+   * @param options.quota Maximum length of its messages, in bytes. 0 means no limit. Default: 0.
+   * @throws `SPANLOG_INVALID` if the topic is invalid or a system topic, a topic of dead letters
+   * would get a quota, or the store was opened read-only.
+   * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
+   * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
+   * @throws `SPANLOG_CORRUPT` if the journal is corrupt.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_UNREPLICATED` if the change cannot be saved.
+   * It may be in force; call again.
+   */
+  setTopicLimits(topic: string, options?: { retentionMs?: number; quota?: number }): Promise<void>;
+  /**
+   * Returns the space and the limits of the topics that have messages or limits, largest first.
+   *
+   * In a store with thousands of queues, the largest topics are searched only among those with the
+   * most messages. With the option `shared`, a read-only store asks the owner.
+   *
+   * @param topic The only topic to report. Without it, all topics are considered.
+   * @param options.maxTopics Maximum number of topics. Default: 100.
+   * @throws `SPANLOG_CORRUPT`, `SPANLOG_IO` or `SPANLOG_FULL` if the journal or a consume queue
+   * cannot be read.
+   */
+  topicUsage(topic?: string, options?: { maxTopics?: number }): Promise<TopicReport[]>;
   /**
    * Makes this store the leader. Does nothing if it is the leader already.
    *
@@ -1976,8 +2016,9 @@ export interface Options {
   peerAllowPlain?: string;
   /**
    * Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
-   * index entry); an existing store keeps its length. A `capacity` below 12 GB reduces the default.
-   * Default: `6MB`; range: `20B` to `2147483647`.
+   * index entry). A `capacity` below 12 GB reduces the default. An existing store keeps its length,
+   * unless the expired entries in its files take a sixteenth of its capacity. Default: `6MB`;
+   * range: `20B` to `2147483647`.
    */
   queueFileSize?: number | Size;
   /**
@@ -2183,6 +2224,8 @@ export class SpanlogError extends Error {
   readonly limit?: bigint;
   /** Range of the log that is offline, corrupt or deleted. */
   readonly range?: Range;
+  /** With `SPANLOG_FULL`, the topic whose quota has refused an append. */
+  readonly topic?: string;
   /** The operating system's error number, if a call to it failed. */
   readonly errno?: number;
 }
@@ -2258,6 +2301,15 @@ export interface Bounds {
   /** One past the offset of the last message that can be read. */
   max: bigint;
 }
+
+/** What keeps the space of a deleted segment. */
+export type Cause =
+  /** A message or a batch. */
+  | 'this_process'
+  /** The caller has set the usage of the directory. */
+  | 'given_usage'
+  /** Another process, or the file system. */
+  | 'elsewhere';
 
 /**
  * The decisions about all segments. A dry run prints them, and a cleaning round carries them out. A
@@ -2384,6 +2436,20 @@ export interface DirectoryReport {
   segmentBytes: number;
 }
 
+/** The space that the files of a store take, by kind. All but the segments are in the root. */
+export interface FileSpace {
+  /** The segments of the log, in bytes. */
+  logBytes: number;
+  /** The consume queues, with their directories. */
+  queueBytes: number;
+  /** The key index. */
+  keyBytes: number;
+  /** The journal, which has the cursors and the state. */
+  journalBytes: number;
+  /** The other files in `.spanlog`, most of which are reserves for a full disk. */
+  otherBytes: number;
+}
+
 /** A finding of a verification: what is wrong, and where. */
 export interface Finding {
   /** The type of the finding. */
@@ -2484,6 +2550,8 @@ export interface Inspection {
   segmentSize: number;
   /** Space that the files of the store take, in bytes. The holes of segments do not count. */
   storeBytes: number;
+  /** That space by kind of file. */
+  files: FileSpace;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
   /** The part of `storeBytes` that the entries of the indexes take. They are in the root. */
@@ -2504,9 +2572,7 @@ export interface Inspection {
   maps: number;
   /** Why appends are refused, if they are. */
   refused?: string;
-  /**
-   * The likely cause if deleting segments frees no space. Only the process that writes knows it.
-   */
+  /** The likely cause if deleting segments frees no space. */
   unfreed?: string;
   /** Why the store is poisoned, if it is. It must then be reopened. */
   poisoned?: string;
@@ -2643,6 +2709,8 @@ export interface Metrics {
   isPoisoned: boolean;
   /** Space that the files of the store take, in bytes. The holes of segments do not count. */
   storeBytes: number;
+  /** That space by kind of file. */
+  files: FileSpace;
   /** The option `capacity`, which limits `storeBytes`, if it is set. */
   capacityBytes?: number;
   /** Number of messages that were ever appended to queues. */
@@ -2651,6 +2719,8 @@ export interface Metrics {
   appendedBytes: number;
   /** Number of appends that failed for lack of space. A batch counts once. */
   refusedAppends: number;
+  /** Number of appends that the quota of their topic has refused. They are not among those. */
+  quotaRefusals: number;
   /** Number of messages that reads and lookups returned. */
   readMessages: number;
   /** Total length of the records that reads and lookups returned, in bytes. */
@@ -2690,6 +2760,13 @@ export interface Metrics {
   cursors: CursorReport[];
   /** The directories with their disk usage. */
   directories: DirectoryReport[];
+  /** The disk of the root. */
+  rootDisk: DirectoryReport;
+  /**
+   * The 20 largest topics, followed by the 20 others that are closest to their quotas. Empty if the
+   * topics cannot be measured.
+   */
+  topics: TopicReport[];
   /** The role and the progress of a store that is replicated. */
   replication?: Replication;
 }
@@ -2880,6 +2957,8 @@ export type Reason =
   | 'expired'
   /** Deleted before it expired, because the disks or the capacity are full. */
   | 'forced'
+  /** Deleted: all its messages have expired by the retention of their topics. */
+  | 'topics_expired'
   /** Deleted: the caller has trimmed the log. */
   | 'trimmed'
   /** Deleted: the store is a follower, and its leader has deleted the segment. */
@@ -2894,7 +2973,7 @@ export type Reason =
   | 'kept_not_oldest'
   /** Kept: its directory is read-only. */
   | 'kept_read_only'
-  /** Kept: a cursor with a hold has not acknowledged all of its records. */
+  /** Kept: it has unfinished jobs or dead letters of a cursor, which were not moved. */
   | 'kept_for_cursor'
   /** Kept: the journal cannot be read, so any record may be an unfinished job. */
   | 'kept_for_unreadable_cursors'
@@ -3121,6 +3200,34 @@ export interface SegmentReport {
   held: boolean;
   /** True if retention has deleted it. Its disk space is freed when nothing uses it. */
   deleted: boolean;
+}
+
+/** The space that a topic takes in the log, and its limits. */
+export interface TopicReport {
+  /** Name of the topic. */
+  topic: string;
+  /** Number of messages that can be read. */
+  messages: number;
+  /** Length of these messages, plus `parkedBytes`. */
+  bytes: number;
+  /** Length of its delayed and prepared messages. */
+  parkedBytes: number;
+  /**
+   * Length of the messages that cursors hold: in each queue, those from the first unfinished job
+   * on.
+   */
+  heldBytes: number;
+  /** The cursor that holds the most, if any holds a message. */
+  heldBy?: string;
+  /**
+   * The part of `bytes` that counts against a quota: all but the finished messages that are older
+   * than `retentionMs`.
+   */
+  countedBytes: number;
+  /** The quota of the topic, if it has one. */
+  quotaBytes?: number;
+  /** The retention of the topic in milliseconds, if it has one. */
+  retentionMs?: number;
 }
 
 /** Result of a verification. */

@@ -1,8 +1,9 @@
 //! [`Cursors`]: creates, finds, copies and deletes the cursors of an open store.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
@@ -10,21 +11,26 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::maintenance::cleaner::Hold;
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, VacateRequest};
 use spanlog_engine::record::Message;
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
-use crate::cursor::entry::{Entries, Entry};
-use crate::cursor::hold::holder;
+use crate::cursor::entry::{Entries, Entry, has_pending, is_full};
+use crate::cursor::hold::Needs;
 use crate::cursor::letters::end_of_letters;
-use crate::cursor::name::check_name;
+use crate::cursor::moved::Moved;
+use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::options::CursorOptions;
+use crate::cursor::progress::Detail;
+use crate::cursor::room::{Schedule, needed_bytes};
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
+use crate::cursor::unwritten::{expire_unwritten, remove_unwritten};
+use crate::cursor::vacate::{FewJobs, LastMove};
 use crate::cursor::view::DelayedCounts;
-use crate::journal::Journal;
+use crate::journal::{Claim, Journal};
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
@@ -46,10 +52,14 @@ pub struct Cursors {
     pub(super) next_delivery: AtomicU64,
     /// The wall clock minus the monotonic clock, when the cursors last saved their time.
     skew_ms: AtomicI64,
+    counting: Schedule,
     pub counters: CursorCounters,
     /// Appends dead letters.
     pub(super) append_dead_letter: AppendDeadLetter,
     count_delayed: CountDelayed,
+    last_move: Mutex<LastMove>,
+    /// The last move could not be saved. None is tried before the next regular round of cleaning.
+    has_wasted_copies: AtomicBool,
 }
 
 impl Cursors {
@@ -62,7 +72,7 @@ impl Cursors {
         for entry in saved.entries.values() {
             entry.state().time.update(engine.clock());
         }
-        Self {
+        let cursors = Self {
             engine: Arc::clone(engine),
             journal: saved.journal,
             failure: Mutex::new(saved.failure),
@@ -70,10 +80,34 @@ impl Cursors {
             joined: AtomicU32::new(0),
             next_delivery: AtomicU64::new(random_number()),
             skew_ms: AtomicI64::new(i64::MIN),
+            counting: Schedule::default(),
             counters: CursorCounters::default(),
             append_dead_letter,
             count_delayed,
+            last_move: Mutex::default(),
+            has_wasted_copies: AtomicBool::new(false),
+        };
+        // Otherwise the journal would give up the room that it has.
+        cursors.reserve_room();
+        cursors
+    }
+
+    /// Gives up the room that the backlog no longer needs. It shrinks without appends.
+    pub fn release_room(&self) {
+        if self.journal.reserved(Claim::Jobs) > 0 {
+            self.counting.set_due();
+            self.reserve_room();
         }
+    }
+
+    /// Has the journal keep room for the backlog, if that may have grown by much.
+    pub fn reserve_room(&self) {
+        if !self.counting.take_due(&self.engine) {
+            return;
+        }
+        let Ok(entries) = self.all() else { return };
+        let needed = entries.iter().map(|entry| needed_bytes(&self.engine, entry));
+        self.journal.reserve(Claim::Jobs, needed.fold(0, u64::saturating_add));
     }
 
     /// Counts the delayed messages of all topics. Requires: no lock of a cursor is held.
@@ -93,6 +127,7 @@ impl Cursors {
     /// Loads the cursors again, after the journal has got the changes of another store. Open
     /// handles continue with the new progress.
     pub fn reload(&self) -> Result<()> {
+        *self.last_move.lock() = LastMove::Unknown;
         let mut entries = self.entries.lock();
         let saved = read_cursors(&self.engine, &self.journal);
         *self.failure.lock() = saved.as_ref().err().map(Error::duplicate);
@@ -126,6 +161,22 @@ impl Cursors {
         Ok(self.entries.lock().values().cloned().collect())
     }
 
+    /// Removes from `topics` those in which a cursor has saved an offset, and calls `work` with the
+    /// others, if there are any. No cursor is created meanwhile.
+    pub fn with_unused_topics(
+        &self,
+        topics: &mut BTreeSet<String>,
+        work: impl FnOnce(&BTreeSet<String>) -> Result<()>,
+    ) -> Result<()> {
+        self.journal()?;
+        let entries = self.entries.lock();
+        for entry in entries.values() {
+            topics.remove(&*entry.topic);
+            topics.remove(&dead_letter_topic(&entry.name));
+        }
+        if topics.is_empty() { Ok(()) } else { work(topics) }
+    }
+
     /// Like [`Cursors::all`], for reports.
     pub fn all_current(&self) -> Result<Vec<Arc<Entry>>> {
         self.with_current(|entries| entries.values().cloned().collect())
@@ -139,7 +190,7 @@ impl Cursors {
 
     /// Calls `read` with the cursors. If another process or node changes them, these are copies as
     /// of now, which must not be saved.
-    fn with_current<T>(&self, read: impl FnOnce(&Entries) -> T) -> Result<T> {
+    pub(super) fn with_current<T>(&self, read: impl FnOnce(&Entries) -> T) -> Result<T> {
         if self.journal.is_followed() {
             return Ok(read(&load_entries(&self.engine, &self.journal)?));
         }
@@ -212,6 +263,23 @@ impl Cursors {
         Ok(())
     }
 
+    /// Like [`Cursors::put`], for a change of an existing cursor. Cleaning cannot move its jobs
+    /// between reading and replacing its state.
+    pub(super) fn change_unused(
+        &self,
+        entry: &Entry,
+        change: impl FnOnce(&mut CursorState),
+    ) -> Result<()> {
+        let _entries = self.entries.lock();
+        entry.check_unused()?;
+        let mut state = entry.state();
+        let mut new = state.clone();
+        change(&mut new);
+        entry.replace(&mut state, new)?;
+        self.engine.directories().shortage().reconsider();
+        Ok(())
+    }
+
     /// Makes everything saved so far survive a power failure, and a failover.
     ///
     /// # Errors
@@ -219,6 +287,27 @@ impl Cursors {
     /// be repeated.
     pub fn make_durable(&self) -> Result<()> {
         self.journal()?.make_durable()
+    }
+
+    /// Saves a cursor for which the journal had no room, after the others have given up theirs.
+    /// Requires: the state of no cursor is locked.
+    #[cold]
+    pub(super) fn save_beside_others(&self, entry: &Entry) -> Result<()> {
+        let mut outcome = Ok(());
+        for detail in Detail::REDUCED {
+            for other in self.all()? {
+                let mut state = other.state();
+                if has_pending(&state) {
+                    // It fails if an earlier save had even less detail.
+                    drop(other.save_with(&mut state, detail));
+                }
+            }
+            outcome = entry.save(&mut entry.state());
+            if !is_full(&outcome) {
+                break;
+            }
+        }
+        outcome
     }
 
     /// Truncates the cursors to the ends of their queues, once the missing end of the log was
@@ -321,7 +410,9 @@ impl Cursors {
         for progress in state.queues.values_mut() {
             progress.abandon(0..=u32::MAX);
         }
+        remove_unwritten(&self.engine, &entry, &mut state, i64::MAX);
         state.dead_from = end_of_letters(&self.engine, to);
+        state.moved_letters = Moved::default();
         state.is_redriving = false;
         self.put(topic, to, state)?;
         self.make_durable()
@@ -347,6 +438,28 @@ impl Cursors {
         self.engine.note_released();
         self.make_durable()
     }
+
+    /// Returns the cursors whose jobs can be moved now.
+    fn few_jobs(&self) -> FewJobs<'_> {
+        let mut all = Vec::new();
+        if !self.has_wasted_copies.load(Ordering::Relaxed) {
+            all = self.all().unwrap_or_default();
+        }
+        let finish = |from, is_saved: bool| {
+            self.has_wasted_copies.store(!is_saved, Ordering::Relaxed);
+            let mut last_move = self.last_move.lock();
+            last_move.add(&self.engine, from);
+            let is_awaited = last_move.confirm(&self.engine).is_some();
+            drop(last_move);
+            // Nothing else would start the round that deletes the originals.
+            if is_awaited
+                && let Err(error) = self.engine.flush_and_index_to(self.engine.log().appended())
+            {
+                log::debug!("the followers have not acknowledged the moved jobs yet: {error}");
+            }
+        };
+        FewJobs::select(&self.engine, &self.journal, all, Box::new(finish))
+    }
 }
 
 /// Returns the error for a cursor that does not exist.
@@ -355,6 +468,19 @@ fn no_cursor(topic: &str, name: &str) -> Error {
 }
 
 impl Hold for Cursors {
+    fn catch_up(&self) {
+        for entry in self.all().unwrap_or_default() {
+            expire_unwritten(&self.engine, &entry);
+        }
+        self.release_room();
+        self.reserve_room();
+    }
+
+    /// A cursor may have been created or set back.
+    fn reconsider(&self) {
+        self.counting.set_due();
+    }
+
     /// Returns the cursors that keep segments from being deleted, each with the first record that
     /// it has not acknowledged durably: a power failure sets it back to that record.
     fn holders(&self) -> Vec<Holder> {
@@ -368,18 +494,38 @@ impl Hold for Cursors {
             return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
         };
         entries.retain(|entry| entry.state().holds());
-        let states: Vec<_> = entries.iter().map(|entry| entry.saved_state()).collect();
-        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
         let mut holders = Vec::new();
-        for (entry, saved) in entries.iter().zip(states) {
-            let state = match saved {
-                Ok(state) if is_durable => state,
+        if !self.journal.is_followed()
+            && let Some(from) = self.last_move.lock().confirm(engine)
+        {
+            holders.push(Holder::new(Reason::KeptUnacknowledged, from));
+        }
+        let all: Vec<_> = entries.iter().map(|entry| Needs::save(engine, entry)).collect();
+        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
+        for (entry, saved) in entries.iter().zip(all) {
+            let needs = match saved {
+                Ok(needs) if is_durable => needs,
                 // If the progress cannot be saved, all messages are kept.
-                _ => CursorState { fixed_queues: false, ..entry.state().without_queues() },
+                _ => Needs::all(entry),
             };
-            holders.extend(holder(engine, &entry.topic, &entry.name, &state, stuck_at));
+            holders.extend(needs.holders(engine, entry, stuck_at));
         }
         holders
+    }
+
+    fn catch_up(&self) {
+        self.has_wasted_copies.store(false, Ordering::Relaxed);
+    }
+
+    fn remove_movable(&self, holders: &mut Vec<Holder>) {
+        if holders.iter().any(|holder| matches!(holder.reason, Reason::KeptForCursor { .. })) {
+            self.few_jobs().remove_from(holders);
+        }
+    }
+
+    fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
+        let few = self.few_jobs();
+        Ok(if few.is_empty() { None } else { Some(Box::new(few)) })
     }
 }
 

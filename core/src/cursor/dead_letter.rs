@@ -2,14 +2,17 @@
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
 use spanlog_engine::base::counters::count;
+use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::read::{ReadLimits, read_queue};
+use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::{offset_id, property};
 
 use crate::cursor::lease::Lease;
 use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, source_mark};
 use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
+use crate::cursor::progress::Stage;
+use crate::cursor::state::CursorState;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -31,6 +34,9 @@ const REPLACED: [&str; 8] = [
 /// Time for moving a message, in milliseconds. If that fails, a poll tries again afterwards.
 pub(super) const MOVE_MS: i64 = 5000;
 
+/// Number of letters that are written at a time, so that a poll is not delayed for long.
+const BATCH: usize = 256;
+
 /// The dead letters that a poll tries to write. On a full store, each failure costs a round of
 /// cleaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +46,18 @@ pub(crate) enum Attempts {
     Blocking,
     /// One of those has failed too.
     None,
+}
+
+impl Attempts {
+    /// Returns what to attempt after a failure.
+    fn after(self, failure: ErrorKind) -> Self {
+        match (failure, self) {
+            // The cause is this job, so the next one may succeed.
+            (ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge, _) => self,
+            (_, Self::All) => Self::Blocking,
+            (_, Self::Blocking | Self::None) => Self::None,
+        }
+    }
 }
 
 impl Member {
@@ -56,37 +74,100 @@ impl Member {
             Ok(Some(pending.attempts))
         })?;
         let Some(attempts) = attempts else { return Ok(()) };
-        self.move_message(lease, attempts, reason.and_then(clean_reason).as_deref())
+        let reason = reason.and_then(clean_reason);
+        match self.move_message(lease, attempts, reason.as_deref()) {
+            Err(error) if error.kind() == ErrorKind::Full => self.leave_unwritten(lease, reason),
+            outcome => outcome,
+        }
     }
 
     /// Moves the messages of a poll that were delivered too often, as far as `attempts` allows, and
     /// returns what to attempt next. A failure is not the consumer's error, who has to continue:
-    /// only that frees a full disk. The job stays pending, since none ends without its letter.
+    /// only that frees a full disk. The job is dead all the same, and gets its letter later.
     pub(crate) fn move_dead_letters(
         &self,
         exhausted: &[Lease],
         mut attempts: Attempts,
     ) -> Attempts {
+        let mut failure = None;
         for &lease in exhausted {
-            match attempts {
-                Attempts::All => {}
-                Attempts::Blocking if self.blocks_cleaning(lease) => {}
-                Attempts::Blocking => continue,
-                Attempts::None => break,
-            }
-            let Err(error) = self.move_exhausted(lease) else {
-                attempts = Attempts::All;
+            let _moving = self.entry.moving.lock();
+            let state = self.entry.state();
+            let Some(progress) = state.queues.get(&lease.queue) else { continue };
+            // Otherwise another poll moves it, because moving the messages before it took too long.
+            let Some(last) = progress.last_delivery(lease) else { continue };
+            if last.stage == Stage::Released {
+                // It was sent back meanwhile.
                 continue;
-            };
-            if attempts == Attempts::Blocking {
-                return Attempts::None;
             }
-            if error.kind() != ErrorKind::Closed {
-                log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
+            let reason = progress.reason(lease.offset.get());
+            drop(state);
+            if attempts == Attempts::All
+                || (attempts == Attempts::Blocking && self.blocks_cleaning(lease))
+            {
+                let Err(error) = self.move_message(lease, last.attempts, reason.as_deref()) else {
+                    attempts = Attempts::All;
+                    if last.stage == Stage::Dead {
+                        // There may be room for the next ones too.
+                        self.entry.state().letters_due_ms = Some(0);
+                    }
+                    continue;
+                };
+                attempts = attempts.after(error.kind());
+                failure = Some(error);
             }
-            attempts = Attempts::Blocking;
+            // After an error, the next save has this change as well.
+            if last.stage != Stage::Dead
+                && let Err(error) = self.leave_unwritten(lease, reason)
+            {
+                failure = Some(error);
+            }
+        }
+        if let Some(error) = failure.filter(|error| error.kind() != ErrorKind::Closed) {
+            log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
         }
         attempts
+    }
+
+    /// Makes a job dead without writing its letter. Requires: `Entry::moving` is held.
+    fn leave_unwritten(&self, lease: Lease, reason: Option<String>) -> Result<()> {
+        let outcome = self.change_leased(lease, &|progress, time| {
+            progress.set_dead(lease, time.last_ms(), reason.clone())
+        });
+        let mut state = self.entry.state();
+        if state.letters_due_ms.is_none() {
+            state.letters_due_ms = Some(state.time.last_ms().saturating_add(MOVE_MS));
+            drop(state);
+            // Waiting polls have to wake up at that time.
+            self.engine.wake_topic(&self.entry.queues);
+        }
+        outcome
+    }
+
+    /// Returns the oldest dead jobs of each queue, and sets the time of the next attempt.
+    fn next_unwritten(&self, state: &mut CursorState, now_ms: i64) -> Vec<Lease> {
+        let queues = || state.queues.iter().filter(|(_, progress)| !progress.dead().is_empty());
+        let share = BATCH.div_ceil(queues().count().max(1));
+        let mut leases = Vec::new();
+        for (&queue, progress) in queues() {
+            for &offset in progress.dead().iter().take(share) {
+                let offset = QueueOffset::new(offset);
+                leases.push(Lease { cursor: self.cursor_id, delivery: 0, queue, offset });
+            }
+        }
+        state.letters_due_ms = (!leases.is_empty()).then(|| now_ms.saturating_add(MOVE_MS));
+        leases
+    }
+
+    /// Tries to write some letters of dead jobs. Returns true if there may be room for more.
+    #[cold]
+    pub(super) fn write_unwritten(&self, attempts: &mut Attempts) -> bool {
+        let mut state = self.entry.state();
+        let now_ms = state.time.update(self.engine.clock());
+        let leases = self.next_unwritten(&mut state, now_ms);
+        drop(state);
+        *attempts = self.move_dead_letters(&leases, *attempts);
+        self.entry.state().letters_due_ms == Some(0)
     }
 
     /// Returns true if space is short, and this job keeps forced cleaning from deleting the oldest
@@ -100,19 +181,9 @@ impl Member {
         let snapshot = engine.log().snapshot();
         // The last segment is never deleted.
         let [oldest, _, ..] = snapshot.segments() else { return false };
-        let Some(queue) = engine.queues().find(self.topic(), lease.queue) else { return false };
-        matches!(queue.position_from(lease.offset), Ok(Some(position)) if position < oldest.end())
-    }
-
-    fn move_exhausted(&self, lease: Lease) -> Result<()> {
-        let _moving = self.entry.moving.lock();
-        let state = self.entry.state();
-        let Some(progress) = state.queues.get(&lease.queue) else { return Ok(()) };
-        // Otherwise another poll moves it, because moving the messages before it took too long.
-        let Some(last) = progress.last_delivery(lease) else { return Ok(()) };
-        let reason = progress.reason(lease.offset.get()).map(str::to_owned);
-        drop(state);
-        self.move_message(lease, last.attempts, reason.as_deref())
+        let one = ReadLimits::new().max_messages(1);
+        let batch = self.entry.view(engine).read(lease.queue, lease.offset, one);
+        batch.is_ok_and(|batch| batch.iter().any(|stored| location_of(&stored) < oldest.end()))
     }
 
     /// Requires: `Entry::moving` is held.
@@ -127,7 +198,7 @@ impl Member {
     fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
         let Lease { queue, offset, .. } = lease;
         let one = ReadLimits::new().max_messages(1);
-        let batch = read_queue(&self.engine, (self.topic(), queue), offset, one)?;
+        let batch = self.entry.view(&self.engine).read(queue, offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {
             // Retention deleted it in the meantime.
             return Ok(());
@@ -155,7 +226,7 @@ impl Member {
             .reconsume_times(view.reconsume_times().saturating_add(1));
         // The journal keeps the acknowledgement from becoming durable before the copy.
         let append = &self.cursors.append_dead_letter;
-        let mut outcome = append(&message, stored.position());
+        let mut outcome = append(&message, location_of(&stored));
         // The message may have no room for all that is added.
         let marked = (kept.len(), source_mark(self.topic(), queue));
         for (len, prepared_position) in [(kept.len() + essential.len(), 0), marked] {
@@ -165,7 +236,7 @@ impl Member {
                 let properties = &properties[..len];
                 let mut message = message.clone().properties(properties);
                 message.prepared_position = prepared_position;
-                outcome = append(&message, stored.position());
+                outcome = append(&message, location_of(&stored));
             }
         }
         outcome?;

@@ -11,15 +11,14 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::read::Watcher;
 
-use crate::cursor::pages::{Part, encode_changes, saved_parts, set_terse, set_unsaved};
+use crate::cursor::moved::Moved;
+use crate::cursor::pages::{Part, encode_changes, encode_moved, reduce_detail, saved_parts, set_unsaved};
+use crate::cursor::progress::Detail;
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
 use crate::journal::{Change, Journal};
-
-/// Number of pending messages from which a cursor may be the reason why the journal is full.
-const MANY_PENDING: usize = 128;
 
 /// Number of changes whose memory is kept. A delivery or an acknowledgement seldom makes more.
 const SPARE_CHANGES: usize = 4;
@@ -95,8 +94,18 @@ impl Entry {
                 push_decimal(&mut key, page);
             }
             Part::Lost => key.push_str("/lost"),
+            Part::Moved(end) => {
+                key.push_str("/moved/");
+                push_decimal(&mut key, end);
+            }
+            Part::Samples => key.push_str("/samples"),
         }
         key
+    }
+
+    /// Returns the key of the run of moved letters that ends at `end`.
+    fn letters_key(&self, end: u64) -> String {
+        format!("{}/dead/moved/{end}", self.settings_key)
     }
 
     /// Writes changes of the cursor to the journal. Requires: its state is locked.
@@ -117,6 +126,7 @@ impl Entry {
                 saved_parts(progress).map(|part| self.queue_key(queue, part, String::new())),
             );
         }
+        keys.extend(state.moved_letters.saved_keys().map(|end| self.letters_key(end)));
         keys.into_iter().map(|key| (key, None)).collect()
     }
 
@@ -177,6 +187,7 @@ impl Entry {
     /// Replaces the cursor's state, which `state` locks, with `new`.
     pub fn replace(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
         new.queues.values_mut().for_each(set_unsaved);
+        new.moved_letters.set_unsaved();
         // A map, so that each key is changed once.
         let mut changes: BTreeMap<_, _> = self.removals(state).into_iter().collect();
         changes.insert(self.settings_key.clone(), Some(encode_settings(&new)));
@@ -185,6 +196,7 @@ impl Entry {
         changes.extend(self.changes(&new));
         self.write(&mut Vec::from_iter(changes))?;
         new.queues.set_saved();
+        new.moved_letters.set_saved();
         new.time.set_saved();
         *state = new;
         Ok(())
@@ -197,6 +209,7 @@ impl Entry {
         self.write(&mut changes)?;
         new.queues.set_saved();
         new.queues.append(&mut state.queues);
+        new.moved_letters = mem::take(&mut state.moved_letters);
         *state = new;
         Ok(())
     }
@@ -214,6 +227,7 @@ impl Entry {
         self.is_erased.store(true, Ordering::Relaxed);
         // A thread that still has this entry finds nothing to save.
         state.queues.clear();
+        state.moved_letters = Moved::default();
         Ok(())
     }
 
@@ -223,16 +237,24 @@ impl Entry {
     /// # Errors
     /// `Closed`, or any error of the disk. The next call saves the changes as well.
     pub fn save(&self, state: &mut CursorState) -> Result<()> {
-        let Err(error) = self.save_changes(state) else { return Ok(()) };
-        let pending: usize = state.queues.values().map(|progress| progress.pending().len()).sum();
-        if error.kind() != ErrorKind::Full || pending < MANY_PENDING {
-            return Err(error);
+        let mut outcome = self.save_changes(state);
+        for detail in Detail::REDUCED {
+            // The journal cannot grow, and this change would make all later ones fail as well.
+            if !is_full(&outcome) || !has_pending(state) {
+                break;
+            }
+            outcome = self.save_with(state, detail);
         }
-        // The journal cannot grow, and this change would make all later ones fail as well.
+        outcome
+    }
+
+    /// Saves all pending messages again, with less detail.
+    #[cold]
+    pub(super) fn save_with(&self, state: &mut CursorState, detail: Detail) -> Result<()> {
         let now_ms = state.time.last_ms();
-        state.queues.values_mut().for_each(|progress| set_terse(progress, now_ms));
+        state.queues.values_mut().for_each(|progress| reduce_detail(progress, detail, now_ms));
         let outcome = self.save_changes(state);
-        state.queues.values_mut().for_each(|progress| progress.pages.terse_ms = None);
+        state.queues.values_mut().for_each(|progress| progress.pages.detail = Detail::Exact);
         outcome
     }
 
@@ -254,6 +276,7 @@ impl Entry {
         changes.shrink_to(SPARE_CHANGES);
         outcome?;
         state.queues.set_saved();
+        state.moved_letters.set_saved();
         if saves_time {
             state.time.set_saved();
         }
@@ -288,6 +311,15 @@ impl Entry {
                 }
             });
         }
+        if state.moved_letters.is_changed() {
+            changes.truncate(count);
+            for (end, run) in state.moved_letters.changes() {
+                let mut value = Vec::new();
+                run.inspect(|&run| encode_moved(run, &mut value));
+                changes.push((self.letters_key(end), run.map(|_| value)));
+            }
+            count = changes.len();
+        }
         count
     }
 
@@ -306,20 +338,21 @@ impl Entry {
         self.journal.make_durable()
     }
 
-    /// Saves the cursor, and returns its [`CursorState::floors`]. That of another process or node
-    /// is not changed.
-    pub fn saved_state(&self) -> Result<CursorState> {
-        let mut state = self.state();
-        if !self.journal.is_followed() {
-            self.save(&mut state)?;
-        }
-        Ok(state.floors())
+    /// Like [`Entry::save`], but does not change the cursor of another process or node.
+    pub fn save_if_own(&self, state: &mut CursorState) -> Result<()> {
+        if self.journal.is_followed() { Ok(()) } else { self.save(state) }
     }
 }
 
+/// Returns true if a save has failed because the journal cannot grow.
+pub fn is_full(outcome: &Result<()>) -> bool {
+    outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full)
+}
+
 /// Returns true if the cursor has messages with a time, without which its own does not matter.
-fn has_pending(state: &CursorState) -> bool {
-    state.queues.unfinished().any(|(_, progress)| !progress.pending().is_empty())
+pub fn has_pending(state: &CursorState) -> bool {
+    state.letters_due_ms.is_some()
+        || state.queues.unfinished().any(|(_, progress)| !progress.pending().is_empty())
 }
 
 /// Appends a number. `write!` would take ten times as long, twice for each job.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::cursors::Cursors;
-use crate::cursor::entry::Entry;
+use crate::cursor::entry::{Entry, is_full};
 use crate::cursor::hold::note_finished;
 use crate::cursor::lease::{Lease, cursor_id};
 use crate::cursor::letters::end_of_letters;
@@ -83,6 +83,9 @@ impl Member {
                 engine.index_topic(topic)?;
             }
         }
+        // A deleted topic is not forgotten while its queues are held.
+        let _queues =
+            [topic, &dead_letter_topic(name)].map(|topic| engine.queues().of_topic(topic));
         let initial = initial_state(engine, topic, &options);
         // The letters of an earlier cursor with this name may have been sent back.
         let initial = CursorState { dead_from: end_of_letters(engine, name), ..initial };
@@ -127,8 +130,11 @@ impl Member {
         let Some(ids) = &self.options.queues else {
             return self.entry.queues.with(all, <[_]>::to_vec);
         };
-        let mut queues: Vec<_> =
-            ids.iter().filter_map(|&id| all.find(self.topic(), id)).cloned().collect();
+        let mut queues: Vec<_> = ids
+            .iter()
+            .filter_map(|&id| all.find(self.topic(), id))
+            .map(QueueRef::into_owned)
+            .collect();
         queues.sort_unstable_by_key(|queue| queue.id());
         queues.dedup_by_key(|queue| queue.id());
         queues
@@ -256,8 +262,11 @@ impl Member {
             (None, _) => false,
         };
         let is_unblocked = is_all_due_sooner && (state.is_ordered || state.settings.ordered());
-        let outcome = self.entry.save(&mut state);
+        let mut outcome = self.entry.save(&mut state);
         drop(state);
+        if is_full(&outcome) {
+            outcome = self.cursors.save_beside_others(&self.entry);
+        }
         self.unflushed.add(term);
         note_finished(&self.engine, self.topic(), queue, finished);
         if is_sooner || is_back || has_room || is_unblocked {
@@ -290,10 +299,10 @@ impl Member {
     pub fn seek(&self, seek: Seek) -> Result<()> {
         self.engine.check_open()?;
         let term = self.term();
-        let found = targets(&self.engine, self.topic(), &self.queues(), seek)?;
+        let found = targets(&self.entry.view(&self.engine), &self.queues(), seek)?;
         let mut state = self.entry.state();
-        for (queue, offset) in found {
-            state.queues.entry(queue).or_default().seek(offset);
+        for target in found {
+            target.apply(state.queues.entry(target.queue).or_default());
         }
         self.entry.save(&mut state)?;
         drop(state);
@@ -335,7 +344,7 @@ impl Member {
         let included =
             state.queues.unfinished().filter(|(queue, _)| self.options.includes(**queue));
         let due_ms = included.filter_map(|(_, progress)| settings.redelivery_ms(progress)).min();
-        due_ms.filter(|&due_ms| due_ms != NEVER)
+        due_ms.into_iter().chain(state.letters_due_ms).min().filter(|&due_ms| due_ms != NEVER)
     }
 
     /// Makes the messages of this handle due again, and flushes. If the store was closed, that has

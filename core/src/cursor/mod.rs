@@ -4,17 +4,22 @@
 //! [`Cursors`] has an `Entry` for each cursor of a store, with a [`Progress`] for each of its
 //! queues. Each open handle of a cursor is a [`Member`]. `poll`, `dead_letter` and `reclaim` add
 //! one activity each to it. The journal saves all cursors; `saved` loads them, and `state`, `pages`
-//! and `time` have the encoding of their values.
+//! and `time` have the encoding of their values. `sets` and `reasons` keep those short.
 //!
 //! `view` counts and lists the jobs of a cursor, with the help of a `tally` of earlier reports.
 //! `purge` discards them or sends dead letters back, whose properties are in `letters`.
+//! `hold` keeps their segments, `vacate` copies them out of old ones, and `moved` finds the copies.
+//! `unwritten` has the dead jobs whose letters wait for space, and `room` reserves the journal's.
 //!
 //! # Lock order
 //!
 //! `Cursors::entries`, then `Entry::state` of one cursor, then the locks of the journal and of the
 //! engine. `Entry::moving` is taken before `Entry::state`, and held while a dead letter is read and
-//! appended. So are `Entry::redriving`, while letters are sent back, and after it `Entry::tally`.
+//! appended. Before it comes `Entry::redriving`, while letters are sent back, and after that one
+//! `Entry::tally`.
 //! Deleting a topic locks the states of all its cursors, in the order of their names.
+//! Cleaning takes `Entry::tally`, so nothing is appended while that is held. `Cursors::last_move`
+//! is held without any other lock of a cursor.
 
 mod configure;
 mod counters;
@@ -30,6 +35,7 @@ mod lease;
 mod letters;
 mod lost;
 mod member;
+mod moved;
 mod name;
 mod options;
 mod pages;
@@ -37,17 +43,23 @@ mod poll;
 mod progress;
 mod progress_map;
 mod purge;
+mod reasons;
 mod reclaim;
 mod report;
+mod room;
 mod saved;
 mod seek;
+mod sets;
 mod settings;
 mod state;
 mod tally;
 #[cfg(test)]
 mod tests;
 mod time;
+mod unfinished;
 mod unflushed;
+mod unwritten;
+mod vacate;
 mod view;
 
 pub(crate) use configure::Origin;
@@ -59,7 +71,7 @@ pub use entry::Entry;
 pub use jobs::{JobCounts, JobReport, JobState};
 pub use lease::Lease;
 pub use member::{Member, clean_reason};
-pub use name::check_name;
+pub use name::{check_name, is_dead_letter_topic};
 pub use options::CursorOptions;
 pub use progress::Progress;
 pub use purge::Appender;
@@ -67,5 +79,6 @@ pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use saved::{SavedCursors, decode_cursors, decode_value};
 pub use seek::Seek;
 pub use state::CursorState;
+pub use unfinished::{CursorsByTopic, Unfinished, UnfinishedJobs};
 pub use unflushed::Unflushed;
 pub use view::CursorView;

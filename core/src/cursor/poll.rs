@@ -20,6 +20,7 @@ use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
 use crate::cursor::letters::{has_message_for_another, is_for_another};
 use crate::cursor::member::Member;
+use crate::cursor::moved::read_at;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 use crate::cursor::settings::Settings;
@@ -36,23 +37,21 @@ impl Member {
         }
         // The clock is read only if nothing can be delivered at once.
         let deadline = LazyCell::new(|| Deadline::after(timeout));
-        // By then, the first jobs whose letters have failed are due again.
-        let sweep_end = LazyCell::new(|| Deadline::after(Duration::from_millis(MOVE_MS as u64)));
         let mut attempts = Attempts::All;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
             let seen = if timeout.is_zero() { 0 } else { self.events() };
             let mut delivery = self.collect(limits);
-            let has_more = delivery.is_incomplete || !delivery.exhausted.is_empty();
+            let has_written = delivery.are_letters_due && self.write_unwritten(&mut attempts);
+            let has_more = has_written || delivery.is_incomplete || !delivery.exhausted.is_empty();
             attempts = self.move_dead_letters(&mem::take(&mut delivery.exhausted), attempts);
             if !delivery.has_nothing() || !delivery.failures().is_empty() {
                 return delivery.or_first_failure();
             }
             let left = deadline.remaining();
-            // A timeout of zero checks all messages, but each only once.
-            let is_repeating = attempts != Attempts::All && sweep_end.remaining().is_zero();
-            if has_more && ((timeout.is_zero() && !is_repeating) || !left.is_zero()) {
+            // A timeout of zero checks all messages.
+            if has_more && (timeout.is_zero() || !left.is_zero()) {
                 continue;
             }
             if left.is_zero() {
@@ -93,6 +92,7 @@ impl Member {
         delivery.settings = settings;
         delivery.due_ms = state.time.after(self.engine.clock(), settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
+        delivery.are_letters_due = state.letters_due_ms.is_some_and(|due_ms| due_ms <= now_ms);
         let (queues, has_more) =
             self.ready_queues(&mut state, &mut delivery, limits.max_messages, now_ms);
         for (at, queue) in queues.iter().enumerate() {
@@ -169,7 +169,7 @@ impl Member {
                     return (queues, true);
                 }
                 let mut end = 0;
-                if let Some(queue) = all.find(self.topic(), id) {
+                if let Some(queue) = &all.find(self.topic(), id) {
                     if self.is_ready(state, delivery, queue, now_ms, &mut is_stuck) {
                         queues.push(Arc::clone(queue));
                     }
@@ -206,6 +206,7 @@ impl Member {
             && self.engine.index_queue(queue, end).is_err()
             && settings.free_slots(progress) > 0;
         *is_stuck |= has_failed;
+        progress.moved.forget_deleted(&self.engine, (queue.topic(), queue.id()));
         self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
         self.requeue_restored(queue, progress);
         has_failed
@@ -220,7 +221,8 @@ impl Member {
         progress: &mut Progress,
         settings: Settings,
     ) -> bool {
-        let has_new = progress.next() < queue.bounds().max.get();
+        let next = progress.next();
+        let has_new = next < queue.bounds().max.get() || next < progress.moved.end();
         let has_room = settings.free_slots(progress) > 0;
         progress.lacks_room |= has_new && !has_room && !settings.ordered();
         if progress.lacks_room && !mem::replace(&mut progress.has_warned, true) {
@@ -276,7 +278,7 @@ impl Member {
         let count = goal.max_messages.saturating_sub(delivery.len());
         let due = settings.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) = due.partition(|(at, old)| {
-            settings.is_exhausted(old) && !old.is_in_doubt() && !self.is_lost(queue, *at)
+            settings.is_exhausted(old) && !old.is_in_doubt() && !self.is_lost(queue, progress, *at)
         });
         for (offset, _) in dead {
             progress.exhaust(offset, delivery.id, delivery.moved_ms);
@@ -307,7 +309,7 @@ impl Member {
         Ok(!delivery.is_closed)
     }
 
-    /// Like [`Member::deliver`], but continues past lost messages.
+    /// Like [`Member::deliver`], but continues past lost and moved messages.
     fn deliver_all(
         &self,
         queue: &ConsumeQueue,
@@ -317,10 +319,10 @@ impl Member {
         goal: ReadLimits,
     ) -> Result<u64> {
         loop {
-            let (end, has_met_loss) =
+            let (end, was_cut_short) =
                 self.deliver(queue, progress, delivery, offsets.clone(), goal)?;
             let is_full = delivery.len() + delivery.missed().len() >= goal.max_messages;
-            if !has_met_loss || is_full || end <= offsets.start || end >= offsets.end {
+            if !was_cut_short || is_full || end <= offsets.start || end >= offsets.end {
                 return Ok(end);
             }
             offsets.start = end;
@@ -328,7 +330,7 @@ impl Member {
     }
 
     /// Delivers messages from a range of offsets until the delivery has the size `goal`. Returns
-    /// the offset after the last one, and whether lost messages ended the read.
+    /// the offset after the last one, and whether lost or moved messages ended the read.
     fn deliver(
         &self,
         queue: &ConsumeQueue,
@@ -354,14 +356,23 @@ impl Member {
         }
         let first = QueueOffset::new(from);
         let mut batch = if is_new {
-            self.read_matching((queue.topic(), id), first, limits)?
+            self.read_matching((queue.topic(), id), progress, first, limits)?
         } else {
             // These matched when they were delivered first.
-            read_queue(&self.engine, (queue.topic(), id), first, limits)?
+            let name = (queue.topic(), id);
+            let read = || read_queue(&self.engine, name, first, limits);
+            read_at(&self.engine, name, (first, progress.moved.place(from)), &|_| true, read)?
         };
         let next = batch.next();
         if self.skip_deleted(id, progress, delivery, batch.kept_from()) {
             return Ok((progress.next(), false));
+        }
+        if first < batch.kept_from() {
+            // An earlier message has outlived these, because it was moved.
+            let missed = from..batch.kept_from().get();
+            progress.skip(missed.clone());
+            delivery.add_missed(id, missed.clone());
+            return Ok((missed.end, true));
         }
         let has_met_loss = batch.has_met_loss();
         let end = match batch.status() {
@@ -390,28 +401,32 @@ impl Member {
             }
             _ => from,
         };
-        Ok((end, has_met_loss))
+        Ok((end, has_met_loss || from < progress.moved.end()))
     }
 
-    /// Reads the messages that match the cursor's filter.
+    /// Reads the messages that match the cursor's filter, including the moved ones.
     pub(super) fn read_matching(
         &self,
         queue: (&str, u32),
+        progress: &Progress,
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
         let CursorOptions { tags, condition, .. } = &self.options;
-        if condition.is_none() {
-            let batch = read_filtered(&self.engine, queue, from, tags, limits)?;
-            if !has_message_for_another(&batch, self.name()) {
-                return Ok(batch);
-            }
-        }
         let is_wanted = |view: &MessageView<'_>| {
             !is_for_another(view, self.name())
                 && condition.as_ref().is_none_or(|condition| condition.matches(view))
         };
-        read_where(&self.engine, queue, from, tags, is_wanted, limits)
+        let matches = |view: &MessageView<'_>| tags.matches(view.tags()) && is_wanted(view);
+        read_at(&self.engine, queue, (from, progress.moved.place(from.get())), &matches, || {
+            if condition.is_none() {
+                let batch = read_filtered(&self.engine, queue, from, tags, limits)?;
+                if !has_message_for_another(&batch, self.name()) {
+                    return Ok(batch);
+                }
+            }
+            read_where(&self.engine, queue, from, tags, is_wanted, limits)
+        })
     }
 
     /// Records that the messages of a batch, which was read from the start of `offsets` on, are

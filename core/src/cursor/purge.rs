@@ -5,7 +5,7 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::Result;
-use spanlog_engine::read::Batch;
+use spanlog_engine::read::{Batch, location_of};
 use spanlog_engine::record::Message;
 
 use crate::cursor::cursors::Cursors;
@@ -13,12 +13,14 @@ use crate::cursor::dead_letter::Attempts;
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{end_of_letters, read_letters, send_back};
+use crate::cursor::letters::{end_of_letters, read_letters, send_back, source_queue};
 use crate::cursor::member::Member;
+use crate::cursor::moved::Piece;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::Sum;
+use crate::cursor::unwritten::{remove_unwritten, send_back_unwritten};
 use crate::cursor::view::sum_of_restored;
 
 /// Where the jobs go that are sent back.
@@ -31,24 +33,23 @@ pub trait Appender {
 }
 
 impl Cursors {
-    /// Moves the jobs whose last attempt was rejected to the dead letters. The next poll would do
-    /// that, but the workers may have stopped.
+    /// Moves the jobs whose last attempt was rejected to the dead letters, and writes the letters
+    /// that had no room. The next poll would do that, but the workers may have stopped.
     pub fn finish_failed(self: &Arc<Self>, entry: &Entry) -> Result<()> {
         if self.journal.is_followed() {
             return Ok(());
         }
         let state = entry.state();
-        let Some(most) = state.settings.max_attempts() else { return Ok(()) };
         let mut failed = Vec::new();
         for (&queue, progress) in state.queues.iter() {
             // Such a job is due at the time 0.
             for (offset, pending) in progress.due(0) {
-                if pending.stage == Stage::Rejected && pending.attempts >= most {
+                if pending.stage == Stage::Rejected && state.settings.is_exhausted(&pending) {
                     failed.push((queue, QueueOffset::new(offset), pending.delivery));
                 }
             }
         }
-        if failed.is_empty() {
+        if failed.is_empty() && state.letters_due_ms.is_none() {
             return Ok(());
         }
         let mut queues = None;
@@ -63,7 +64,9 @@ impl Cursors {
         for (queue, offset, delivery) in failed {
             leases.push(Lease { cursor, delivery, queue, offset });
         }
-        member.move_dead_letters(&leases, Attempts::All);
+        let mut attempts = Attempts::All;
+        while member.write_unwritten(&mut attempts) {}
+        member.move_dead_letters(&leases, attempts);
         Ok(())
     }
 
@@ -85,12 +88,15 @@ impl Cursors {
 
     fn purge_dead(&self, entry: &Entry) -> Result<u64> {
         let _redriving = entry.redriving.lock();
+        let moving = entry.moving.lock();
+        let unwritten = remove_unwritten(&self.engine, entry, &mut entry.state(), i64::MAX);
+        drop(moving);
         let view = entry.view(&self.engine);
         let mut tally = view.tally.lock();
         tally.validate(&self.engine);
         view.update_letters(&mut tally)?;
         entry.set_dead_from(&mut entry.state(), tally.letters.end)?;
-        Ok(tally.letters.offsets.len() as u64)
+        Ok(unwritten + tally.letters.offsets.len() as u64)
     }
 
     fn purge_queues(&self, entry: &Entry, purged: JobState) -> Result<u64> {
@@ -101,10 +107,17 @@ impl Cursors {
         for queue in ids.into_iter().filter_map(|id| self.engine.queues().find(&entry.topic, id)) {
             let progress = state.queues.entry(queue.id()).or_default();
             let bounds = queue.bounds();
+            progress.moved.forget_deleted(&self.engine, (&entry.topic, queue.id()));
             if purged == JobState::Ready {
-                let new = progress.next()..bounds.max.get().max(progress.next());
-                count += Sum::of(queue, new.start.max(bounds.min.get())..new.end)?.messages;
-                count += sum_of_restored(&self.engine, queue, &progress.lost.offsets)?.messages;
+                let end = bounds.max.get().max(progress.moved.end());
+                let new = progress.next()..end.max(progress.next());
+                for Piece { offsets, .. } in
+                    progress.moved_below(progress.moved.originals_from(bounds))
+                {
+                    count += offsets.end.saturating_sub(offsets.start.max(new.start));
+                }
+                count += Sum::of(&queue, new.start.max(bounds.min.get())..new.end)?.messages;
+                count += sum_of_restored(&self.engine, &queue, &progress.lost.offsets)?.messages;
                 progress.skip(new);
                 if progress.has_lost() {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };
@@ -112,19 +125,27 @@ impl Cursors {
             }
             for (offset, _) in progress.in_state(purged, now_ms, usize::MAX) {
                 progress.skip(offset..offset + 1);
-                count += u64::from(offset >= bounds.min.get());
+                count += u64::from(offset >= bounds.min.get() || progress.moved.contains(offset));
             }
         }
         Ok(count)
     }
 
-    /// Sends up to `max` dead letters back, oldest first. Returns their number.
+    /// Sends up to `max` dead letters back: those that were not written, which needs no room, and
+    /// then the others, oldest first. Returns their number.
     pub fn redrive(&self, entry: &Entry, max: u64, appender: &dyn Appender) -> Result<u64> {
         let _redriving = entry.redriving.lock();
+        let moving = entry.moving.lock();
         entry.view(&self.engine).index_jobs(JobState::Dead)?;
         // Jobs that fail again are appended after this.
-        let end = end_of_letters(&self.engine, &entry.name);
-        let mut redrive = Redrive { entry, appender, end, max, sent: 0 };
+        let end = end_of_letters(&self.engine, &entry.name).max(entry.state().moved_letters.end());
+        let append = |job: &Message<'_>, original| {
+            appender.append(job, original).and_then(|()| appender.secure())
+        };
+        let sent = send_back_unwritten(&self.engine, entry, max, &append);
+        drop(moving);
+        self.engine.wake_topic(&entry.queues);
+        let mut redrive = Redrive { entry, appender, end, max, sent: sent? };
         entry.state().is_redriving = true;
         let outcome = redrive.run(&self.engine);
         entry.state().is_redriving = false;
@@ -151,12 +172,14 @@ impl Cursors {
     fn skip_deleted_topic(&self, entry: &Entry, state: &mut CursorState) -> Result<()> {
         for queue in self.engine.queues().of_topic(&entry.topic) {
             if !state.fixed_queues || state.queues.contains_key(&queue.id()) {
-                state.queues.entry(queue.id()).or_default().skip(0..queue.bounds().min.get());
+                let progress = state.queues.entry(queue.id()).or_default();
+                progress.skip(0..progress.moved.originals_from(queue.bounds()));
             }
         }
         state.is_deleted = true;
         entry.save(state)?;
-        entry.set_dead_from(state, end_of_letters(&self.engine, &entry.name))
+        let end = end_of_letters(&self.engine, &entry.name).max(state.moved_letters.end());
+        entry.set_dead_from(state, end)
     }
 
     /// Deletes a cursor that is no longer open, if its topic was deleted and not used again.
@@ -192,7 +215,10 @@ impl Redrive<'_> {
                 return Ok(());
             }
             let mut next = first;
-            let Some(batch) = read_letters(engine, cursor, &mut next)? else { return Ok(()) };
+            let state = self.entry.view(engine).state;
+            let Some(batch) = read_letters(engine, cursor, state, &mut next)? else {
+                return Ok(());
+            };
             let sent_before = self.sent;
             let outcome = self.send(&batch, &mut next);
             // Retention cannot free a segment that is in use.
@@ -219,7 +245,10 @@ impl Redrive<'_> {
                 return Ok(());
             }
             if let Ok(letter) = stored.decode()
-                && send_back(&letter, cursor, |job| self.appender.append(job, stored.position()))?
+                && let Some(queue) = source_queue(&letter, cursor.0)
+                && send_back(&letter, queue, cursor, |job| {
+                    self.appender.append(job, location_of(&stored))
+                })?
             {
                 self.sent += 1;
             } else {

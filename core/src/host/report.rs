@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_text;
 use spanlog_engine::directory::retention::Pressure;
+use spanlog_engine::engine::background::FileSpace;
 use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::mover::MoveReport;
@@ -100,6 +101,35 @@ pub struct QueueReport {
     pub failure: Option<String>,
 }
 
+/// The space that a topic takes in the log, and its limits.
+///
+/// Bytes are lengths of records, with their headers. They are estimates if a queue has more than
+/// 4,096 messages, or the topic more than 64 queues. The quota itself is enforced exactly.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicReport {
+    /// Name of the topic.
+    pub topic: String,
+    /// Number of messages that can be read.
+    pub messages: u64,
+    /// Length of these messages and of its moved jobs, plus `parked_bytes`.
+    pub bytes: u64,
+    /// Length of its delayed and prepared messages.
+    pub parked_bytes: u64,
+    /// Length of the messages that cursors hold: in each queue, those from the first unfinished job
+    /// on.
+    pub held_bytes: u64,
+    /// The cursor that holds the most, if any holds a message.
+    pub held_by: Option<String>,
+    /// The part of `bytes` that counts against a quota: all but the finished messages that are
+    /// older than `retention_ms`.
+    pub counted_bytes: u64,
+    /// The quota of the topic, if it has one.
+    pub quota_bytes: Option<u64>,
+    /// The retention of the topic in milliseconds, if it has one.
+    pub retention_ms: Option<u64>,
+}
+
 /// Complete state of a store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -115,6 +145,8 @@ pub struct Inspection {
     pub segment_size: u64,
     /// Space that the files of the store take, in bytes. The holes of segments do not count.
     pub store_bytes: u64,
+    /// That space by kind of file.
+    pub files: FileSpace,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,
     /// The part of `store_bytes` that the entries of the indexes take. They are in the root.
@@ -135,7 +167,7 @@ pub struct Inspection {
     pub maps: usize,
     /// Why appends are refused, if they are.
     pub refused: Option<String>,
-    /// The likely cause if deleting segments frees no space. Only the process that writes knows it.
+    /// The likely cause if deleting segments frees no space.
     pub unfreed: Option<String>,
     /// Why the store is poisoned, if it is. It must then be reopened.
     pub poisoned: Option<String>,
@@ -155,6 +187,8 @@ pub struct Metrics {
     pub is_poisoned: bool,
     /// Space that the files of the store take, in bytes. The holes of segments do not count.
     pub store_bytes: u64,
+    /// That space by kind of file.
+    pub files: FileSpace,
     /// The option `capacity`, which limits `store_bytes`, if it is set.
     pub capacity_bytes: Option<u64>,
     /// Number of messages that were ever appended to queues.
@@ -163,6 +197,8 @@ pub struct Metrics {
     pub appended_bytes: u64,
     /// Number of appends that failed for lack of space. A batch counts once.
     pub refused_appends: u64,
+    /// Number of appends that the quota of their topic has refused. They are not among those.
+    pub quota_refusals: u64,
     /// Number of messages that reads and lookups returned.
     pub read_messages: u64,
     /// Total length of the records that reads and lookups returned, in bytes.
@@ -200,6 +236,11 @@ pub struct Metrics {
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.
     pub directories: Vec<DirectoryReport>,
+    /// The disk of the root.
+    pub root_disk: DirectoryReport,
+    /// The 20 largest topics, followed by the 20 others that are closest to their quotas. Empty if
+    /// the topics cannot be measured.
+    pub topics: Vec<TopicReport>,
     /// The role and the progress of a store that is replicated.
     pub replication: Option<Replication>,
 }

@@ -1,6 +1,6 @@
 //! [`Journal`]: the map of an open store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,8 +14,11 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
+use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting};
+use spanlog_engine::engine::expirations::save_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
@@ -30,8 +33,10 @@ use crate::journal::reading::load_file;
 #[cfg(feature = "replication")]
 use crate::journal::records::INCOMPLETE;
 use crate::journal::records::{Incoming, next_offset};
+use crate::journal::sizing::Claim;
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
+use crate::journal::topics::{decode_expirations, expiration};
 use crate::journal::values::Values;
 use crate::options::Options;
 
@@ -43,9 +48,6 @@ const ORIGIN: &str = "$origin";
 
 /// The prefix of the keys of the ids of deleted messages.
 pub const IDS: &str = "$ids/";
-
-/// The keys of cursors begin with their topics, so they are the keys from this one on.
-pub const CURSORS: &str = "%";
 
 /// Maximum total length of the entries up to which the table may grow.
 const MAX_BYTES: usize = 256 << 20;
@@ -80,6 +82,8 @@ pub struct Journal {
     flushing: Mutex<()>,
     /// The entry with the group's options that was last put into force. Held while they change.
     policy: Mutex<Vec<u8>>,
+    /// Held while the file of the expired messages is written.
+    expiring: Mutex<()>,
     /// Added to the log's term, or 0 without replication. Random, so that openings differ.
     first_term: AtomicU64,
 }
@@ -126,6 +130,7 @@ impl Journal {
             state: Mutex::new(state),
             flushing: Mutex::default(),
             policy: Mutex::default(),
+            expiring: Mutex::default(),
             first_term: AtomicU64::new(0),
         });
         engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
@@ -323,7 +328,8 @@ impl Journal {
     }
 
     /// Like [`Journal::update`], for changes that a deletion needs. It does not wait for followers,
-    /// which may be waiting for room, and may exceed the capacity.
+    /// which may be waiting for room, may exceed the capacity, and may use the room of
+    /// [`Claim::Ids`].
     pub fn update_now(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.update_with(Charge::Waived, change)
     }
@@ -344,12 +350,60 @@ impl Journal {
                 return Err(error.with_limit(MAX_BYTES as u64));
             }
             let image_bytes = state.content.image_bytes() - before + after;
-            let has_room = after <= before || state.file().has_room_for(image_bytes);
+            let mut unclaimed = image_bytes;
+            if charge == Charge::Waived {
+                let claimed = state.file().sizing.claims[Claim::Ids as usize];
+                unclaimed = image_bytes.saturating_sub(claimed);
+            }
+            let has_room = after <= before || state.file().has_room_for(unclaimed);
             if !has_room && charge == Charge::Required {
                 state.charge(&self.engine, image_bytes)?;
             }
             state.write(&self.engine, &mut changes, has_room)
         })
+    }
+
+    /// Has the file keep room for entries of this length, which may have to be saved on a full
+    /// disk. The flush step resizes it.
+    pub fn reserve(&self, claim: Claim, bytes: u64) {
+        let is_wanted = self.with(|state| {
+            let Some(file) = &mut state.file else { return Ok(false) };
+            file.sizing.capacity = self.engine.policy().capacity;
+            file.sizing.reserve(claim, bytes);
+            Ok(state.wants_successor())
+        });
+        if is_wanted.unwrap_or(false) {
+            self.engine.notifiers().flush.notify_always();
+        }
+    }
+
+    /// Creates the file unless it exists, so that later changes need no space.
+    pub fn create_file(&self) -> Result<()> {
+        self.with(|state| {
+            let Some((file, content)) = state.file_and_map() else { return Ok(()) };
+            if file.half_bytes() > 0 {
+                return Ok(());
+            }
+            file.start_half(content, &|end| try_flush_log(&self.engine, end))?;
+            self.engine.notifiers().probe.notify_always();
+            Ok(())
+        })
+    }
+
+    /// Returns the bytes of each half that neither the map nor a claim needs.
+    pub fn excess_bytes(&self) -> usize {
+        let excess = self.with(|state| {
+            let Some((file, content)) = state.file_and_map() else { return Ok(0) };
+            Ok(file.half_bytes().saturating_sub(file.sizing.half_for(content.image_bytes())))
+        });
+        excess.unwrap_or(0)
+    }
+
+    /// Returns the bytes that are reserved for a claim.
+    pub fn reserved(&self, claim: Claim) -> usize {
+        let state = self.state.lock();
+        let file = state.as_ref().ok().and_then(|state| state.file.as_ref());
+        file.map_or(0, |file| file.sizing.claims[claim as usize])
     }
 
     /// Gives the changes so far the durability of an append.
@@ -489,13 +543,14 @@ impl Journal {
         let _one_at_a_time = self.flushing.lock();
         let planned = self.with(|state| state.plan_successor(engine))?;
         let Some(half_bytes) = planned else { return Ok(()) };
+        let sizing = self.with(|state| Ok(state.file().sizing))?;
         let mut successor = Successor::create(engine.disk().as_ref(), engine.root(), half_bytes)?;
         let begun = self.with(|state| {
             let Some((file, content)) = state.file_and_map() else { return Ok(None) };
             Ok(file.begin_successor(&mut successor, content)?.then_some(content.moment.position))
         })?;
         let Some(position) = begun else { return Ok(()) };
-        successor.finish(engine.disk().limits())?;
+        successor.finish(engine.disk().limits(), sizing)?;
         // There will be no older half to which recovery could return.
         flush_log(engine, position)?;
         let has_switched = self.with(|state| {
@@ -528,6 +583,7 @@ impl Journal {
         if self.is_incomplete() && !self.with(|state| Ok(state.is_incomplete()))? {
             self.flush()?;
         }
+        self.publish_expired();
         self.follow_policy()?;
         Ok(has_changed)
     }
@@ -541,12 +597,82 @@ impl Journal {
         // The engine saves the deletions at once, which must not put them ahead of other changes.
         self.flush()?;
         self.with(|state| state.merge_deletions(&self.engine, ends))?;
+        self.fit_expired()?;
         self.flush()
     }
 
-    /// Makes the map and the engine agree on the deleted topics.
+    /// Hides the messages of each queue below an offset. Read-only stores follow after
+    /// [`Journal::publish_expired`].
+    ///
+    /// # Errors
+    /// As [`Journal::write`].
+    pub fn expire(&self, ends: &[(&ConsumeQueue, u64)]) -> Result<()> {
+        self.with(|state| {
+            self.check_leading()?;
+            let mut changes = Vec::new();
+            for (queue, end) in ends {
+                changes.push(expiration(queue.topic(), queue.id(), *end));
+            }
+            state.write(&self.engine, &mut changes, true)?;
+            for (queue, end) in ends {
+                expire_below(self.engine.queues(), queue, *end);
+            }
+            state.has_new_expirations = true;
+            Ok(())
+        })
+    }
+
+    /// Forgets deleted topics, durably, so that their names begin at offset 0.
+    pub fn forget_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
+        let engine = &self.engine;
+        begin_forgetting(engine, topics)?;
+        self.with(|state| state.remove_deletions(engine, topics))?;
+        self.flush()?;
+        // With the lock, because another thread may delete one of them again.
+        self.with(|_| {
+            end_forgetting(engine, topics);
+            Ok(())
+        })
+    }
+
+    /// Makes the engine and read-only stores hide exactly the messages that have expired according
+    /// to the map. After a failure, the next call tries again.
+    pub fn publish_expired(&self) {
+        let engine = &self.engine;
+        let _one_at_a_time = self.expiring.lock();
+        let taken = self.with(|state| {
+            // The queues do not have their true ends while that of the log is offline.
+            if engine.log().status().is(LogState::EndMissing)
+                || !std::mem::take(&mut state.has_new_expirations)
+            {
+                return Ok(None);
+            }
+            let ends = decode_expirations(state.content.values());
+            set_expired(engine.queues(), &ends);
+            Ok(Some(ends))
+        });
+        let Ok(Some(ends)) = taken else { return };
+        // The file must not be ahead of the messages, or of the acknowledgements of their jobs.
+        let flushed = if ends.is_empty() { Ok(()) } else { self.flush() };
+        if let Err(error) = flushed.and_then(|()| save_expirations(engine, &ends)) {
+            log::debug!("read-only stores still return expired messages: {error}");
+            if let Ok(state) = self.state.lock().as_mut() {
+                state.has_new_expirations = true;
+            }
+        }
+    }
+
+    /// Updates the expired messages after the queues or the whole map have changed.
+    fn fit_expired(&self) -> Result<()> {
+        self.with(|state| state.fit_expirations(&self.engine))?;
+        self.publish_expired();
+        Ok(())
+    }
+
+    /// Makes the map and the engine agree on the deleted topics and the expired messages.
     fn hide_deleted(&self) -> Result<()> {
-        self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))
+        self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))?;
+        self.fit_expired()
     }
 
     /// Has the changes copied to the log even if nothing is appended, for followers.

@@ -17,8 +17,8 @@
 //! # Lock order
 //!
 //! `Journal::flushing`, then `Journal::state`, then the locks of the engine. Every append may take
-//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy` comes
-//! before all of these.
+//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy` or
+//! `Journal::expiring` comes before all of these.
 
 mod content;
 mod deletions;
@@ -29,21 +29,25 @@ mod map;
 mod policy;
 mod reading;
 mod records;
+mod short;
 mod sizing;
 mod source;
 mod state;
 mod successor;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod values;
 
 pub(crate) use content::Content;
-pub(crate) use deletions::{DELETED, decode_deletion};
+pub(crate) use deletions::{DELETED, Deletions, decode_deletion, forgotten_ms};
 pub(crate) use file::repair_file;
 pub use file::write_file;
-pub(crate) use format::{Change, TABLE};
-pub(crate) use map::{CURSORS, IDS, Journal, source_of};
+pub(crate) use format::{CURSORS, Change, TABLE};
+pub(crate) use map::{IDS, Journal, source_of};
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
+pub(crate) use sizing::Claim;
 pub(crate) use state::{journal_path, needed_capacity};
+pub(crate) use topics::{EXPIRED, LIMITS, Limits, decode_expiration};
 pub(crate) use values::Values;

@@ -1,5 +1,6 @@
 //! [`State`]: keeps the map in memory, the file and the records of the log in agreement.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::Engine;
@@ -8,16 +9,18 @@ use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
+use spanlog_engine::index::consume_queue::set_expired;
 use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{
-    DELETED, Deletions, changes_between, decode_deletions, save_deletions,
+    DELETED, Deletions, FORGOTTEN, changes_between, decode_deletions, forgotten_ms, save_deletions,
 };
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
 use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, gap, next_offset};
+use crate::journal::topics::{EXPIRED, decode_expirations, fit_expirations};
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -48,6 +51,8 @@ pub(super) struct State {
     pub needs_flush: bool,
     /// Another store has changed the deleted topics, and the engine does not know yet.
     pub has_new_deletions: bool,
+    /// The engine, or its file for read-only stores, may not know which messages have expired.
+    pub has_new_expirations: bool,
     /// In a store opened read-only: how far the file was read.
     seen: Option<Seen>,
 }
@@ -81,6 +86,7 @@ impl State {
     /// Continues at `moment` with a map that neither the file nor the log has.
     pub fn restart(&mut self, moment: Moment) {
         self.before_gap = None;
+        self.has_new_expirations = true;
         self.content.moment = moment;
         self.content.set_all_unlogged();
         self.incoming = Incoming::at(moment.next);
@@ -224,6 +230,19 @@ impl State {
         }
     }
 
+    /// Removes topics from the deleted ones, in the map and then in the engine.
+    pub fn remove_deletions(&mut self, engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {
+        let mut kept = engine.queues().deletions();
+        kept.retain(|(topic, _), _| !topics.contains(topic));
+        let mut changes = changes_between(&decode_deletions(self.content.values()), &kept);
+        // A backup relies on each time being a new one.
+        let earlier_ms = forgotten_ms(self.content.values()).unwrap_or(0);
+        let time_ms = engine.clock().now_ms().max(earlier_ms.saturating_add(1));
+        changes.push((FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec())));
+        self.write(engine, &mut changes, true)?;
+        save_deletions(engine, kept)
+    }
+
     /// Tells the engine which topics another store has deleted.
     pub fn apply_deletions(&mut self, engine: &Engine) -> Result<()> {
         if self.has_new_deletions {
@@ -234,10 +253,21 @@ impl State {
         Ok(())
     }
 
+    /// Makes the map agree with the queues on which messages have expired, and hides those.
+    pub fn fit_expirations(&mut self, engine: &Engine) -> Result<()> {
+        let mut changes = fit_expirations(engine, self.content.values());
+        self.needs_flush |= !changes.is_empty();
+        self.write(engine, &mut changes, true)?;
+        set_expired(engine.queues(), &decode_expirations(self.content.values()));
+        self.has_new_expirations = true;
+        Ok(())
+    }
+
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, before_gap, file, outgoing, incoming, has_new_deletions, .. } = self;
         let is_end_missing = engine.log().status().is(LogState::EndMissing);
+        let has_new_expirations = &mut self.has_new_expirations;
         let mut has_gap = false;
         incoming.read(engine, |group, next| {
             has_gap |= group.is_none();
@@ -252,6 +282,8 @@ impl State {
             let moment = Moment { position, next };
             *has_new_deletions |=
                 changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
+            *has_new_expirations |=
+                changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(EXPIRED));
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
                 && before_gap.is_none()

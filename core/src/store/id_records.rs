@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::last_deleted_position;
 use spanlog_engine::record::{MessageView, property};
 
 /// A hash of a topic and an id. It is so long that no two are equal.
@@ -96,6 +97,19 @@ pub fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
     Some((topic, view.unique_id()?, time_ms))
 }
 
+/// Returns true if the queue of a message that has left the log does not exist, or has begun again
+/// since: it has not reached the offset yet, or has a later message there.
+pub fn is_forgotten(engine: &Engine, topic: &str, record: Written) -> bool {
+    let Some(id) = record.queue else { return false };
+    let Some(queue) = engine.queues().find(topic, id) else { return true };
+    let offset = record.receipt.queue_offset.get();
+    let start = engine.log().start();
+    if let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) {
+        return record.receipt.position < start && start <= entry.position;
+    }
+    offset >= queue.next() || offset >= queue.bounds().max.get() && record.receipt.position < start
+}
+
 /// Returns true if the message was deleted with its topic.
 pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     let Written { receipt, queue } = record;
@@ -105,10 +119,7 @@ pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     }
     // A parked message has no offset in the topic. It may be any deleted one that is later.
     for queue in engine.queues().of_topic(topic) {
-        let end = queue.deleted_below();
-        if let Ok(Some((_, last))) = queue.next_entry(end.saturating_sub(1), end)
-            && receipt.position < last.position
-        {
+        if last_deleted_position(&queue).is_some_and(|last| receipt.position < last) {
             return true;
         }
     }

@@ -197,14 +197,12 @@ fn redrive_in_a_full_store_loses_no_letter() {
         world.append(1, 5000);
         world.fail(1);
     }
-    // Until retention is about to reach the letters.
-    while world.counts()[3] == 100 {
+    // Until retention has reached some of the letters.
+    while world.store.bounds("%DLQ%workers", 0).unwrap().unwrap().min.get() < 30 {
         world.store.append(&Message::new("other", 0, &[0; 5000])).unwrap();
     }
-    let dead = world.counts()[3];
-    assert!(dead > 50, "{dead} letters are left");
-    assert_eq!(world.cursor.redrive(None).unwrap(), dead);
-    assert_eq!(world.counts(), [dead, 0, 0, 0]);
+    assert_eq!(world.cursor.redrive(None).unwrap(), 100);
+    assert_eq!(world.counts(), [100, 0, 0, 0]);
 }
 
 /// Regression: dead letters are larger than their jobs, and those without room were discarded.
@@ -226,21 +224,19 @@ fn failed_jobs_of_a_full_store_wait_for_their_dead_letters() {
             assert!(world.poll(10).is_empty());
             world.clock.advance(5000);
         }
-        let [ready, _, delayed, dead] = world.counts();
-        assert!(
-            ready > 0 && ready + delayed + dead == jobs,
-            "{ready} and {dead} of {jobs} are left"
-        );
-        assert_eq!(world.store.metrics().unwrap().dead_letters, dead);
+        let letters = || world.store.metrics().unwrap().dead_letters;
+        assert_eq!(world.counts(), [0, 0, jobs - letters(), jobs]);
+        assert!(letters() < jobs, "all letters had room");
         if is_forced {
             let error = put(0).unwrap_err();
             assert!(error.message().contains("cursor workers of topic jobs"), "{error}");
             world.disk.set_capacity(Path::new("/"), 1 << 40);
+            world.clock.advance(5000);
             assert!(world.poll(10).is_empty());
-            assert_eq!(world.counts(), [0, 0, 0, jobs]);
+            assert_eq!((world.counts(), letters()), ([0, 0, 0, jobs], jobs));
         } else {
-            assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), ready);
-            assert_eq!(world.counts(), [0, 0, 0, dead]);
+            assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), jobs);
+            assert_eq!(world.counts(), [0; 4]);
         }
     }
 }

@@ -7,6 +7,7 @@ use super::Guarantee::Jobs;
 use super::guarantees::{Checked, Stop, ensure};
 use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
+use super::moved::number;
 use super::view::View;
 use super::world::World;
 
@@ -50,10 +51,6 @@ impl Listing {
     fn numbers(&self, state: JobState) -> Vec<usize> {
         self.jobs[state as usize].iter().map(number).collect()
     }
-}
-
-fn number(job: &JobReport) -> usize {
-    job.text[..6].parse().expect("a body starts with its number")
 }
 
 /// Returns true if all jobs can be read, and none is deleted to make room for a record.
@@ -125,6 +122,13 @@ fn redrive(world: &mut World, before: &Listing) -> Checked {
     let max = world.rng.bool().then(|| world.rng.u32(..3));
     let dead = before.numbers(JobState::Dead);
     world.note(format!("  send back {max:?} of {dead:?}"));
+    for job in &before.jobs[JobState::Dead as usize] {
+        let message = &mut world.model.messages[number(job)];
+        // A job whose letter was not written is delivered again itself.
+        if message.place(0).is_some_and(|place| place.position == job.position.get()) {
+            message.ack = Ack::Maybe;
+        }
+    }
     let count = world.any_store().redrive(JOBS, CURSOR, max)?;
     if !is_exact(world) {
         return Ok(());

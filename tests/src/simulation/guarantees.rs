@@ -1,5 +1,6 @@
 //! The guarantees of `docs/reference/guarantees.md`, and the checks that run after every step.
 
+use spanlog::internal::disk::Disk;
 use spanlog::read::KeyQuery;
 use spanlog::{Error, ErrorKind, Position, Store};
 
@@ -8,9 +9,10 @@ use self::Guarantee::{
     Survival,
 };
 use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State};
+use super::moved::check_moved;
 use super::view::View;
 use super::world::World;
-use super::{Fault, listed};
+use super::{Fault, listed, topics};
 use crate::known_faults::known_fault;
 
 listed! {
@@ -121,7 +123,13 @@ impl World {
         self.check_options(&reader)?;
         self.model.check(&view)?;
         let may_hang = self.past_faults.contains(&Fault::FrozenDisk);
-        let has_fault = self.may_fail() || may_hang || self.skew_ms != 0;
+        // A journal that exists has room for the ids.
+        let has_journal = self.has_journal;
+        let is_harmless = |fault: Fault| fault == Fault::FullDisk && has_journal;
+        let may_fail = self.past_faults.iter().any(|&one| one.fails_calls() && !is_harmless(one));
+        let has_fault = may_fail || may_hang || self.skew_ms != 0;
+        self.has_journal =
+            matches!(self.mem.stat(&self.root.join(".spanlog/journal")), Ok(Some(_)));
         self.may_lack_ids |= view.start > self.model.start && has_fault;
         for name in self.model.learn(&view, self.skew_ms) {
             self.excuse(name);
@@ -164,12 +172,15 @@ impl World {
             message.may_expire |=
                 message.place(0).is_some() && (is_forced || age_ms >= retention_ms);
         }
+        topics::note_expiry(&mut self.model, &self.cursor_options, true_ms + self.drift_ms);
     }
 
     /// Checks that a fault explains an error.
     pub fn check_error_has_cause(&mut self, error: &Error) -> Checked {
         self.note(format!("  {error}"));
         let has_cause = match error.kind() {
+            // The operation that appends to the topic with a quota handles its refusals.
+            _ if error.topic().is_some() => false,
             ErrorKind::Full => self.may_be_full(),
             ErrorKind::Offline => self.may_fail() || self.past_faults.contains(&Fault::FrozenDisk),
             ErrorKind::Io | ErrorKind::Poisoned => self.may_fail(),
@@ -204,18 +215,23 @@ impl World {
 
     /// Checks that the saved cursor has all unfinished jobs before it, and no finished one.
     fn check_lag(&mut self, reader: &Store, view: &View) -> Checked {
-        let model = &self.model;
         let cursors = reader.cursors()?;
+        self.model.are_jobs_held =
+            cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none());
+        let cursor = cursors.iter().find(|cursor| cursor.name == CURSOR);
+        let moved = cursor.map_or(Ok(0), |cursor| check_moved(self, cursor))?;
+        let model = &self.model;
         let is_job =
             |sent: &&Sent| model.queues[sent.queue].0 == JOBS && sent.place(model.start).is_some();
         let jobs = || model.messages.iter().filter(is_job);
-        let Some(cursor) = cursors.iter().find(|cursor| cursor.name == CURSOR) else {
+        let Some(cursor) = cursor else {
             ensure!(Jobs, jobs().all(|job| job.ack < Ack::Saved), "the cursor was lost");
             return Ok(());
         };
-        let least = jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64;
+        let least =
+            jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64 + moved;
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
-        let most = (most + view.redriven.len()) as u64;
+        let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
         if lag > most && lag <= most + view.unused_jobs && self.model.has_unused_offsets() {
             self.excuse("counts-include-unused-offsets");
@@ -225,7 +241,9 @@ impl World {
         }
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
         let counts = cursor.counts;
-        let is_complete = counts.ready + counts.running + counts.delayed == lag + parked;
+        // A dead job whose letter is not written also counts as delayed.
+        let expected = lag + parked..=lag + parked + counts.dead.min(counts.delayed);
+        let is_complete = expected.contains(&(counts.ready + counts.running + counts.delayed));
         ensure!(Jobs, is_complete, "{counts:?}, but {lag} are unfinished and {parked} parked");
         Ok(())
     }
@@ -313,8 +331,9 @@ impl Model {
             _ => None,
         };
         let redriven = view.redriven.iter().map(|&(number, at)| (&self.messages[number], at));
-        let all: Vec<(&Sent, u64)> =
-            self.messages.iter().zip(&view.messages).filter_map(stored).chain(redriven).collect();
+        let pairs = self.messages.iter().zip(&view.messages).enumerate();
+        let shown = pairs.filter(|(number, _)| !view.hidden.contains(number)).map(|(_, pair)| pair);
+        let all: Vec<(&Sent, u64)> = shown.filter_map(stored).chain(redriven).collect();
         for &(message, position) in &all {
             let record = store.get(Position::new(position))?;
             let body =

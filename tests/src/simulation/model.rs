@@ -103,6 +103,8 @@ pub struct Sent {
     pub was_due: bool,
     /// True once retention or a caller had a reason to delete it.
     pub may_expire: bool,
+    /// True once the retention of its topic had a reason to hide it.
+    pub may_be_hidden: bool,
     /// True if it was parked in a log of which a part was destroyed, so its state is unknown.
     pub is_abandoned: bool,
     /// The known fault that may have stored it a second time.
@@ -111,6 +113,8 @@ pub struct Sent {
     pub has_met_loss: bool,
     /// True if its topic was deleted while the journal may have been unable to record that.
     pub may_return_in_backup: bool,
+    /// True if the cursor has had it as a job after its segment was deleted.
+    pub is_moved: bool,
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.
     pub attempts: u32,
@@ -213,6 +217,10 @@ pub struct Model {
     pub has_lost_unsaved: bool,
     /// True once the store was replaced by a copy of its backup.
     pub is_copy: bool,
+    /// The topics that may have had a retention of their own.
+    pub brief_topics: BTreeSet<&'static str>,
+    /// True if a cursor held all unfinished jobs when the store was last read.
+    pub are_jobs_held: bool,
     /// Number of attempts to delete a topic.
     pub deleted_topics: u64,
 }
@@ -252,10 +260,12 @@ impl Model {
             stored_ms: 0,
             was_due: false,
             may_expire: false,
+            may_be_hidden: false,
             is_abandoned: false,
             twin_fault: None,
             has_met_loss: false,
             may_return_in_backup: false,
+            is_moved: false,
             ack: Ack::No,
             attempts: 0,
             lease: None,
@@ -389,6 +399,8 @@ impl Model {
         self.durable = 0;
         for message in &mut self.messages {
             message.is_abandoned |= message.kind != Kind::Plain;
+            // The model does not know where the copies are.
+            message.is_moved = false;
             // The log may start earlier afterwards, without its expired messages.
             let is_lost = |place: Place| {
                 place.position < self.start || place.position < range.end && range.start < place.end
@@ -426,10 +438,13 @@ impl Model {
     /// Continues with a copy of the store, in which everything is durable and has a new position.
     /// `next` has the lowest offset that each queue may assign.
     pub fn adopt(&mut self, view: &View, next: &[u64]) {
-        for (message, &state) in self.messages.iter_mut().zip(&view.messages) {
+        for (number, message) in self.messages.iter_mut().enumerate() {
+            let is_hidden = view.hidden.contains(&number);
+            let state = if is_hidden { State::Absent } else { view.messages[number] };
             // The copy's cursor may have passed messages that the original had deleted.
             let is_open = message.ack == Ack::No && message.place(self.start).is_some();
             message.ack = if is_open { Ack::No } else { Ack::Maybe };
+            message.is_moved = false;
             message.settle(state);
         }
         self.offsets.iter_mut().for_each(BTreeMap::clear);

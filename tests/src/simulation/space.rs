@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use spanlog::config::Thresholds;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::bytes;
 use spanlog::internal::disk::Disk;
-use spanlog::internal::{INDEX_ENTRY_BYTES, IndexEntry, bytes};
 use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
-use super::Guarantee::{FullDisk, Jobs, Liveness, Space};
+use super::Guarantee::{FullDisk, Liveness, Space};
+use super::faults::open_all;
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, CURSOR, DEAD_LETTERS, JOBS, STATE_KEYS};
+use super::model::{DEAD_LETTERS, STATE_KEYS};
+use super::moved::check_few_jobs_keep_nothing;
 use super::operations::append;
+use super::topics::LIMITED;
 use super::world::World;
 use crate::small_store::files;
 
@@ -22,33 +25,11 @@ const CAPACITY: u64 = 64 << 20;
 /// Appends after the capacity is set. They take several segments.
 const APPENDS: usize = 12;
 
+/// Forced deletions in a short log stop after this many have freed nothing.
+const USELESS_DELETIONS: usize = 3;
+
 /// The topic whose messages complete the last segment of a run.
 const FILLER: &str = "filler";
-
-/// Runs an operation that may delete segments, and checks that it deletes no unfinished job.
-pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
-    let held = first_held_job(world)?;
-    let outcome = operation(world);
-    if let Some(position) = held {
-        world.check_guarantees()?;
-        let start = world.model.start;
-        ensure!(Jobs, start <= position, "the job at {position} is deleted, up to {start}");
-    }
-    outcome
-}
-
-/// Returns the position of the first job that a cursor holds for certain.
-fn first_held_job(world: &mut World) -> Checked<Option<u64>> {
-    let cursors = world.owner().cursors()?;
-    if !cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none()) {
-        return Ok(None);
-    }
-    let start = world.model.start;
-    let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);
-    let jobs = world.model.of_topic(JOBS);
-    let open = jobs.filter(|job| job.ack == Ack::No && !job.is_abandoned && job.attempts < most);
-    Ok(open.filter_map(|job| job.place(start)).map(|place| place.position).min())
-}
 
 /// Gives the store a capacity that it is about to reach, and appends while no time passes and no
 /// task runs. Then removes the capacity, after which the next append must succeed.
@@ -87,12 +68,15 @@ fn append_or_be_refused(world: &mut World) -> Checked {
     // A segment may expire while calls wait for a frozen disk.
     let has_waited = world.clock.now_ms() > began_ms;
     ensure!(Liveness, count == 0 || has_waited, "{count} segments may be deleted, but: {error}");
-    Ok(())
+    if has_waited { Ok(()) } else { check_few_jobs_keep_nothing(world) }
 }
 
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
+    if world.rng.u32(..4) == 0 {
+        check_useless_deletions_stop(world)?;
+    }
     let start = world.owner().watermarks()?.start.get();
     world.close()?;
     let mut segments = Vec::new();
@@ -116,17 +100,46 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     check_journal_length(world)?;
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
-        let mut used = 0;
-        for (path, _) in &left {
-            used += usize::from(has_message(&world.mem.read(path)?.unwrap_or_default()));
-        }
-        // Retention keeps the file of the last message, and the later ones.
-        ensure!(Space, used <= 1, "files of a deleted queue are left: {left:?}");
-        if !left.is_empty() {
-            world.excuse("deleted-topics-keep-files");
-        }
+        ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
     }
     Ok(())
+}
+
+/// Checks that a store beside a snapshot keeps its history, although each opening finds its disks
+/// above `force`. Deletes that history afterwards.
+fn check_useless_deletions_stop(world: &mut World) -> Checked {
+    let store = world.owner().clone();
+    while store.segments()?.len() < 2 * USELESS_DELETIONS {
+        store.append(&Message::new(FILLER, 0, &[0; 3000]))?;
+    }
+    world.close()?;
+    let mut open_files = Vec::new();
+    let mut totals = Vec::new();
+    for mount in world.mounts() {
+        open_files.extend(open_all(&world.mem, &mount));
+        let space = world.mem.space(&mount)?;
+        totals.push((mount, space.used + space.available));
+    }
+    // Other programs have taken all but the room for metadata, and for a segment.
+    for (mount, _) in &totals {
+        open_files.push(world.mem.create_reserved(mount, 8 << 20)?);
+        world.mem.set_capacity(mount, world.mem.space(mount)?.used + (1 << 20));
+    }
+    let mut forced = 0;
+    for _ in 0..=USELESS_DELETIONS {
+        let store = world.open_on(&world.healthy_disk(), world.options.clone())?;
+        store.clean_round(None, 1)?;
+        forced += store.deleted_segments()?.iter().filter(|segment| segment.is_forced).count();
+        store.close()?;
+    }
+    world.note(format!("  {forced} forced deletions have freed nothing"));
+    ensure!(Space, forced <= USELESS_DELETIONS, "{forced} deletions have freed nothing");
+    drop(open_files);
+    for (mount, total) in totals {
+        world.mem.set_capacity(&mount, total);
+    }
+    world.spawn(world.options.clone())?;
+    delete_everything(world)
 }
 
 /// Checks that the journal of a closed store has its first length, or at most three times that of
@@ -145,12 +158,6 @@ fn check_journal_length(world: &World) -> Checked {
     Ok(())
 }
 
-/// Returns true if a file of a consume queue has an entry that is neither unused nor a filler.
-fn has_message(bytes: &[u8]) -> bool {
-    let is_message = |entry: &[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
-    bytes.chunks(INDEX_ENTRY_BYTES as usize).any(is_message)
-}
-
 fn delete_everything(world: &mut World) -> Checked {
     let store = world.owner().clone();
     for parked in store.transactions(Duration::ZERO, usize::MAX)? {
@@ -164,7 +171,7 @@ fn delete_everything(world: &mut World) -> Checked {
         update = update.set(key, None);
     }
     store.update_state(&update)?;
-    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS]) {
+    for topic in world.model.topics().into_iter().chain([DEAD_LETTERS, LIMITED]) {
         store.delete_topic(topic, true)?;
     }
     // Longer than any id is remembered.

@@ -60,11 +60,15 @@ pub struct World {
     pub skew_ms: i64,
     /// How much older a message may seem because of steps of the clock that a store cannot notice.
     pub drift_ms: i64,
+    /// True once the clock has had a fault, after which messages may expire late.
+    pub has_had_wrong_clock: bool,
     /// Set by the first fault of the clock: how far it has stepped ahead. That is added to
     /// `drift_ms` only when the store is reopened, or the clock has another fault.
     pub ahead_ms: Option<i64>,
     /// True once a segment was deleted while its ids could not be read or saved.
     pub may_lack_ids: bool,
+    /// True if the store had a journal at the last check.
+    pub has_journal: bool,
     /// The disks and files that have had a fault since the store was opened.
     pub victims: Vec<(Fault, PathBuf)>,
     pub root: PathBuf,
@@ -138,8 +142,10 @@ impl World {
             clock,
             skew_ms: 0,
             drift_ms: 0,
+            has_had_wrong_clock: false,
             ahead_ms: None,
             may_lack_ids: false,
+            has_journal: false,
             victims: Vec::new(),
             root,
             dirs: (0..rng.usize(1..=4)).map(dir_path).collect(),
@@ -534,6 +540,7 @@ fn random_limits(rng: &mut Rng) -> Limits {
     }
     if rng.bool() {
         limits.few_queues = rng.usize(1..6);
+        limits.expired_queues = limits.few_queues / 3;
     }
     if rng.bool() {
         limits.flushed_queues = rng.usize(..4);

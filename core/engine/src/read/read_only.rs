@@ -22,10 +22,12 @@ use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
 use crate::engine::deletions::load_deletions;
+use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{load_losses, losses_path};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
+use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
 use crate::record::MessageView;
 
@@ -90,6 +92,8 @@ struct Seen {
     last_file: (Position, u64),
     /// The content of the list of deleted topics when it was last loaded.
     deletions: Option<Vec<u8>>,
+    /// The same for the list of expired messages.
+    expirations: Option<Vec<u8>>,
     /// The inode and the length of the files that change when segments are lost or restored.
     loss_files: [Option<(u64, u64)>; 2],
     /// The [`stamp`] of the registry when the directories were last listed.
@@ -105,6 +109,7 @@ impl ReadOnlyView {
             scan: Scan::new(log.snapshot(), log.appended()),
             last_file: (Position::ZERO, 0),
             deletions: None,
+            expirations: None,
             loss_files: [None; 2],
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
         };
@@ -125,11 +130,15 @@ impl ReadOnlyView {
         let mut seen = self.seen.lock();
         let before = self.extent();
         let has_deletions = load_deletions(&self.engine, &mut seen.deletions)?;
+        let has_expirations = load_expirations(&self.engine, &mut seen.expirations)?;
         retry_reading(|| self.follow_losses(&mut seen))?;
         retry_reading(|| self.catch_up(&mut seen))?;
         retry_reading(|| self.follow_directories(&mut seen))?;
         self.engine.notify_waiters();
-        Ok(has_deletions || self.extent() != before)
+        if has_deletions {
+            forget::follow_forgotten(&self.engine.queues);
+        }
+        Ok(has_deletions || has_expirations || self.extent() != before)
     }
 
     /// Polls the writer in the background while any caller waits, until the store is closed.
@@ -260,10 +269,20 @@ impl ReadOnlyView {
     fn follow_directories(&self, seen: &mut Seen) -> Result<()> {
         let now = stamp(&self.engine, &registry_path(&self.engine.root))?;
         if seen.registry_file != now {
+            self.follow_queue_files();
             self.find_segments(seen, self.engine.log.start())?;
             seen.registry_file = now;
         }
         Ok(())
+    }
+
+    /// Returns true if the writer has given the files of the consume queues another length.
+    fn follow_queue_files(&self) -> bool {
+        let engine = &self.engine;
+        let Ok(Some(registry)) = read_registry(engine.disk.as_ref(), &engine.root) else {
+            return false;
+        };
+        shorten::follow_file_len(&engine.queues, registry.queue_file_len)
     }
 
     /// Reads the registry again: the writer may have added or removed a directory.
@@ -470,6 +489,7 @@ impl ReadOnlyView {
         loop {
             let version = self.engine.losses.version();
             let error = match read() {
+                Err(error) if is_replaced_file(&error) && self.follow_queue_files() => continue,
                 Err(error) if error.kind() == ErrorKind::Offline => error,
                 outcome => return outcome,
             };
@@ -485,6 +505,11 @@ impl ReadOnlyView {
             }
         }
     }
+}
+
+/// Returns true if `error` may mean that another file has taken the place of a known one.
+fn is_replaced_file(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Offline | ErrorKind::Corrupt)
 }
 
 /// Returns the end of the lost range that contains `position`, or else `position`.

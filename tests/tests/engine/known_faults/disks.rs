@@ -41,6 +41,26 @@ fn an_id_is_known_while_its_disk_is_dead() {
 }
 
 #[test]
+fn an_id_is_known_although_its_segment_was_unreadable_when_it_was_deleted() {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    store.append(&with_id("a")).unwrap();
+    let dead = active_directory(&store);
+    append(&store, 0..20);
+    store.close().unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let store = open(&disk, options()).unwrap();
+    assert_ne!(active_directory(&store), dead);
+    let failing = vec![dead];
+    let shut_down = failing.clone();
+    disk.set_conditions(Conditions { failing, shut_down, is_evicted: true, ..Default::default() });
+    trim_all(&store);
+    disk.set_conditions(Conditions::default());
+    let is_duplicate = store.append(&with_id("a")).unwrap().is_duplicate;
+    known_fault("deletion-under-faults-forgets-ids", is_duplicate);
+}
+
+#[test]
 fn a_kill_and_a_lost_disk_reuse_no_offset() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
@@ -137,6 +157,19 @@ fn a_record_queue_avoids_a_frozen_disk() {
     let waited_ms = scheduler.waited_ms();
     scheduler.set_delay(None);
     known_fault("frozen-disk-stops-a-record-queue", waited_ms <= PATIENCE_MS);
+}
+
+/// Without reserved blocks, as on btrfs, a write to an existing segment can find no space.
+#[test]
+fn a_record_queue_leaves_a_full_disk() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let options = QueueOptions::new().segment_size(64 << 10).background(false);
+    let queue = machine.open_queue(options.directory("/d0").directory("/d1"));
+    queue.push(b"first").unwrap();
+    let over_quota = vec!["/d0".into()];
+    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    known_fault("full-disk-stops-a-record-queue", queue.push(&[7; 8000]).is_ok());
 }
 
 /// A refusal of the change would be right too.

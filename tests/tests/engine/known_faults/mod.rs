@@ -4,7 +4,6 @@
 mod damage;
 mod disks;
 mod size;
-mod space;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

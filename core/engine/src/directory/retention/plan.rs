@@ -40,6 +40,8 @@ pub enum Reason {
         /// Age of the segment, if known.
         age_ms: Option<u64>,
     },
+    /// Deleted: all its messages have expired by the retention of their topics.
+    TopicsExpired,
     /// Deleted: the caller has trimmed the log.
     Trimmed,
     /// Deleted: the store is a follower, and its leader has deleted the segment.
@@ -54,7 +56,7 @@ pub enum Reason {
     KeptNotOldest,
     /// Kept: its directory is read-only.
     KeptReadOnly,
-    /// Kept: a cursor with a hold has not acknowledged all of its records.
+    /// Kept: it has unfinished jobs or dead letters of a cursor, which were not moved.
     KeptForCursor {
         /// The cursor's topic.
         topic: Arc<str>,
@@ -103,6 +105,9 @@ impl Reason {
                     None => "age unknown".to_owned(),
                 };
                 ("forced", format!("deleted before it expired: disks are full, {age}"))
+            }
+            Self::TopicsExpired => {
+                ("topics_expired", "deleted: its messages have expired by topic".to_owned())
             }
             Self::Trimmed => ("trimmed", "deleted: the log was trimmed".to_owned()),
             Self::DeletedByLeader => {
@@ -164,7 +169,8 @@ impl Reason {
     pub fn way_out(&self) -> Option<&'static str> {
         Some(match self {
             Self::KeptForCursor { .. } => {
-                "acknowledge its messages, delete the cursor, or open it with hold_bytes=0"
+                "acknowledge its messages, purge its dead letters, delete the cursor, or open it \
+                 with hold_bytes=0"
             }
             Self::KeptForUnreadableCursors => {
                 "bring back or remove any offline directory, or repair the store"
@@ -186,9 +192,11 @@ impl Reason {
     #[must_use]
     pub fn deletes(&self) -> bool {
         match self {
-            Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed | Self::DeletedByLeader => {
-                true
-            }
+            Self::Expired { .. }
+            | Self::Forced { .. }
+            | Self::TopicsExpired
+            | Self::Trimmed
+            | Self::DeletedByLeader => true,
             Self::KeptForLeader
             | Self::KeptUnacknowledged
             | Self::KeptLast
@@ -319,9 +327,16 @@ impl CleanPlan {
         self.start = if at > 0 { Some(self.decisions[at].base) } else { None };
     }
 
-    /// Returns true if nothing can be deleted before parked messages are moved.
+    /// Returns true if nothing can be deleted before records are moved.
     pub(crate) fn awaits_moves(&self) -> bool {
-        self.delete_count == 0 && self.obstacle() == Some(&Reason::KeptForParked)
+        self.delete_count == 0 && self.may_continue()
+    }
+
+    /// Returns true if the oldest remaining segment is kept for records that may be movable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_continue(&self) -> bool {
+        matches!(self.obstacle(), Some(Reason::KeptForParked | Reason::KeptForCursor { .. }))
     }
 
     /// Returns the reason why the oldest remaining segment is kept, unless the log has none.

@@ -6,10 +6,12 @@
 //! records with the same function. Decision 80 explains what keeps many queues cheap.
 
 mod entry;
+mod expired;
 mod files;
 mod gap_limit;
 mod queue;
 mod queues;
+mod sizes;
 mod spelling;
 mod table;
 mod tags;
@@ -19,12 +21,18 @@ mod times;
 mod topic;
 
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
+pub(crate) use expired::is_hidden;
+pub use expired::{expire_below, has_expired, set_expired};
 pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
+pub use queue::release::last_deleted_position;
 pub use queue::{Bounds, ConsumeQueue};
+pub(crate) use queue::{forget, is_removed, release, shorten};
+pub(crate) use queues::{BLOCK_BYTES, file_bytes_before, is_valid_queue};
 pub use queues::{Queues, needs_rebuild};
-pub(crate) use queues::{file_bytes_before, is_valid_queue};
+pub use sizes::{Sizes, estimate_bytes, sum_bytes};
+pub use table::QueueRef;
 pub use tags::TagFilter;
 pub(crate) use times::TimeRun;
 pub use times::Times;

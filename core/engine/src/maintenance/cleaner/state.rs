@@ -11,7 +11,7 @@ use crate::base::report::path_text;
 use crate::base::sync::{Condvar, Mutex, wait_while};
 use crate::directory::retention::{Reason, SegmentDecision};
 use crate::files::segment::Segment;
-use crate::maintenance::cleaner::unfreed::Unfreed;
+use crate::maintenance::cleaner::gain::VacateRequest;
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
@@ -70,8 +70,9 @@ pub(super) struct State {
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     pub(super) in_use: Vec<Arc<Segment>>,
-    /// The latest forced deletions, if they have freed no space.
-    pub(super) unfreed: Option<Unfreed>,
+    /// The last request for moves that would have freed too little, with the versions of the
+    /// movable records at the time.
+    pub(super) futile: Option<(VacateRequest, Vec<u64>)>,
     /// When the machine has started, by the clock as it was set at the last step.
     pub(super) boot_ms: i64,
 }

@@ -329,6 +329,15 @@ def test_result_that_is_too_long_to_wait_is_offered_to_the_log(tmp_path, monkeyp
         assert values.get(["long"]) == [bytes(9 << 20)]
 
 
+def test_result_that_exceeds_the_quota_of_its_topic_does_not_wait(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        store.set_topic_limits(results.TOPIC, quota=10_000)
+        with pytest.raises(BackendStoreError):
+            for number in range(10):
+                app.backend.set(f"task-{number}", bytes(5000))
+        assert store.scan_state("celery/") == {}
+
+
 def test_slow_process_does_not_move_a_waiting_result_over_a_newer_one(tmp_path, monkeypatch):
     with small_app(tmp_path) as (app, store):
         with backlog(store):

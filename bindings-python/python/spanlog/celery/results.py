@@ -219,7 +219,7 @@ class Results:
             return self._append(key, value)
         except FullError as error:
             # Workers cannot free space within a quota of the results.
-            if getattr(error, "topic", None) or not self._add_waiting(key, value):
+            if error.topic or not self._add_waiting(key, value):
                 raise
             return None
 

@@ -2302,15 +2302,6 @@ export interface Bounds {
   max: bigint;
 }
 
-/** What keeps the space of a deleted segment. */
-export type Cause =
-  /** A message or a batch. */
-  | 'this_process'
-  /** The caller has set the usage of the directory. */
-  | 'given_usage'
-  /** Another process, or the file system. */
-  | 'elsewhere';
-
 /**
  * The decisions about all segments. A dry run prints them, and a cleaning round carries them out. A
  * plan that deletes nothing is valid, not an error.
@@ -3208,7 +3199,7 @@ export interface TopicReport {
   topic: string;
   /** Number of messages that can be read. */
   messages: number;
-  /** Length of these messages, plus `parkedBytes`. */
+  /** Length of these messages and of its moved jobs, plus `parkedBytes`. */
   bytes: number;
   /** Length of its delayed and prepared messages. */
   parkedBytes: number;

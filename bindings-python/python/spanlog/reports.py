@@ -115,14 +115,6 @@ class Bounds:
     max: int
 
 
-# What keeps the space of a deleted segment.
-Cause = Literal[
-    "this_process",
-    "given_usage",
-    "elsewhere",
-]
-
-
 @dataclass(frozen=True, slots=True)
 class CleanPlan:
     """The decisions about all segments. A dry run prints them, and a cleaning round carries them
@@ -1037,7 +1029,7 @@ class TopicReport:
     Attributes:
         topic: Name of the topic.
         messages: Number of messages that can be read.
-        bytes: Length of these messages, plus `parked_bytes`.
+        bytes: Length of these messages and of its moved jobs, plus `parked_bytes`.
         parked_bytes: Length of its delayed and prepared messages.
         held_bytes: Length of the messages that cursors hold: in each queue, those from the first
             unfinished job on.
@@ -1106,7 +1098,6 @@ _TIMES = {
     "from_ms": "from_time",
     "hold_age_ms": "hold_age",
     "lag_ms": "lag",
-    "last_ms": "last_time",
     "last_store_ms": "last_store_time",
     "retention_ms": "retention",
     "store_ms": "store_time",

@@ -469,6 +469,7 @@ fn no_cursor(topic: &str, name: &str) -> Error {
 
 impl Hold for Cursors {
     fn catch_up(&self) {
+        self.has_wasted_copies.store(false, Ordering::Relaxed);
         for entry in self.all().unwrap_or_default() {
             expire_unwritten(&self.engine, &entry);
         }
@@ -511,10 +512,6 @@ impl Hold for Cursors {
             holders.extend(needs.holders(engine, entry, stuck_at));
         }
         holders
-    }
-
-    fn catch_up(&self) {
-        self.has_wasted_copies.store(false, Ordering::Relaxed);
     }
 
     fn remove_movable(&self, holders: &mut Vec<Holder>) {

@@ -12,7 +12,9 @@ use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::read::Watcher;
 
 use crate::cursor::moved::Moved;
-use crate::cursor::pages::{Part, encode_changes, encode_moved, reduce_detail, saved_parts, set_unsaved};
+use crate::cursor::pages::{
+    Part, encode_changes, encode_moved, reduce_detail, saved_parts, set_unsaved,
+};
 use crate::cursor::progress::Detail;
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;

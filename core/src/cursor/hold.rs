@@ -115,10 +115,10 @@ impl Needs {
             jobs.extend(position(Some(&queue), first));
         }
         let first_copy = self.queues.values().filter_map(|first| first.copy).min();
-        jobs.extend(position(copies(engine), first_copy));
+        jobs.extend(position(copies(engine).as_deref(), first_copy));
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
-        let letters = position(queue, self.letters.original).into_iter();
-        let letters = letters.chain(position(copies(engine), self.letters.copy));
+        let letters = position(queue.as_deref(), self.letters.original).into_iter();
+        let letters = letters.chain(position(copies(engine).as_deref(), self.letters.copy));
         // The jobs that are sent back must not displace the letters that are still to be sent.
         let mut letters_age_ms = settings.hold_age_ms;
         if !settings.is_redriving {

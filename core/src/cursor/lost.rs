@@ -54,7 +54,7 @@ impl Member {
             end.is_ok_and(|end| end > offset)
         };
         if let Place::Copy(copy) = progress.moved.place(offset)
-            && copies(&self.engine).is_some_and(|copies| !is_lost(copies, copy))
+            && copies(&self.engine).is_some_and(|copies| !is_lost(&copies, copy))
         {
             return false;
         }

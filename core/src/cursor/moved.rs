@@ -6,12 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
-use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::index::consume_queue::{Bounds, QueueRef};
 use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadStatus, end_batch, read_copy};
 use spanlog_engine::record::MessageView;
 
@@ -72,7 +71,7 @@ pub enum Place {
 }
 
 /// Returns the queue that has the copies of all cursors.
-pub fn copies(engine: &Engine) -> Option<&Arc<ConsumeQueue>> {
+pub fn copies(engine: &Engine) -> Option<QueueRef<'_>> {
     engine.queues().find(MOVED_TOPIC, 0)
 }
 

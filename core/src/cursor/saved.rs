@@ -14,7 +14,9 @@ use spanlog_engine::record::check_topic;
 
 use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::name::{check_name, dead_letter_topic};
-use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_moved, decode_page, decode_samples};
+use crate::cursor::pages::{
+    check_pages, decode_head, decode_lost, decode_moved, decode_page, decode_samples,
+};
 use crate::cursor::state::{CursorState, decode_settings};
 use crate::cursor::time::CursorTime;
 use crate::journal::{CURSORS, Journal, Values, journal_path};

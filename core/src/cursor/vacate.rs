@@ -366,7 +366,7 @@ fn visit_lane(
     let originals = engine.queues().find(&topic, id);
     let overhead = copy_overhead(engine);
     for piece in pieces(engine, entry, lane)? {
-        let queue = if piece.copy.is_some() { copies(engine) } else { originals };
+        let queue = if piece.copy.is_some() { copies(engine) } else { originals.clone() };
         let Some(queue) = queue else { continue };
         let offsets = piece.copies().unwrap_or(piece.offsets.clone());
         let from = QueueOffset::new(offsets.start).max(queue.bounds().min);

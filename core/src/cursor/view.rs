@@ -231,7 +231,7 @@ impl CursorView<'_> {
         if let Some(queue) = copies(self.engine) {
             let all: Vec<_> = excerpt.moved.iter().filter_map(Piece::copies).collect();
             for offsets in &all {
-                sum = sum.plus(Sum::of(queue, offsets.clone())?);
+                sum = sum.plus(Sum::of(&queue, offsets.clone())?);
             }
             let oldest = all.iter().map(|offsets| offsets.start).min().unwrap_or(0);
             let position = queue.position_from(QueueOffset::new(oldest))?;

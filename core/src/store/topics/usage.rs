@@ -67,7 +67,7 @@ pub(super) fn moved_bytes(engine: &Engine, jobs: &UnfinishedJobs) -> Result<u64>
     for offsets in &jobs.copies {
         let kept = offsets.start.max(min)..offsets.end;
         let overhead = kept.end.saturating_sub(kept.start) * copy_overhead(engine);
-        bytes += sum_bytes(copies, kept)?.saturating_sub(overhead);
+        bytes += sum_bytes(&copies, kept)?.saturating_sub(overhead);
     }
     Ok(bytes)
 }

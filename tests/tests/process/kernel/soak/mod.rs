@@ -406,14 +406,19 @@ rusty_fork_test! {
         let mut soak = Soak::new(root.clone());
         let mut samples = vec![soak.lap(per_lap)];
         let mut reader = Onlooker::start("idle", &[&root]);
-        for _ in 1..LAPS {
+        for lap in 2..=LAPS {
             // It maps the files that this lap deletes.
             assert!(!reader.step());
             let copier = soak.back_up(&backup);
             samples.push(soak.lap(per_lap));
             println!("{:.2?}", samples.last().unwrap());
-            wait_until(|| !reader.keeps_space());
-            wait_until(|| !copier.keeps_space());
+            for onlooker in [&reader, &copier] {
+                wait_until(|| !onlooker.maps_deleted("/store/commitlog/"));
+                // The files of the indexes are released after seconds, so few laps wait for that.
+                if lap % 10 == 0 {
+                    wait_until(|| !onlooker.keeps_space());
+                }
+            }
         }
         soak.account_for_jobs();
         let nobody = soak.store.cursor("reports", "nobody", CursorOptions::new()).unwrap();

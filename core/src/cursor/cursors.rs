@@ -12,6 +12,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::maintenance::cleaner::{Hold, Movable, VacateRequest};
+use spanlog_engine::options::millis;
 use spanlog_engine::record::Message;
 
 use crate::cursor::configure::{Origin, apply_options};
@@ -28,9 +29,9 @@ use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
 use crate::cursor::unwritten::{expire_unwritten, remove_unwritten};
-use crate::cursor::vacate::{FewJobs, LastMove};
+use crate::cursor::vacate::{FewJobs, LastMove, expire_moved_letters};
 use crate::cursor::view::DelayedCounts;
-use crate::journal::{Claim, Journal};
+use crate::journal::{Claim, Journal, Limits};
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
@@ -102,10 +103,11 @@ impl Cursors {
 
     /// Has the journal keep room for the backlog, if that may have grown by much.
     pub fn reserve_room(&self) {
-        if !self.counting.take_due(&self.engine) {
+        if self.engine.options().read_only || !self.counting.take_due(&self.engine) {
             return;
         }
-        let Ok(entries) = self.all() else { return };
+        // A follower may have to lead when its disk is full.
+        let Ok(entries) = self.all_current() else { return };
         let needed = entries.iter().map(|entry| needed_bytes(&self.engine, entry));
         self.journal.reserve(Claim::Jobs, needed.fold(0, u64::saturating_add));
     }
@@ -254,8 +256,17 @@ impl Cursors {
     /// `Invalid` for an invalid name, `Locked` if the cursor is open, `Corrupt` if the journal is
     /// corrupt, `Closed` if the store is closed, or any error of the disk.
     pub fn put(&self, topic: &str, name: &str, state: CursorState) -> Result<()> {
-        let mut entries = self.entries.lock();
-        let entry = self.find_or_new(&entries, topic, name)?;
+        self.put_into(&mut self.entries.lock(), topic, name, state)
+    }
+
+    fn put_into(
+        &self,
+        entries: &mut Entries,
+        topic: &str,
+        name: &str,
+        state: CursorState,
+    ) -> Result<()> {
+        let entry = self.find_or_new(entries, topic, name)?;
         entry.check_unused()?;
         entry.replace(&mut entry.state(), state)?;
         entries.insert(entry.key(), entry);
@@ -401,7 +412,9 @@ impl Cursors {
     /// `Invalid` if `from` does not exist or `to` exists, or any error of [`Cursors::put`].
     pub fn copy(&self, topic: &str, from: &str, to: &str) -> Result<()> {
         let entry = self.get(topic, from)?;
-        if self.find(topic, to).is_some() {
+        // Cleaning waits for it, so it deletes no record that `from` leaves before `to` holds it.
+        let mut entries = self.entries.lock();
+        if entries.contains_key(&(topic.into(), to.into())) {
             let text = format!("topic {topic} already has a cursor {to}");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
@@ -414,7 +427,8 @@ impl Cursors {
         state.dead_from = end_of_letters(&self.engine, to);
         state.moved_letters = Moved::default();
         state.is_redriving = false;
-        self.put(topic, to, state)?;
+        self.put_into(&mut entries, topic, to, state)?;
+        drop(entries);
         self.make_durable()
     }
 
@@ -439,6 +453,26 @@ impl Cursors {
         self.make_durable()
     }
 
+    /// Removes the expired dead letters that retention does not find in their topics.
+    fn expire_letters(&self, entries: &[Arc<Entry>]) {
+        let engine = &self.engine;
+        let holding = entries.iter().filter(|entry| entry.state().holds());
+        let held: BTreeSet<_> = holding.map(|entry| &*entry.topic).collect();
+        for entry in entries {
+            let topic = dead_letter_topic(&entry.name);
+            let limits = self.journal.read(|values| Limits::of(values, &topic)).unwrap_or_default();
+            let most_ms = millis(engine.policy().retention);
+            let retention_ms = most_ms.min(limits.retention_ms.unwrap_or(most_ms));
+            // A cursor of that topic is promised every letter.
+            if !held.contains(&*topic) {
+                expire_unwritten(engine, entry, retention_ms);
+            }
+            if let Err(error) = expire_moved_letters(engine, entry, retention_ms) {
+                log::debug!("the dead letters of cursor {} cannot expire yet: {error}", entry.name);
+            }
+        }
+    }
+
     /// Returns the cursors whose jobs can be moved now.
     fn few_jobs(&self) -> FewJobs<'_> {
         let mut all = Vec::new();
@@ -458,7 +492,7 @@ impl Cursors {
                 log::debug!("the followers have not acknowledged the moved jobs yet: {error}");
             }
         };
-        FewJobs::select(&self.engine, &self.journal, all, Box::new(finish))
+        FewJobs::select(&self.engine, &self.journal, &all, Box::new(finish))
     }
 }
 
@@ -470,9 +504,7 @@ fn no_cursor(topic: &str, name: &str) -> Error {
 impl Hold for Cursors {
     fn catch_up(&self) {
         self.has_wasted_copies.store(false, Ordering::Relaxed);
-        for entry in self.all().unwrap_or_default() {
-            expire_unwritten(&self.engine, &entry);
-        }
+        self.expire_letters(&self.all().unwrap_or_default());
         self.release_room();
         self.reserve_room();
     }

@@ -1,6 +1,8 @@
 //! Moves messages that were delivered too often to the dead-letter topic, in the way of RocketMQ's
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
+use std::mem;
+
 use spanlog_engine::base::counters::count;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{ErrorKind, Result};
@@ -13,6 +15,7 @@ use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Stage;
 use crate::cursor::state::CursorState;
+use crate::cursor::unwritten::is_fault_of_job;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -37,6 +40,9 @@ pub(super) const MOVE_MS: i64 = 5000;
 /// Number of letters that are written at a time, so that a poll is not delayed for long.
 const BATCH: usize = 256;
 
+/// Number of such batches after which a call returns that is not meant to wait.
+pub(super) const MAX_BATCHES: u64 = 16;
+
 /// The dead letters that a poll tries to write. On a full store, each failure costs a round of
 /// cleaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +57,10 @@ pub(crate) enum Attempts {
 impl Attempts {
     /// Returns what to attempt after a failure.
     fn after(self, failure: ErrorKind) -> Self {
-        match (failure, self) {
-            // The cause is this job, so the next one may succeed.
-            (ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge, _) => self,
-            (_, Self::All) => Self::Blocking,
-            (_, Self::Blocking | Self::None) => Self::None,
+        match self {
+            _ if is_fault_of_job(failure) => self,
+            Self::All => Self::Blocking,
+            Self::Blocking | Self::None => Self::None,
         }
     }
 }
@@ -75,9 +80,10 @@ impl Member {
         })?;
         let Some(attempts) = attempts else { return Ok(()) };
         let reason = reason.and_then(clean_reason);
-        match self.move_message(lease, attempts, reason.as_deref()) {
+        match self.copy_dead_letter(lease, attempts, reason.as_deref()) {
+            Ok(_) => self.finish_dead(lease),
             Err(error) if error.kind() == ErrorKind::Full => self.leave_unwritten(lease, reason),
-            outcome => outcome,
+            Err(error) => Err(error),
         }
     }
 
@@ -105,12 +111,12 @@ impl Member {
             if attempts == Attempts::All
                 || (attempts == Attempts::Blocking && self.blocks_cleaning(lease))
             {
-                let Err(error) = self.move_message(lease, last.attempts, reason.as_deref()) else {
+                let outcome = self.move_message(lease, last.attempts, reason.as_deref());
+                if last.stage == Stage::Dead {
+                    self.note_attempt(lease, &outcome);
+                }
+                let Err(error) = outcome else {
                     attempts = Attempts::All;
-                    if last.stage == Stage::Dead {
-                        // There may be room for the next ones too.
-                        self.entry.state().letters_due_ms = Some(0);
-                    }
                     continue;
                 };
                 attempts = attempts.after(error.kind());
@@ -129,6 +135,23 @@ impl Member {
         attempts
     }
 
+    /// Decides how to continue after an attempt to write the letter of a dead job.
+    fn note_attempt(&self, lease: Lease, outcome: &Result<()>) {
+        let mut state = self.entry.state();
+        if outcome.is_ok() {
+            // There may be room for the next ones too.
+            state.letters_due_ms = Some(0);
+        }
+        if let Some(progress) = state.queues.get_mut(&lease.queue) {
+            progress.unwritten_from = match outcome {
+                // Only the letters of the oldest jobs free space.
+                Err(error) if !is_fault_of_job(error.kind()) => 0,
+                // Unreadable jobs must not keep the later ones waiting.
+                _ => lease.offset.get() + 1,
+            };
+        }
+    }
+
     /// Makes a job dead without writing its letter. Requires: `Entry::moving` is held.
     fn leave_unwritten(&self, lease: Lease, reason: Option<String>) -> Result<()> {
         let outcome = self.change_leased(lease, &|progress, time| {
@@ -144,17 +167,22 @@ impl Member {
         outcome
     }
 
-    /// Returns the oldest dead jobs of each queue, and sets the time of the next attempt.
+    /// Returns the next dead jobs of each queue, and sets the time of the next attempt.
     fn next_unwritten(&self, state: &mut CursorState, now_ms: i64) -> Vec<Lease> {
-        let queues = || state.queues.iter().filter(|(_, progress)| !progress.dead().is_empty());
-        let share = BATCH.div_ceil(queues().count().max(1));
+        let queues = state.queues.iter().filter(|(_, progress)| !progress.dead().is_empty());
+        let queues: Vec<_> = queues.map(|(&queue, _)| queue).collect();
+        let share = BATCH.div_ceil(queues.len().max(1));
         let mut leases = Vec::new();
-        for (&queue, progress) in queues() {
-            for &offset in progress.dead().iter().take(share) {
+        for queue in queues {
+            let progress = state.queues.entry(queue).or_default();
+            let from = mem::take(&mut progress.unwritten_from);
+            let dead = progress.dead();
+            for &offset in dead.range(from..).chain(dead.range(..from)).take(share) {
                 let offset = QueueOffset::new(offset);
                 leases.push(Lease { cursor: self.cursor_id, delivery: 0, queue, offset });
             }
         }
+        state.has_unconfirmed_letter = false;
         state.letters_due_ms = (!leases.is_empty()).then(|| now_ms.saturating_add(MOVE_MS));
         leases
     }
@@ -188,20 +216,52 @@ impl Member {
 
     /// Requires: `Entry::moving` is held.
     fn move_message(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
-        self.copy_dead_letter(lease, attempts, reason)?;
+        let end = self.next_letter();
+        match self.copy_dead_letter(lease, attempts, reason) {
+            Ok(true) => self.finish_dead(lease),
+            Ok(false) => self.finish_missing(lease),
+            Err(error) => {
+                let is_appended = self.next_letter() > end;
+                self.entry.state().has_unconfirmed_letter |= is_appended;
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns the offset that the next letter gets.
+    fn next_letter(&self) -> u64 {
+        let queue = self.engine.queues().find(&dead_letter_topic(self.name()), 0);
+        queue.map_or(0, |queue| queue.next())
+    }
+
+    fn finish_dead(&self, lease: Lease) -> Result<()> {
         self.change_leased(lease, &|progress, _| {
             progress.finish(lease);
             Ok(())
         })
     }
 
-    fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
+    /// Finishes a job that retention has deleted. One that is lost may be restored.
+    fn finish_missing(&self, lease: Lease) -> Result<()> {
+        let queue = self.engine.queues().find(self.topic(), lease.queue);
+        self.change_leased(lease, &|progress, _| {
+            match &queue {
+                Some(queue) if self.is_lost(queue, progress, lease.offset.get()) => {
+                    progress.set_lost(lease);
+                }
+                _ => progress.finish(lease),
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns false if the record of the job is missing.
+    fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<bool> {
         let Lease { queue, offset, .. } = lease;
         let one = ReadLimits::new().max_messages(1);
         let batch = self.entry.view(&self.engine).read(queue, offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {
-            // Retention deleted it in the meantime.
-            return Ok(());
+            return Ok(false);
         };
         let view = stored.decode()?;
         let topic = dead_letter_topic(self.name());
@@ -241,6 +301,6 @@ impl Member {
         }
         outcome?;
         count(&self.cursors.counters.dead_letters, 1);
-        Ok(())
+        Ok(true)
     }
 }

@@ -19,6 +19,13 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
 
+/// A cursor has a holder for each of these, and cleaning may move one without the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Held {
+    Jobs,
+    Letters,
+}
+
 /// The first offsets that a cursor needs in a queue, and among the copies of its messages.
 #[derive(Clone, Copy, Debug)]
 struct First {
@@ -119,28 +126,30 @@ impl Needs {
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
         let letters = position(queue.as_deref(), self.letters.original).into_iter();
         let letters = letters.chain(position(copies(engine).as_deref(), self.letters.copy));
-        // The jobs that are sent back must not displace the letters that are still to be sent.
-        let mut letters_age_ms = settings.hold_age_ms;
-        if !settings.is_redriving {
-            let most = letter_age_ms(engine);
-            letters_age_ms = Some(most.min(letters_age_ms.unwrap_or(most)));
-        }
-        let holder = |from: Option<Position>, max_age_ms| {
+        let holder = |held: Held, from: Option<Position>, max_age_ms| {
             let (topic, cursor) = entry.key();
             let reason = Reason::KeptForCursor { topic, cursor };
-            Some(Holder { reason, from: from?, max_age_ms, max_bytes: settings.hold_bytes })
+            let max_bytes = settings.hold_bytes;
+            Some(Holder { reason, from: from?, max_age_ms, max_bytes, part: held as u8 })
         };
-        let jobs = holder(jobs.into_iter().min(), settings.hold_age_ms);
-        jobs.into_iter().chain(holder(letters.min(), letters_age_ms)).collect()
+        let jobs = holder(Held::Jobs, jobs.into_iter().min(), settings.hold_age_ms);
+        let letters = holder(Held::Letters, letters.min(), letter_age_ms(engine, settings));
+        jobs.into_iter().chain(letters).collect()
     }
 }
 
-/// Returns the highest age of a dead letter that has not expired, in milliseconds.
-pub fn letter_age_ms(engine: &Engine) -> u64 {
-    millis(engine.policy().retention).saturating_sub(1)
+/// Returns the highest age of a dead letter that a cursor holds, in milliseconds.
+pub fn letter_age_ms(engine: &Engine, state: &CursorState) -> Option<u64> {
+    // The jobs that are sent back must not displace the letters that are still to be sent.
+    if state.is_redriving {
+        return state.hold_age_ms;
+    }
+    let most = millis(engine.policy().retention).saturating_sub(1);
+    Some(most.min(state.hold_age_ms.unwrap_or(most)))
 }
 
-fn start_of(engine: &Engine, topic: &str, queue: u32) -> u64 {
+/// Returns the first offset that a queue still has.
+pub fn start_of(engine: &Engine, topic: &str, queue: u32) -> u64 {
     engine.queues().find(topic, queue).map_or(0, |queue| queue.bounds().min.get())
 }
 

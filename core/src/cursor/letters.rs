@@ -15,6 +15,7 @@ use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, ReadLimits, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
+use crate::cursor::hold::start_of;
 use crate::cursor::moved::read_unlocked;
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::CursorState;
@@ -75,6 +76,11 @@ pub fn source_queue(letter: &MessageView<'_>, topic: &str) -> Option<u32> {
 pub fn end_of_letters(engine: &Engine, name: &str) -> u64 {
     let queue = engine.queues().find(&dead_letter_topic(name), 0);
     queue.map_or(0, |queue| queue.bounds().max.get())
+}
+
+/// Returns the end of a cursor's dead letters. In a backup, their topic may end earlier.
+pub fn end_of_own_letters(engine: &Engine, name: &str, state: &CursorState) -> u64 {
+    end_of_letters(engine, name).max(state.moved_letters.end())
 }
 
 /// Reads the next dead letters of a cursor, and advances `from`. Returns `None` at the end.
@@ -187,7 +193,7 @@ impl Letters {
         state: &Mutex<CursorState>,
     ) -> Result<()> {
         let topic = dead_letter_topic(cursor.1);
-        let min = engine.queues().find(&topic, 0).map_or(0, |queue| queue.bounds().min.get());
+        let min = start_of(engine, &topic, 0);
         let mut locked = state.lock();
         locked.moved_letters.forget_deleted(engine, (&topic, 0));
         let CursorState { dead_from, moved_letters: moved, .. } = &*locked;
@@ -196,7 +202,7 @@ impl Letters {
         let kept: Vec<_> = self.offsets.drain(..deleted).filter(|&at| moved.contains(at)).collect();
         kept.into_iter().rev().for_each(|offset| self.offsets.push_front(offset));
         self.end = self.end.max(*dead_from);
-        let end = end_of_letters(engine, cursor.1).max(moved.end());
+        let end = end_of_own_letters(engine, cursor.1, &locked);
         drop(locked);
         while self.end < end
             && let Some(batch) = read_letters(engine, cursor, state, &mut self.end)?

@@ -19,7 +19,7 @@
 //! `Entry::tally`.
 //! Deleting a topic locks the states of all its cursors, in the order of their names.
 //! Cleaning takes `Entry::tally`, so nothing is appended while that is held. `Cursors::last_move`
-//! is held without any other lock of a cursor.
+//! is held without any other lock of a cursor, and precedes those of the journal and the engine.
 
 mod configure;
 mod counters;

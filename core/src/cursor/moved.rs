@@ -141,6 +141,13 @@ impl Moved {
         pieces
     }
 
+    /// Returns the unfinished messages below `end` that have copies.
+    pub fn copied_below(&self, end: u64, unfinished: Unfinished<'_>) -> Vec<Piece> {
+        let mut pieces = self.pieces(0..end.min(self.end()), unfinished);
+        pieces.retain(|piece| piece.copy.is_some());
+        pieces
+    }
+
     /// Records the latest copy of a message.
     pub fn insert(&mut self, offset: u64, copy: u64) {
         self.remove(offset..offset + 1);

@@ -15,7 +15,7 @@ use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 use spanlog_engine::record::MessageView;
 
-use crate::cursor::dead_letter::{Attempts, MOVE_MS};
+use crate::cursor::dead_letter::{Attempts, MAX_BATCHES, MOVE_MS};
 use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
 use crate::cursor::letters::{has_message_for_another, is_for_another};
@@ -38,20 +38,24 @@ impl Member {
         // The clock is read only if nothing can be delivered at once.
         let deadline = LazyCell::new(|| Deadline::after(timeout));
         let mut attempts = Attempts::All;
+        let mut batches = 0;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
             let seen = if timeout.is_zero() { 0 } else { self.events() };
             let mut delivery = self.collect(limits);
             let has_written = delivery.are_letters_due && self.write_unwritten(&mut attempts);
-            let has_more = has_written || delivery.is_incomplete || !delivery.exhausted.is_empty();
+            batches += u64::from(has_written);
+            let has_jobs = delivery.is_incomplete || !delivery.exhausted.is_empty();
+            let has_more = has_written || has_jobs;
             attempts = self.move_dead_letters(&mem::take(&mut delivery.exhausted), attempts);
             if !delivery.has_nothing() || !delivery.failures().is_empty() {
                 return delivery.or_first_failure();
             }
             let left = deadline.remaining();
-            // A timeout of zero checks all messages.
-            if has_more && (timeout.is_zero() || !left.is_zero()) {
+            // A timeout of zero checks all messages, but does not write all letters.
+            let is_unchecked = timeout.is_zero() && (has_jobs || batches < MAX_BATCHES);
+            if has_more && (is_unchecked || !left.is_zero()) {
                 continue;
             }
             if left.is_zero() {

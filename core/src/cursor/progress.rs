@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::ops::Bound::{Excluded, Included};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{Range, RangeInclusive};
 
 use spanlog_engine::error::Result;
@@ -52,6 +52,8 @@ pub struct Progress {
     pub lacks_room: bool,
     /// That was logged. Not saved.
     pub has_warned: bool,
+    /// Where the next attempt to write the letters of dead messages begins. Not saved.
+    pub unwritten_from: u64,
     /// The lost messages that were skipped.
     pub lost: Skipped,
     /// The messages that were moved out of their segments.
@@ -232,13 +234,36 @@ impl Progress {
         }
     }
 
+    /// Like [`Progress::unfinished_from`], without the dead messages.
+    #[must_use]
+    pub fn alive_from(&self, offset: u64) -> Range<u64> {
+        match self.pending.range(offset..).find(|(_, one)| one.stage != Stage::Dead) {
+            Some((&first, _)) => first..first + 1,
+            None => self.next.max(offset)..u64::MAX,
+        }
+    }
+
+    /// Returns the first pending message that is not dead.
+    #[must_use]
+    pub fn first_alive(&self) -> Option<u64> {
+        if self.dead.is_empty() {
+            return self.pending.keys().next().copied();
+        }
+        // It is the first one of some time. A million may be dead, or due at the same time.
+        let &(mut due_ms, mut first) = self.due.first()?;
+        while let Some(&(later_ms, offset)) =
+            self.due.range((Excluded((due_ms, u64::MAX)), Unbounded)).next()
+        {
+            due_ms = later_ms;
+            first = first.min(offset);
+        }
+        Some(first)
+    }
+
     /// Returns the unfinished messages below `min` that have copies.
     #[must_use]
     pub fn moved_below(&self, min: u64) -> Vec<Piece> {
-        let within = 0..min.min(self.moved.end());
-        let mut pieces = self.moved.pieces(within, &|at| self.unfinished_from(at));
-        pieces.retain(|piece| piece.copy.is_some());
-        pieces
+        self.moved.copied_below(min, &|at| self.unfinished_from(at))
     }
 
     /// Counts the messages at these offsets. Requires: they are unfinished.
@@ -522,6 +547,14 @@ impl Progress {
         let old = self.last_delivery(lease).ok_or_else(|| lease.lost())?;
         self.set(lease.offset.get(), Pending::new(old.attempts, now_ms, 0, Stage::Dead), reason);
         Ok(())
+    }
+
+    /// Makes a message due at once whose letter cannot be written, because its record is lost. The
+    /// next poll reports that, and remembers it for a restore.
+    pub fn set_lost(&mut self, lease: Lease) {
+        if let Some(old) = self.last_delivery(lease) {
+            self.set(lease.offset.get(), Pending::new(old.attempts, 0, 0, Stage::Rejected), None);
+        }
     }
 
     /// Acknowledges the messages below `end` that `member` is processing.

@@ -9,11 +9,11 @@ use spanlog_engine::read::{Batch, location_of};
 use spanlog_engine::record::Message;
 
 use crate::cursor::cursors::Cursors;
-use crate::cursor::dead_letter::Attempts;
+use crate::cursor::dead_letter::{Attempts, MAX_BATCHES};
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{end_of_letters, read_letters, send_back, source_queue};
+use crate::cursor::letters::{end_of_own_letters, read_letters, send_back, source_queue};
 use crate::cursor::member::Member;
 use crate::cursor::moved::Piece;
 use crate::cursor::options::CursorOptions;
@@ -33,13 +33,13 @@ pub trait Appender {
 }
 
 impl Cursors {
-    /// Moves the jobs whose last attempt was rejected to the dead letters, and writes the letters
+    /// Moves the jobs whose last attempt was rejected to the dead letters, and writes some letters
     /// that had no room. The next poll would do that, but the workers may have stopped.
     pub fn finish_failed(self: &Arc<Self>, entry: &Entry) -> Result<()> {
         if self.journal.is_followed() {
             return Ok(());
         }
-        let state = entry.state();
+        let mut state = entry.state();
         let mut failed = Vec::new();
         for (&queue, progress) in state.queues.iter() {
             // Such a job is due at the time 0.
@@ -49,7 +49,14 @@ impl Cursors {
                 }
             }
         }
-        if failed.is_empty() && state.letters_due_ms.is_none() {
+        let are_letters_due = match state.letters_due_ms {
+            // Otherwise each report would append the same letter again.
+            Some(due_ms) if state.has_unconfirmed_letter => {
+                due_ms <= state.time.update(self.engine.clock())
+            }
+            due_ms => due_ms.is_some(),
+        };
+        if failed.is_empty() && !are_letters_due {
             return Ok(());
         }
         let mut queues = None;
@@ -65,7 +72,11 @@ impl Cursors {
             leases.push(Lease { cursor, delivery, queue, offset });
         }
         let mut attempts = Attempts::All;
-        while member.write_unwritten(&mut attempts) {}
+        for _ in 0..MAX_BATCHES {
+            if !are_letters_due || !member.write_unwritten(&mut attempts) {
+                break;
+            }
+        }
         member.move_dead_letters(&leases, attempts);
         Ok(())
     }
@@ -138,19 +149,20 @@ impl Cursors {
         let moving = entry.moving.lock();
         entry.view(&self.engine).index_jobs(JobState::Dead)?;
         // Jobs that fail again are appended after this.
-        let end = end_of_letters(&self.engine, &entry.name).max(entry.state().moved_letters.end());
+        let end = end_of_own_letters(&self.engine, &entry.name, &entry.state());
         let append = |job: &Message<'_>, original| {
             appender.append(job, original).and_then(|()| appender.secure())
         };
-        let sent = send_back_unwritten(&self.engine, entry, max, &append);
+        // Before anything is appended, which may make cleaning delete letters.
+        entry.state().is_redriving = true;
+        let (sent, unwritten) = send_back_unwritten(&self.engine, entry, max, &append);
         drop(moving);
         self.engine.wake_topic(&entry.queues);
-        let mut redrive = Redrive { entry, appender, end, max, sent: sent? };
-        entry.state().is_redriving = true;
-        let outcome = redrive.run(&self.engine);
+        let mut redrive = Redrive { entry, appender, end, max, sent };
+        let written = redrive.run(&self.engine);
         entry.state().is_redriving = false;
         self.engine.note_released();
-        outcome?;
+        unwritten.and(written)?;
         entry.make_durable()?;
         Ok(redrive.sent)
     }
@@ -178,7 +190,7 @@ impl Cursors {
         }
         state.is_deleted = true;
         entry.save(state)?;
-        let end = end_of_letters(&self.engine, &entry.name).max(state.moved_letters.end());
+        let end = end_of_own_letters(&self.engine, &entry.name, state);
         entry.set_dead_from(state, end)
     }
 

@@ -51,9 +51,11 @@ pub fn needed_bytes(engine: &Engine, entry: &Entry) -> u64 {
     for queue in engine.queues().of_topic(&entry.topic) {
         let bounds = queue.bounds();
         let state = entry.state();
-        let next = state.queues.get(&queue.id()).map(Progress::next);
-        if next.is_some() || !state.fixed_queues {
-            let first = next.unwrap_or(0).max(bounds.min.get());
+        let progress = state.queues.get(&queue.id());
+        if progress.is_some() || !state.fixed_queues {
+            let next = progress.map_or(0, Progress::next);
+            let has_moved = progress.is_some_and(|progress| next < progress.moved.end());
+            let first = if has_moved { next } else { next.max(bounds.min.get()) };
             jobs = jobs.saturating_add(queue.next().max(bounds.max.get()).saturating_sub(first));
         }
     }

@@ -60,11 +60,13 @@ pub struct Target {
 }
 
 impl Target {
-    /// Ends all deliveries, and continues here. The moved jobs from here on stay unfinished.
+    /// Ends all deliveries, and continues here. The moved jobs from here on stay unfinished,
+    /// and like the others they are no longer dead.
     pub fn apply(self, progress: &mut Progress) {
         let next = progress.next().min(self.originals_from).max(self.offset);
         let moved = progress.moved_below(next);
         progress.seek(next);
+        progress.skip(self.offset..next);
         for piece in moved {
             for offset in piece.offsets.start.max(self.offset)..piece.offsets.end {
                 progress.requeue(offset);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cursor::progress::{Pending, Progress, Stage};
+use crate::cursor::progress::{Pending, Progress};
 
 /// A value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,10 +77,9 @@ impl Settings {
         }
         // Only the first, so that the others keep their attempts if it fails again.
         if self.is_due(progress, now_ms)
-            && let Some((&offset, &pending)) =
-                progress.pending().iter().find(|(_, one)| one.stage != Stage::Dead)
+            && let Some(offset) = progress.first_alive()
         {
-            return vec![(offset, pending)];
+            return vec![(offset, progress.pending()[&offset])];
         }
         Vec::new()
     }

@@ -34,6 +34,10 @@ pub struct CursorState {
     /// When a poll tries to write the letters of dead jobs, if there may be any. Not saved.
     #[serde(skip)]
     pub letters_due_ms: Option<i64>,
+    /// True if the last attempt has failed after it appended a letter, so that each further one may
+    /// add a duplicate. Not saved.
+    #[serde(skip)]
+    pub has_unconfirmed_letter: bool,
     /// True while dead letters are sent back. Not saved.
     #[serde(skip)]
     pub is_redriving: bool,

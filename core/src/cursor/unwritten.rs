@@ -6,14 +6,18 @@
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::error::Result;
-use spanlog_engine::options::millis;
-use spanlog_engine::read::{ReadLimits, read_queue};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::Message;
 
 use crate::cursor::entry::Entry;
 use crate::cursor::letters::send_back;
 use crate::cursor::state::CursorState;
+
+/// Returns true if an error is caused by one job, so that the next one may succeed.
+pub fn is_fault_of_job(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge)
+}
 
 /// Removes the dead jobs that have failed by the time `end_ms`. Returns the number of those that
 /// retention had not deleted. The caller has to save the state.
@@ -30,81 +34,109 @@ pub fn remove_unwritten(
     }
     let mut count = 0;
     for (id, offset) in removed {
-        state.queues.entry(id).or_default().skip(offset..offset + 1);
+        let progress = state.queues.entry(id).or_default();
+        progress.skip(offset..offset + 1);
         let queue = engine.queues().find(&entry.topic, id);
-        count += u64::from(queue.is_some_and(|queue| queue.bounds().min.get() <= offset));
+        let is_kept = queue.is_some_and(|queue| queue.bounds().min.get() <= offset);
+        count += u64::from(is_kept || progress.moved.contains(offset));
     }
     count
 }
 
-/// Removes the dead jobs that failed longer ago than the retention. Otherwise a store that is full
+/// Removes the dead jobs that failed `retention_ms` ago or earlier. Otherwise a store that is full
 /// of them would stay so for good.
-pub fn expire_unwritten(engine: &Engine, entry: &Entry) {
+pub fn expire_unwritten(engine: &Engine, entry: &Entry, retention_ms: u64) {
     let mut state = entry.state();
     if state.letters_due_ms.is_none() {
         return;
     }
     let now_ms = state.time.update(engine.clock());
-    let end_ms = now_ms.saturating_sub_unsigned(millis(engine.policy().retention));
-    if remove_unwritten(engine, entry, &mut state, end_ms) > 0
-        && let Err(error) = entry.save(&mut state)
-    {
-        log::debug!("cannot save cursor {} yet: {error}", entry.name);
+    let end_ms = now_ms.saturating_sub_unsigned(retention_ms);
+    let count = remove_unwritten(engine, entry, &mut state, end_ms);
+    if count == 0 {
+        return;
+    }
+    let outcome = entry.save(&mut state);
+    drop(state);
+    let Entry { topic, name, .. } = entry;
+    log::warn!("{count} dead jobs of cursor {name} of topic {topic} have expired without letters");
+    if let Err(error) = outcome {
+        log::debug!("cannot save cursor {name} yet: {error}");
     }
 }
 
-/// Makes up to `max` dead jobs ready again, with all their attempts, and returns their number. Only
-/// one with a time to live is passed to `append`, which has to store a copy without it.
+type Append<'a> = &'a dyn Fn(&Message<'_>, Position) -> Result<()>;
+
+/// Makes up to `max` dead jobs ready again, with all their attempts. Returns their number, and the
+/// first error. Only one with a time to live is passed to `append`, which has to store a copy
+/// without it.
 ///
 /// Requires: `Entry::moving` is held.
 pub fn send_back_unwritten(
     engine: &Engine,
     entry: &Entry,
     max: u64,
-    append: &dyn Fn(&Message<'_>, Position) -> Result<()>,
-) -> Result<u64> {
+    append: Append<'_>,
+) -> (u64, Result<()>) {
     let mut dead = Vec::new();
     for (&queue, progress) in entry.state().queues.iter() {
         dead.extend(progress.dead().iter().map(|&offset| (queue, offset)));
     }
     let mut sent = 0;
     let mut outcome = Ok(());
-    for (queue, offset) in dead {
+    let mut append = Some(append);
+    for job in dead {
         if sent == max {
             break;
         }
-        let one = ReadLimits::new().max_messages(1);
-        let batch = read_queue(engine, (&entry.topic, queue), QueueOffset::new(offset), one)?;
-        let found = batch.get(0).filter(|stored| stored.queue_offset().get() == offset);
-        let Some(stored) = found else { continue };
-        let mut is_copied = false;
-        if let Ok(job) = stored.decode()
-            && job.expires_ms().is_some()
-        {
-            // After a failure, the jobs that need no room are still sent back.
-            if outcome.is_err() {
-                continue;
-            }
-            let cursor = (&*entry.topic, &*entry.name);
-            match send_back(&job, queue, cursor, |copy| append(copy, stored.position())) {
-                Ok(true) => is_copied = true,
-                failed => {
-                    outcome = failed.map(drop);
-                    continue;
+        match send_back_job(engine, entry, job, append) {
+            Ok(is_sent) => sent += u64::from(is_sent),
+            Err(error) => {
+                // The jobs that need no room are still sent back.
+                if !is_fault_of_job(error.kind()) {
+                    append = None;
                 }
+                outcome = outcome.and(Err(error));
             }
-        }
-        let mut state = entry.state();
-        let Some(progress) = state.queues.get_mut(&queue) else { continue };
-        // It may have expired meanwhile.
-        if progress.dead().contains(&offset) {
-            progress.skip(offset..offset + 1);
-            if !is_copied {
-                progress.requeue(offset);
-            }
-            sent += 1;
         }
     }
-    entry.save(&mut entry.state())?;
-    outcome.map(|()| sent)
+    (sent, outcome.and(entry.save(&mut entry.state())))
+}
+
+/// Returns true if the dead job at this offset was sent back.
+fn send_back_job(
+    engine: &Engine,
+    entry: &Entry,
+    (queue, offset): (u32, u64),
+    append: Option<Append<'_>>,
+) -> Result<bool> {
+    let one = ReadLimits::new().max_messages(1);
+    let batch = entry.view(engine).read(queue, QueueOffset::new(offset), one)?;
+    let found = batch.get(0).filter(|stored| stored.queue_offset().get() == offset);
+    let Some(stored) = found else { return Ok(false) };
+    let mut is_copied = false;
+    if let Ok(job) = stored.decode()
+        && job.expires_ms().is_some()
+    {
+        let Some(append) = append else { return Ok(false) };
+        let cursor = (&*entry.topic, &*entry.name);
+        if !send_back(&job, queue, cursor, |copy| append(copy, location_of(&stored)))? {
+            return Ok(false);
+        }
+        is_copied = true;
+    }
+    let mut state = entry.state();
+    let Some(progress) = state.queues.get_mut(&queue) else { return Ok(false) };
+    // It may have expired meanwhile.
+    if !progress.dead().contains(&offset) {
+        return Ok(false);
+    }
+    progress.skip(offset..offset + 1);
+    if is_copied {
+        // After a crash, it would be both ready and dead.
+        entry.save(&mut state)?;
+    } else {
+        progress.requeue(offset);
+    }
+    Ok(true)
 }

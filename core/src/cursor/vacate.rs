@@ -3,7 +3,7 @@
 //! A move appends copies, and then saves their offsets with the cursors. A crash in between leaves
 //! copies that nothing refers to. The originals are held until the journal is durable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
@@ -19,7 +19,7 @@ use spanlog_engine::read::{MOVED_TOPIC, ReadLimits, can_copy, copy_overhead, rea
 use spanlog_engine::record::Message;
 
 use crate::cursor::entry::Entry;
-use crate::cursor::hold::letter_age_ms;
+use crate::cursor::hold::{Held, letter_age_ms};
 use crate::cursor::moved::{Moved, Piece, copies};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
@@ -127,18 +127,19 @@ struct Job {
     position: Position,
     /// The length of a new copy.
     cost: u64,
-    /// The index of the cursor.
+    /// The index in `FewJobs::selected`.
     cursor: usize,
     lane: Lane,
     offset: u64,
     copy: Option<u64>,
 }
 
-/// The cursors that have few unfinished jobs and dead letters.
+/// The unfinished jobs of the cursors that have few, and likewise their dead letters.
 pub struct FewJobs<'a> {
     engine: &'a Engine,
     journal: &'a Journal,
-    entries: Vec<Arc<Entry>>,
+    /// A cursor may be listed twice.
+    selected: Vec<(Arc<Entry>, Held)>,
     /// The space that their copies take.
     bytes: u64,
     /// The jobs that [`Movable::add_to`] has found, in the order of the log.
@@ -149,31 +150,35 @@ pub struct FewJobs<'a> {
 }
 
 impl<'a> FewJobs<'a> {
-    /// Selects cursors, the smallest first, while their messages take at most half of the log. So
-    /// a pass through the log copies no more than it frees, and a backlog stays where it is.
+    /// Selects the jobs and the letters of cursors, the smallest first, while they take at most half
+    /// of the log. So a pass through it copies no more than it frees, and a backlog stays in place.
     pub fn select(
         engine: &'a Engine,
         journal: &'a Journal,
-        mut all: Vec<Arc<Entry>>,
+        all: &[Arc<Entry>],
         finish: Box<dyn Fn(Position, bool) + 'a>,
     ) -> Self {
         let term = engine.log().acks().term();
-        let mut few =
-            Self { engine, journal, entries: Vec::new(), bytes: 0, jobs: Vec::new(), term, finish };
+        let mut few = Self {
+            engine,
+            journal,
+            selected: Vec::new(),
+            bytes: 0,
+            jobs: Vec::new(),
+            term,
+            finish,
+        };
         if engine.log().status().state() != LogState::Writable {
             return few;
         }
-        // A limit in bytes is one on the traffic since the oldest job.
-        all.retain(|entry| {
-            let state = entry.state();
-            state.holds() && state.hold_bytes.is_none() && can_copy(engine, &entry.topic)
-        });
         let mut loads = Vec::new();
         for entry in all {
-            match load(engine, &entry) {
-                Ok((_, 0)) => {}
-                Ok((bytes, count)) => loads.push((bytes, count, entry)),
-                Err(error) => log::debug!("cannot count the jobs of {}: {error}", entry.name),
+            for held in [Held::Jobs, Held::Letters] {
+                match load(engine, entry, held) {
+                    Ok((_, 0)) => {}
+                    Ok((bytes, count)) => loads.push((bytes, count, entry, held)),
+                    Err(error) => log::debug!("cannot count the jobs of {}: {error}", entry.name),
+                }
             }
         }
         loads.sort_by_key(|&(bytes, ..)| bytes);
@@ -181,30 +186,33 @@ impl<'a> FewJobs<'a> {
         let log_bytes: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
         let mut by_topic = BTreeMap::new();
         let mut total = 0;
-        for (bytes, count, entry) in loads {
-            // The cursors of a topic share their copies.
-            let shared = by_topic.get(&entry.topic).copied().unwrap_or(0);
+        for (bytes, count, entry, held) in loads {
+            // The cursors of a whole topic share the copies of their jobs.
+            let shares = held == Held::Jobs && !entry.state().fixed_queues;
+            let shared = if shares { by_topic.get(&entry.topic).copied().unwrap_or(0) } else { 0 };
             if few.bytes - shared + bytes <= log_bytes / 2 && total + count <= MAX_MOVED {
                 few.bytes += bytes - shared;
                 total += count;
-                by_topic.insert(Arc::clone(&entry.topic), bytes);
-                few.entries.push(entry);
+                if shares {
+                    by_topic.insert(&entry.topic, bytes);
+                }
+                few.selected.push((Arc::clone(entry), held));
             }
         }
         few
     }
 
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.selected.is_empty()
     }
 
-    /// Removes the holders of these cursors.
+    /// Removes the holders of what was selected.
     pub fn remove_from(&self, holders: &mut Vec<Holder>) {
-        let mut keys: Vec<_> = self.entries.iter().map(|entry| entry.key()).collect();
-        keys.sort_unstable();
+        let keys: BTreeSet<_> =
+            self.selected.iter().map(|(entry, held)| (entry.key(), *held as u8)).collect();
         holders.retain(|holder| match &holder.reason {
             Reason::KeptForCursor { topic, cursor } => {
-                keys.binary_search(&(Arc::clone(topic), Arc::clone(cursor))).is_err()
+                !keys.contains(&((Arc::clone(topic), Arc::clone(cursor)), holder.part))
             }
             _ => true,
         });
@@ -215,7 +223,7 @@ impl<'a> FewJobs<'a> {
     fn copy(&self, jobs: &[Job], moves: &mut Vec<(Job, Option<u64>)>) -> Result<()> {
         let engine = self.engine;
         let job = jobs[0];
-        let (topic, queue) = job.lane.queue(&self.entries[job.cursor]);
+        let (topic, queue) = job.lane.queue(&self.selected[job.cursor].0);
         let source = if job.copy.is_some() { (MOVED_TOPIC, 0) } else { (&*topic, queue) };
         let offset = QueueOffset::new(job.copy.unwrap_or(job.offset));
         let batch = read_queue(engine, source, offset, ReadLimits::new().max_messages(1))?;
@@ -223,14 +231,19 @@ impl<'a> FewJobs<'a> {
             let error = Error::new(ErrorKind::Gone, "the record of an unfinished job is missing");
             return Err(error.with_offset(job.position.get()));
         };
-        if self.journal.term() != 0 {
-            // Another node may have the intact record, but would get the corrupt copy.
-            stored.decode_verified()?;
+        // Another node may have the intact record, but would get the corrupt copy. Waiting for the
+        // repair must not stop all topics.
+        if self.journal.term() != 0
+            && let Err(error) = stored.decode_verified()
+            && !engine.directories().is_full()
+        {
+            return Err(error);
         }
-        let view = stored.decode()?;
-        let (record, stored_ms) = match job.copy {
-            Some(_) => (view.stored_body(), view.born_ms()),
-            None => (view.bytes(), view.store_ms()),
+        let (record, stored_ms) = match (stored.decode(), job.copy) {
+            (Ok(view), Some(_)) => (view.stored_body(), view.born_ms()),
+            (Ok(view), None) => (view.bytes(), view.store_ms()),
+            // Its reader gets the error, or learns that it is missing.
+            (Err(_), _) => (stored.bytes(), engine.clock().now_ms()),
         };
         let (stored_ms, age_ms) = date_record(engine, job.position, stored_ms);
         let mut copy = None;
@@ -251,10 +264,9 @@ impl<'a> FewJobs<'a> {
 
     /// Returns the age from which a job is not moved again. Its segment no longer tells its age.
     fn max_age_ms(&self, job: Job) -> Option<u64> {
-        let state = self.entries[job.cursor].state();
+        let state = self.selected[job.cursor].0.state();
         match job.lane {
-            Lane::Letters if state.is_redriving => None,
-            Lane::Letters => Some(letter_age_ms(self.engine)),
+            Lane::Letters => letter_age_ms(self.engine, &state),
             // An original would remain held, until its whole segment has that age.
             Lane::Queue(_) => job.copy.and(state.hold_age_ms),
         }
@@ -295,10 +307,16 @@ impl Movable for FewJobs<'_> {
     }
 
     fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
-        for (cursor, entry) in self.entries.iter().enumerate() {
-            let lanes = entry.view(self.engine).queue_ids().into_iter().map(Lane::Queue);
-            for lane in lanes.chain([Lane::Letters]) {
-                visit_lane(self.engine, entry, lane, limit, &mut |job| {
+        for (cursor, (entry, held)) in self.selected.iter().enumerate() {
+            let lanes = match held {
+                Held::Jobs => {
+                    entry.view(self.engine).queue_ids().into_iter().map(Lane::Queue).collect()
+                }
+                Held::Letters => vec![Lane::Letters],
+            };
+            for lane in lanes {
+                let pieces = pieces(self.engine, entry, lane)?;
+                visit_pieces(self.engine, entry, (lane, pieces), limit, &mut |job| {
                     self.jobs.push(Job { cursor, ..job });
                 })?;
             }
@@ -314,7 +332,7 @@ impl Movable for FewJobs<'_> {
         let jobs = &self.jobs[..self.jobs.partition_point(|job| job.position < end)];
         let Some(first) = jobs.first() else { return Ok(false) };
         // Copies are of no use unless the cursors can be saved.
-        self.entries.iter().try_for_each(|entry| entry.save(&mut entry.state()))?;
+        self.selected.iter().try_for_each(|(entry, _)| entry.save(&mut entry.state()))?;
         self.journal.flush()?;
         let mut moves = Vec::new();
         let mut bytes = 0;
@@ -329,10 +347,15 @@ impl Movable for FewJobs<'_> {
                 break;
             }
         }
+        // A worker must be able to read a copy as soon as its cursor refers to it.
+        if let Err(error) = self.engine.make_visible(self.engine.log().appended()) {
+            (self.finish)(first.position, false);
+            return Err(error);
+        }
         moves.sort_by_key(|(job, _)| job.cursor);
         let mut outcome = Ok(true);
         for moves in moves.chunk_by(|one, next| one.0.cursor == next.0.cursor) {
-            if let Err(error) = self.save(&self.entries[moves[0].0.cursor], moves) {
+            if let Err(error) = self.save(&self.selected[moves[0].0.cursor].0, moves) {
                 outcome = Err(error);
             }
         }
@@ -341,31 +364,85 @@ impl Movable for FewJobs<'_> {
     }
 }
 
-/// Returns the space that copies of a cursor's jobs and letters would take, and their number.
-fn load(engine: &Engine, entry: &Entry) -> Result<(u64, u64)> {
-    let report = entry.view(engine).report(&DelayedCounts::new())?;
-    let count = report.lag.messages + report.counts.dead;
-    let mut bytes = report.lag.bytes + report.lag.messages * copy_overhead(engine);
-    if report.counts.dead > 0 && count <= MAX_MOVED {
-        visit_lane(engine, entry, Lane::Letters, Position::MAX_STORED, &mut |job| {
-            bytes += job.cost
-        })?;
+/// Returns the space that copies of a cursor's jobs or letters would take, and their number, which
+/// is 0 if they cannot be moved.
+fn load(engine: &Engine, entry: &Entry, held: Held) -> Result<(u64, u64)> {
+    let state = entry.state();
+    let is_movable = match held {
+        // A limit in bytes is one on the traffic since the oldest job.
+        Held::Jobs => state.hold_bytes.is_none() && can_copy(engine, &entry.topic),
+        Held::Letters => can_copy(engine, &dead_letter_topic(&entry.name)),
+    };
+    if !is_movable || !state.holds() {
+        return Ok((0, 0));
+    }
+    drop(state);
+    let mut bytes = 0;
+    let mut count = 0;
+    let mut dead = Vec::new();
+    if held == Held::Jobs {
+        let lag = entry.view(engine).report(&DelayedCounts::new())?.lag;
+        bytes = lag.bytes + lag.messages * copy_overhead(engine);
+        count = lag.messages;
+        // The lag does not include the jobs that stand for their letters.
+        for (&id, progress) in entry.state().queues.iter() {
+            count += progress.dead().len() as u64;
+            if count <= MAX_MOVED && !progress.dead().is_empty() {
+                let from = |at| progress.dead().range(at..).next().map_or(0..0, |&at| at..at + 1);
+                dead.push((Lane::Queue(id), progress.moved.pieces(0..u64::MAX, &from)));
+            }
+        }
+    } else {
+        count += entry.view(engine).with_letters(|letters, _| letters.offsets.len() as u64)?;
+        if (1..=MAX_MOVED).contains(&count) {
+            dead.push((Lane::Letters, pieces(engine, entry, Lane::Letters)?));
+        }
+    }
+    for pieces in dead {
+        visit_pieces(engine, entry, pieces, Position::MAX_STORED, &mut |job| bytes += job.cost)?;
     }
     Ok((bytes, count))
 }
 
-/// Calls `visit` with the messages of a lane that the cursor needs before `limit`.
-fn visit_lane(
+/// Removes the moved letters that were written `retention_ms` ago or earlier. Their segments are
+/// younger, and the retention of their topic does not find them.
+pub fn expire_moved_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -> Result<()> {
+    if entry.state().moved_letters.is_empty() {
+        return Ok(());
+    }
+    let mut end = 0;
+    'letters: for piece in pieces(engine, entry, Lane::Letters)? {
+        for (copy, offset) in piece.copies().unwrap_or_default().zip(piece.offsets) {
+            let one = ReadLimits::new().max_messages(1);
+            let batch = read_queue(engine, (MOVED_TOPIC, 0), QueueOffset::new(copy), one)?;
+            let Some(stored) = batch.get(0) else { break 'letters };
+            let (_, age_ms) = date_record(engine, stored.position(), stored.decode()?.born_ms());
+            if age_ms < retention_ms {
+                break 'letters;
+            }
+            // The earlier letters are older still.
+            end = offset + 1;
+        }
+    }
+    let mut state = entry.state();
+    if state.is_redriving || end <= state.dead_from {
+        return Ok(());
+    }
+    entry.set_dead_from(&mut state, end)
+}
+
+/// Calls `visit` with the messages of some pieces of a lane that are before `limit`.
+fn visit_pieces(
     engine: &Engine,
     entry: &Entry,
-    lane: Lane,
+    (lane, pieces): (Lane, Vec<Piece>),
     limit: Position,
     visit: &mut dyn FnMut(Job),
 ) -> Result<()> {
     let (topic, id) = lane.queue(entry);
     let originals = engine.queues().find(&topic, id);
     let overhead = copy_overhead(engine);
-    for piece in pieces(engine, entry, lane)? {
+    for piece in pieces {
         let queue = if piece.copy.is_some() { copies(engine) } else { originals.clone() };
         let Some(queue) = queue else { continue };
         let offsets = piece.copies().unwrap_or(piece.offsets.clone());

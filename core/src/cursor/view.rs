@@ -24,6 +24,7 @@ use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::{Sum, Tally};
 use crate::cursor::time::NEVER;
+use crate::cursor::unwritten::is_fault_of_job;
 
 /// Number of pending messages of a queue whose lengths are looked up.
 const SAMPLED: usize = 4096;
@@ -51,21 +52,22 @@ struct Excerpt {
     /// The offsets of the first ones that are not dead.
     sample: Vec<u64>,
     lost: Vec<Range<u64>>,
-    /// The unfinished messages of which only copies are left, and their states.
+    /// The unfinished messages of which only copies are left, apart from the dead ones.
     moved: Vec<Piece>,
+    /// Their states, including the dead ones.
     moved_counts: JobCounts,
 }
 
 impl Excerpt {
     fn of(progress: &mut Progress, min: u64, now_ms: i64) -> Self {
         let pending = progress.counts_from(min, now_ms);
-        let moved = progress.moved_below(min);
         let mut moved_counts = JobCounts::default();
-        for piece in &moved {
-            progress.add_counts(&mut moved_counts, piece.offsets.clone());
+        for piece in progress.moved_below(min) {
+            progress.add_counts(&mut moved_counts, piece.offsets);
         }
+        let moved = progress.moved.copied_below(min, &|at| progress.alive_from(at));
         let alive = progress.pending().range(min..).filter(|(_, one)| one.stage != Stage::Dead);
-        let sample = alive.map(|(&at, _)| at).take(SAMPLED).collect();
+        let sample = alive.map(|(&at, _)| at).take(SAMPLED.min(progress.alive())).collect();
         Self {
             floor: progress.floor(),
             next: progress.next(),
@@ -222,11 +224,12 @@ impl CursorView<'_> {
 
     /// Adds the messages of which only copies are left to the counts, and returns their lag.
     fn add_moved(&self, report: &mut CursorReport, id: u32, excerpt: &Excerpt) -> Result<Lag> {
-        let Some(first) = excerpt.moved.first() else { return Ok(Lag::default()) };
-        let JobCounts { ready, running, delayed, .. } = excerpt.moved_counts;
+        let JobCounts { ready, running, delayed, dead } = excerpt.moved_counts;
         report.counts.ready += ready;
         report.counts.running += running;
-        report.counts.delayed += delayed;
+        report.counts.delayed += delayed + dead;
+        report.counts.dead += dead;
+        let Some(first) = excerpt.moved.first() else { return Ok(Lag::default()) };
         let mut sum = Sum::default();
         if let Some(queue) = copies(self.engine) {
             let all: Vec<_> = excerpt.moved.iter().filter_map(Piece::copies).collect();
@@ -307,9 +310,15 @@ impl CursorView<'_> {
         let time = self.state.lock().time;
         let mut jobs = Vec::new();
         for (offset, pending) in pending {
-            let Some(mut job) = self.read_jobs(id, state, offset..offset + 1, 1)?.pop() else {
-                continue;
+            let mut found = match self.read_jobs(id, state, offset..offset + 1, 1) {
+                // That may be why it has no letter. It must not hide the others.
+                Err(error) if state == JobState::Dead && is_fault_of_job(error.kind()) => {
+                    log::warn!("not listing a dead job of cursor {}: {error}", self.name);
+                    continue;
+                }
+                outcome => outcome?,
             };
+            let Some(mut job) = found.pop() else { continue };
             let has_time = state != JobState::Ready && pending.due_ms != NEVER;
             job.due_ms = if has_time { Some(time.to_wall_ms(pending.due_ms)) } else { None };
             job.attempts = pending.attempts;

@@ -101,7 +101,7 @@ impl Content {
             while let Ok(Some(end)) = source.frame_end(&area, at) {
                 // After an invalid frame, the last key is unknown.
                 let last = mem::take(&mut previous);
-                let mut apply = |mut change: Change| {
+                let mut apply = |previous: &mut Previous, mut change: Change| {
                     previous.set(Moment::default(), Some(&change.0));
                     content.apply(&mut change);
                 };
@@ -109,11 +109,13 @@ impl Content {
                     Ok(Some((LaterFrame::Long(frame), _)))
                         if source.visit_changes(&frame, drop).is_ok() =>
                     {
-                        drop(source.visit_changes(&frame, apply));
+                        // It may have no changes.
+                        previous = last;
+                        drop(source.visit_changes(&frame, |change| apply(&mut previous, change)));
                     }
                     Ok(Some((LaterFrame::Short(bytes), _))) => {
                         if let Some((_, change)) = last.decode(&bytes) {
-                            apply(change);
+                            apply(&mut previous, change);
                         }
                     }
                     _ => {}

@@ -161,7 +161,7 @@ impl Journal {
     }
 
     /// Calls `change` with the state, and tells the engine whether the log lacks changes then.
-    fn with<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
         let mut guard = self.state.lock();
         let state = guard.as_mut().map_err(|error| error.duplicate())?;
         let outcome = change(state);

@@ -357,3 +357,24 @@ fn bytes_of_a_short_frame_are_stable() {
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
     assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
 }
+
+#[test]
+fn short_frames_are_salvaged_after_a_frame_without_changes() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    let set = |key: &str| store.journal.write(&mut [(key.to_owned(), Some(vec![9]))]).unwrap();
+    set("t/a");
+    set("t/a/0");
+    store.append(&[Message::new("other", 0, b"")], false).unwrap();
+    let end = current_half(&disk).1;
+    let save_next = |state: &mut super::state::State| {
+        state.save_next();
+        Ok(())
+    };
+    store.journal.with(save_next).unwrap();
+    assert!(current_half(&disk).1 > end);
+    set("t/a/1");
+    disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
+    let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
+    assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
+}

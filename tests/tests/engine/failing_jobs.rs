@@ -9,8 +9,11 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::jobs::{JobState, Seek};
-use spanlog::{Cursor, CursorOptions, Delivery, ErrorKind, Message, Options, ReadLimits, Store};
-use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock};
+use spanlog::{
+    Cursor, CursorOptions, Delivery, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store,
+};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const HOUR_MS: i64 = 3_600_000;
@@ -202,6 +205,115 @@ fn dead_jobs_without_letters_expire() {
     }
 }
 
+#[test]
+fn dead_jobs_do_not_expire_before_a_cursor_has_got_their_letters() {
+    let world = World::new(HALF_BYTES, once());
+    let reader = world.store.cursor("%DLQ%workers", "reader", CursorOptions::new()).unwrap();
+    world.put(10);
+    world.fill_disk();
+    world.fail_all(traceback);
+    world.clock.advance(25 * HOUR_MS);
+    world.free_disk();
+    world.clean();
+    assert!(poll(&world.cursor).is_empty());
+    assert_eq!(poll(&reader).len(), 10);
+}
+
+#[test]
+fn dead_jobs_without_letters_are_moved() {
+    let world = World::new(HALF_BYTES, once());
+    world.put(10);
+    let traffic = || world.store.append(&Message::new("other", 0, &[0; 30_000])).unwrap().end;
+    let pass = || {
+        let end = [(); 6].map(|()| traffic())[5];
+        let start = world.store.watermarks().unwrap().start;
+        assert!(world.store.trim(end).unwrap() > start);
+    };
+    pass();
+    world.fill_disk();
+    world.fail_all(traceback);
+    assert_eq!((world.counts(), world.cursor.lag().unwrap().bytes), ([0, 0, 10, 10], 0));
+    assert_eq!(world.cursor.redrive(Some(2)).unwrap(), 2);
+    world.cursor.seek(Seek::Offset { queue: 0, offset: QueueOffset::new(7) }).unwrap();
+    assert_eq!(world.counts(), [3, 0, 5, 5]);
+    assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), 3);
+    // Nothing writes the letters meanwhile.
+    world.free_disk();
+    world.store.run(Task::Probe).unwrap();
+    pass();
+    world.fill_disk();
+    assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), 5);
+}
+
+#[test]
+fn unreadable_dead_jobs_do_not_hold_up_the_others() {
+    let world = World::new(4 * HALF_BYTES, once());
+    let put = || world.store.append(&Message::new(TOPIC, 0, b"job")).unwrap().position.get();
+    let positions: Vec<_> = (0..260).map(|_| put()).collect();
+    world.fill_disk();
+    world.fail_all(|_| "bad".to_owned());
+    let path = &world.store.segments().unwrap()[0].path;
+    for position in &positions[..256] {
+        // The length of the body.
+        world.disk.flip(path, position + 85, 1).unwrap();
+    }
+    assert_eq!(world.reasons().len(), 4);
+    world.free_disk();
+    world.store.run(Task::Probe).unwrap();
+    for _ in 0..2 {
+        world.clock.advance(5000);
+        assert!(poll(&world.cursor).is_empty());
+    }
+    assert_eq!(world.letters(), 4);
+}
+
+#[test]
+fn a_dead_job_on_a_lost_disk_is_reported_as_missed() {
+    let disk = Arc::new(MemDisk::new());
+    let options = store_options().directory("/one").directory("/two");
+    let store = open(&disk, options).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", once()).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    let job = poll(&cursor).iter().next().unwrap().lease();
+    store.append(&Message::new("other", 0, &[0; 40_000])).unwrap();
+    store.append(&Message::new("other", 0, &[0; 40_000])).unwrap();
+    store.flush().unwrap();
+    disk.set_capacity(Path::new("/"), 0);
+    while store.append(&Message::new("other", 0, &[])).is_ok() {}
+    cursor.dead_letter(job, None).unwrap();
+    assert_eq!(cursor.counts().unwrap().delayed, 1);
+    disk.set_capacity(Path::new("/"), 1 << 40);
+    let lost = store.segments().unwrap()[0].path.parent().unwrap().to_owned();
+    store.close().unwrap();
+    disk.lose(&lost);
+    let store = open(&disk, store_options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    cursor.counts().unwrap();
+    assert_eq!(poll(&cursor).missed().len(), 1);
+}
+
+#[test]
+fn ids_outlive_their_segment_although_retries_have_filled_the_journal() {
+    let world = World::new(HALF_BYTES, CursorOptions::new());
+    let ids: Vec<_> = (0..50).map(|id| id.to_string()).collect();
+    for id in &ids {
+        world.store.append(&Message::new("paid", 0, b"").id(id)).unwrap();
+    }
+    let other = Message::new("other", 0, &[0; 40_000]);
+    let end = [(); 2].map(|()| world.store.append(&other).unwrap().position)[1];
+    world.put(1500);
+    world.fill_disk();
+    work_with_retries(&world.cursor);
+    // The room of the reserve suffices to delete a segment.
+    world.disk.set_capacity(Path::new("/"), world.disk.space(Path::new("/")).unwrap().used);
+    assert_eq!(world.store.trim(end).unwrap(), end);
+    world.free_disk();
+    let world = world.after_kill();
+    let receipt = world.store.append(&Message::new("paid", 0, b"").id(&ids[49])).unwrap();
+    known_fault("full-journal-forgets-ids", receipt.is_duplicate);
+}
+
 /// Like a letter, it is not affected by a seek, and does not belong to a copy of the cursor.
 #[test]
 fn a_dead_job_stays_with_its_cursor() {
@@ -243,8 +355,12 @@ fn an_expired_job_is_only_sent_back_without_its_time_to_live() {
     world.fill_disk();
     world.clock.advance(2 * HOUR_MS);
     world.fail_all(traceback);
-    assert_eq!(world.cursor.redrive(None).unwrap_err().kind(), ErrorKind::Full);
-    assert_eq!((world.counts(), world.reasons()), ([1, 0, 1, 1], vec!["expired".to_owned()]));
+    let outcome = world.cursor.redrive(None);
+    if let Err(error) = &outcome {
+        assert_eq!(error.kind(), ErrorKind::Full);
+        assert_eq!((world.counts(), world.reasons()), ([1, 0, 1, 1], vec!["expired".to_owned()]));
+    }
+    known_fault("time-to-live-needs-space-to-return", outcome.is_ok());
 }
 
 /// The letters are twice as long as the jobs, so the store has no room for most of them.

@@ -4,13 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::internal::disk::MemDisk;
+use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::{JobState, Seek};
 use spanlog::read::{KeyQuery, TagFilter};
 use spanlog::repair::StoreCopy;
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Lease, Message, Options, QueueOffset, ReadLimits, Store,
 };
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -286,18 +288,139 @@ fn pressure_deletes_no_dead_letter() {
 /// A copy is in a young segment, however old its message is.
 #[test]
 fn moves_extend_neither_the_retention_of_letters_nor_hold_age() {
+    for (hold_hours, dead_hours) in [(5, 5), (20, 9)] {
+        let clock = fixed_clock();
+        let options = options().retention(10 * HOUR);
+        let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options).unwrap();
+        let hold = CursorOptions::new().hold_age(hold_hours * HOUR);
+        let cursor = store.cursor(TOPIC, "workers", hold).unwrap();
+        put(&store, &["dead"]);
+        cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+        put(&store, &["job"]);
+        for hours in 1..=11 {
+            clock.advance(3_600_000);
+            pass(&store);
+            let found = [JobState::Ready, JobState::Dead].map(|state| listed(&store, state).len());
+            assert_eq!(
+                found,
+                [hours <= hold_hours, hours <= dead_hours].map(usize::from),
+                "{hours}"
+            );
+        }
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+        assert_eq!(delivery.missed().len(), usize::from(hold_hours < 11));
+    }
+}
+
+#[test]
+fn moved_letters_expire_by_the_retention_of_their_topic() {
     let clock = fixed_clock();
-    let options = options().retention(10 * HOUR);
-    let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().hold_age(5 * HOUR)).unwrap();
-    put(&store, &["dead"]);
-    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
-    put(&store, &["job"]);
-    for hours in 1..=11 {
+    let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options()).unwrap();
+    let cursor = workers(&store);
+    store.set_topic_limits("%DLQ%workers", Some(2 * HOUR), 0).unwrap();
+    for job in ["a", "b"] {
+        put(&store, &[job]);
+        cursor.dead_letter(take(&cursor).1[0], None).unwrap();
         clock.advance(3_600_000);
         pass(&store);
-        assert_eq!(listed(&store, JobState::Ready).len(), usize::from(hours <= 5), "{hours}");
-        assert_eq!(listed(&store, JobState::Dead).len(), usize::from(hours < 10), "{hours}");
     }
-    assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().missed().len(), 1);
+    while store.run(Task::Clean).unwrap() == Next::Again {}
+    assert_eq!(listed(&store, JobState::Dead), ["b"]);
+}
+
+/// The jobs of such a cursor are not moved.
+#[test]
+fn a_letter_stops_no_topic_although_its_cursor_has_hold_bytes() {
+    let (_, store) = new_store(options().capacity(4 << 20));
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().hold_bytes(1 << 30)).unwrap();
+    put(&store, &["dead"]);
+    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+    traffic(&store, 70);
+    assert_eq!(listed(&store, JobState::Dead), ["dead"]);
+}
+
+#[test]
+fn a_letter_is_moved_past_a_backlog() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    put(&store, &["dead"]);
+    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+    traffic(&store, 2);
+    for _ in 0..20 {
+        store.append(&Message::new(TOPIC, 0, &[1; 20_000])).unwrap();
+    }
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap().get() >= SEGMENT_BYTES);
+    assert_eq!((copies(&store), listed(&store, JobState::Dead)), (1, vec!["dead".to_owned()]));
+}
+
+/// Keeps the oldest segment: a message with a delay level is never moved.
+fn pin_log(store: &Store) {
+    store.append(&Message::new("later", 0, b"").properties(&[("DELAY", "18")])).unwrap();
+}
+
+#[test]
+fn jobs_are_not_moved_again_while_nothing_can_be_deleted() {
+    let (_, store) = new_store(options());
+    let _cursor = workers(&store);
+    pin_log(&store);
+    put(&store, &["job"]);
+    for _ in 0..3 {
+        traffic(&store, 2);
+        assert_eq!(store.trim(store.watermarks().unwrap().appended).unwrap().get(), 0);
+    }
+    assert_eq!(copies(&store), 1);
+}
+
+#[test]
+fn reading_a_copy_skips_no_earlier_job() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    pin_log(&store);
+    put(&store, &["a"]);
+    cursor.ack(take(&cursor).1[0]).unwrap();
+    put(&store, &["b"]);
+    traffic(&store, 2);
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert_eq!(copies(&store), 1);
+    cursor.seek(Seek::Start).unwrap();
+    assert_eq!(take(&cursor).0, ["a1", "b1"]);
+    assert_eq!(listed(&store, JobState::Running), ["a", "b"]);
+}
+
+#[test]
+fn a_corrupt_job_is_moved_as_it_is() {
+    let (disk, store) = new_store(options());
+    let _cursor = workers(&store);
+    let job = store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    store.wait_indexed().unwrap();
+    // The length of the body.
+    disk.flip(&store.segments().unwrap()[0].path, job.position.get() + 85, 1).unwrap();
+    pass(&store);
+    assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, 1);
+}
+
+#[test]
+fn a_job_that_fills_a_segment_is_moved() {
+    let (_, store) = new_store(options());
+    let _cursor = workers(&store);
+    store.append(&Message::new(TOPIC, 0, &vec![1; SEGMENT_BYTES as usize - 220])).unwrap();
+    traffic(&store, 5);
+    let start = store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, 1);
+    known_fault("longest-jobs-are-not-moved", start.get() > 0);
+}
+
+#[test]
+fn a_job_can_move_although_another_program_has_filled_the_disk() {
+    let (disk, store) = new_store(options());
+    let _cursor = workers(&store);
+    store.append(&Message::new(TOPIC, 0, &[1; 2000])).unwrap();
+    let message = Message::new("other", 0, &[1; 1000]);
+    while store.append(&message).unwrap().end.get() < 4 * SEGMENT_BYTES - 1500 {}
+    store.run(Task::Clean).unwrap();
+    let disk = Arc::new(disk.kill());
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
+    let store = open(&disk, options()).unwrap();
+    let deleted = store.clean(Some(Duration::ZERO)).unwrap();
+    known_fault("jobs-lock-a-full-disk", !deleted.is_empty());
 }

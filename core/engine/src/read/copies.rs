@@ -5,7 +5,7 @@
 use crate::base::bytes;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::log::Span;
 use crate::read::batch::{
@@ -32,6 +32,9 @@ pub fn copy_overhead(engine: &Engine) -> u64 {
 
 /// Reads the message at `offset` of a queue from its copy. If that is missing, the status is
 /// `Removed` after a loss, and otherwise `TooSmall`. A message that is not wanted is `NoMatch`.
+///
+/// # Errors
+/// Those of a read, or `Unreplicated` if the log has the copy, but readers may not see it yet.
 pub fn read_copy(
     engine: &Engine,
     copy: QueueOffset,
@@ -43,10 +46,15 @@ pub fn read_copy(
     let mut result = Batch::empty(engine, ReadStatus::TooSmall, offset + 1, Bounds::default());
     result.kept_from = offset + 1;
     let Some(stored) = batch.get(0) else {
+        let end = engine.queues.find(MOVED_TOPIC, 0).map_or(0, |copies| copies.next());
+        if (batch.bounds().max.get()..end).contains(&copy.get()) {
+            let text = "the copy of a moved message is not acknowledged yet";
+            return Err(Error::new(ErrorKind::Unreplicated, text).with_offset(offset.get()));
+        }
         if batch.has_met_loss {
             result.status = ReadStatus::Removed;
             result.has_met_loss = true;
-            result.kept_from = offset;
+            result.kept_from = QueueOffset::ZERO;
         }
         return Ok(result);
     };
@@ -62,7 +70,8 @@ pub fn read_copy(
     if !is_same {
         return Ok(result);
     }
-    result.kept_from = offset;
+    // The queue may still have earlier messages.
+    result.kept_from = QueueOffset::ZERO;
     if view.is_some_and(|view| !is_wanted(&view)) {
         result.status = ReadStatus::NoMatch;
         return Ok(result);

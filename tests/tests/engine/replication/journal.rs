@@ -3,13 +3,18 @@
 use std::thread;
 use std::time::Duration;
 
+use spanlog::internal::Limits;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits};
 use spanlog_tests::rounds::seeds;
-use spanlog_tests::small_store::{TOPIC, append};
+use spanlog_tests::small_store::{ROOT, TOPIC, append};
 
 use super::healing::move_on;
-use super::{Machine, elect, follow, group, lead, report, trio, wait_for, wait_for_copy};
+use super::{
+    Machine, elect, elect_linked, follow, group, lead, pair, report, start_write, trio, wait_for,
+    wait_for_copy,
+};
 use crate::moments::{History, Moment};
 
 #[test]
@@ -191,4 +196,41 @@ fn a_moved_job_survives_a_failover() {
     let cursor = third.cursor("mails", "workers", CursorOptions::new()).unwrap();
     let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     assert_eq!(jobs.iter().map(|job| job.position()).collect::<Vec<_>>(), [job.position]);
+}
+
+#[test]
+fn a_job_is_delivered_while_its_second_copy_is_not_acknowledged() {
+    let [leader, follower] = group().map(|machine| machine.open());
+    let link = elect_linked(&leader, &follower);
+    let cursor = leader.cursor("mails", "workers", CursorOptions::new()).unwrap();
+    let job = leader.append(&Message::new("mails", 0, b"job")).unwrap();
+    append(&leader, 0..60);
+    assert!(leader.trim(leader.watermarks().unwrap().appended).unwrap() > job.position);
+    append(&leader, 60..120);
+    link.set_stalled(true);
+    let trimming = start_write(&leader, |store| store.trim(store.watermarks().unwrap().appended));
+    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    link.set_stalled(false);
+    trimming.join().unwrap().unwrap();
+    assert_eq!((jobs.len(), jobs.missed().len()), (1, 0));
+}
+
+/// Its disk may be full when it takes over.
+#[test]
+fn a_follower_reserves_room_for_the_backlog() {
+    let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+    let machines = pair().map(|machine| machine.with_disk(MemDisk::with_limits(limits)));
+    let machines = machines.map(|machine| machine.with(&[("segment_size", "1048576")]));
+    let [leader, standby] = machines.each_ref().map(Machine::open);
+    let _cursor = leader.cursor("mails", "workers", CursorOptions::new()).unwrap();
+    let jobs = vec![Message::new("mails", 0, b""); 100];
+    let path = format!("{ROOT}/.spanlog/journal");
+    for _ in 0..40 {
+        leader.append_many(&jobs).unwrap();
+    }
+    wait_for(&standby, |_| {
+        // The backlog is counted again when the log has grown.
+        leader.append(&jobs[0]).unwrap();
+        machines[1].disk.stat(path.as_ref()).unwrap().is_some_and(|file| file.len > 2 * 4096)
+    });
 }

@@ -18,13 +18,15 @@ pub struct Holder {
     pub max_age_ms: Option<u64>,
     /// It keeps only the segments that contain some of this many latest bytes of the log.
     pub max_bytes: Option<u64>,
+    /// Lets a hold tell apart its holders with the same reason.
+    pub part: u8,
 }
 
 impl Holder {
     /// Creates a holder that keeps all records from `from` on.
     #[must_use]
     pub fn new(reason: Reason, from: Position) -> Self {
-        Self { reason, from, max_age_ms: None, max_bytes: None }
+        Self { reason, from, max_age_ms: None, max_bytes: None, part: 0 }
     }
 
     /// Returns true if the holder keeps `segment`, which is followed by `later_bytes`.

@@ -399,7 +399,7 @@ fn read_only_directories_keep_segments_offline_ones_do_not() {
 /// Returns a cursor that has not acknowledged the record at `from`.
 fn holder(from: u64, max_age_ms: Option<u64>, max_bytes: Option<u64>) -> Holder {
     let reason = Reason::KeptForCursor { topic: "orders".into(), cursor: "billing".into() };
-    Holder { reason, from: Position::new(from), max_age_ms, max_bytes }
+    Holder { reason, from: Position::new(from), max_age_ms, max_bytes, part: 0 }
 }
 
 #[test]

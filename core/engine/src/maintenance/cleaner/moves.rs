@@ -40,10 +40,18 @@ impl Cleaner {
         for records in &mut all {
             records.add_to(&mut occupancy, request.limit)?;
         }
-        let end = occupancy.worthwhile_end(request);
+        let mut end = occupancy.worthwhile_end(request);
         if end <= log.start() {
             self.progress.state.lock().futile = question;
             return Ok(false);
+        }
+        // Until a move has led to a deletion, only the oldest segment is emptied. Something may keep
+        // it that cannot be moved, and the copies would be copied again and again.
+        let start = log.start();
+        if self.progress.state.lock().moved_at == Some(start)
+            && let Some(oldest) = log.snapshot().segments().first()
+        {
+            end = end.min(oldest.end());
         }
         let mut has_moved = false;
         for records in &mut all {
@@ -52,6 +60,9 @@ impl Cleaner {
                 Ok(is_done) => has_moved |= is_done,
                 Err(error) => log::warn!("cannot move messages out of old segments: {error}"),
             }
+        }
+        if has_moved {
+            self.progress.state.lock().moved_at = Some(start);
         }
         Ok(has_moved)
     }

@@ -73,6 +73,8 @@ pub(super) struct State {
     /// The last request for moves that would have freed too little, with the versions of the
     /// movable records at the time.
     pub(super) futile: Option<(VacateRequest, Vec<u64>)>,
+    /// The start of the log when records were last moved.
+    pub(super) moved_at: Option<Position>,
     /// When the machine has started, by the clock as it was set at the last step.
     pub(super) boot_ms: i64,
 }

@@ -10,12 +10,11 @@ use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::{offset_id, property};
 
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, source_mark};
+use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, is_fault_of_job, source_mark};
 use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Stage;
 use crate::cursor::state::CursorState;
-use crate::cursor::unwritten::is_fault_of_job;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =

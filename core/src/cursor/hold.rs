@@ -14,6 +14,7 @@ use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 
 use crate::cursor::entry::Entry;
+use crate::cursor::letters::start_of;
 use crate::cursor::moved::{Moved, Unfinished, copies};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
@@ -146,11 +147,6 @@ pub fn letter_age_ms(engine: &Engine, state: &CursorState) -> Option<u64> {
     }
     let most = millis(engine.policy().retention).saturating_sub(1);
     Some(most.min(state.hold_age_ms.unwrap_or(most)))
-}
-
-/// Returns the first offset that a queue still has.
-pub fn start_of(engine: &Engine, topic: &str, queue: u32) -> u64 {
-    engine.queues().find(topic, queue).map_or(0, |queue| queue.bounds().min.get())
 }
 
 /// Forgets the copies of finished jobs. Those that were lost are needed if they are restored.

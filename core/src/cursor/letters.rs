@@ -15,7 +15,6 @@ use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, ReadLimits, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
-use crate::cursor::hold::start_of;
 use crate::cursor::moved::read_unlocked;
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::CursorState;
@@ -70,6 +69,16 @@ pub fn source_queue(letter: &MessageView<'_>, topic: &str) -> Option<u32> {
         // RocketMQ's broker does not record the queue.
         [None, origin] => (origin? == topic).then_some(0),
     }
+}
+
+/// Returns true if an error is caused by one job, so that the next one may succeed.
+pub fn is_fault_of_job(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge)
+}
+
+/// Returns the first offset that a queue still has.
+pub fn start_of(engine: &Engine, topic: &str, queue: u32) -> u64 {
+    engine.queues().find(topic, queue).map_or(0, |queue| queue.bounds().min.get())
 }
 
 /// Returns the end of the dead-letter topic of the cursors with this name.

@@ -6,18 +6,13 @@
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::error::Result;
 use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::Message;
 
 use crate::cursor::entry::Entry;
-use crate::cursor::letters::send_back;
+use crate::cursor::letters::{is_fault_of_job, send_back};
 use crate::cursor::state::CursorState;
-
-/// Returns true if an error is caused by one job, so that the next one may succeed.
-pub fn is_fault_of_job(kind: ErrorKind) -> bool {
-    matches!(kind, ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge)
-}
 
 /// Removes the dead jobs that have failed by the time `end_ms`. Returns the number of those that
 /// retention had not deleted. The caller has to save the state.

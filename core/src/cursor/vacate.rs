@@ -150,8 +150,8 @@ pub struct FewJobs<'a> {
 }
 
 impl<'a> FewJobs<'a> {
-    /// Selects the jobs and the letters of cursors, the smallest first, while they take at most half
-    /// of the log. So a pass through it copies no more than it frees, and a backlog stays in place.
+    /// Selects the jobs and the letters of cursors, the smallest first, while they take at most
+    /// half of the log. So a pass through it copies no more than it frees, and a backlog stays.
     pub fn select(
         engine: &'a Engine,
         journal: &'a Journal,

@@ -15,7 +15,7 @@ use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, end_of_lost, read_q
 
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
-    ATTEMPTS, Letters, REASON, is_for_another, read_letters, source_queue,
+    ATTEMPTS, Letters, REASON, is_fault_of_job, is_for_another, read_letters, source_queue,
 };
 use crate::cursor::moved::{Piece, Place, copies, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
@@ -24,7 +24,6 @@ use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::{Sum, Tally};
 use crate::cursor::time::NEVER;
-use crate::cursor::unwritten::is_fault_of_job;
 
 /// Number of pending messages of a queue whose lengths are looked up.
 const SAMPLED: usize = 4096;

@@ -296,15 +296,20 @@ fn a_dead_job_on_a_lost_disk_is_reported_as_missed() {
 #[test]
 fn ids_outlive_their_segment_although_retries_have_filled_the_journal() {
     let world = World::new(HALF_BYTES, CursorOptions::new());
+    // Otherwise cleaning would save the ids before the retries.
+    let hold = CursorOptions::new().hold_bytes(1 << 40);
+    let holder = world.store.cursor("paid", "holder", hold).unwrap();
     let ids: Vec<_> = (0..50).map(|id| id.to_string()).collect();
     for id in &ids {
         world.store.append(&Message::new("paid", 0, b"").id(id)).unwrap();
     }
     let other = Message::new("other", 0, &[0; 40_000]);
     let end = [(); 2].map(|()| world.store.append(&other).unwrap().position)[1];
-    world.put(1500);
+    // So many retries just fit into the journal with all their detail.
+    world.put(2200);
     world.fill_disk();
     work_with_retries(&world.cursor);
+    holder.seek(Seek::End).unwrap();
     // The room of the reserve suffices to delete a segment.
     world.disk.set_capacity(Path::new("/"), world.disk.space(Path::new("/")).unwrap().used);
     assert_eq!(world.store.trim(end).unwrap(), end);

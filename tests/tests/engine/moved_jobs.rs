@@ -355,7 +355,8 @@ fn a_letter_is_moved_past_a_backlog() {
 
 /// Keeps the oldest segment: a message with a delay level is never moved.
 fn pin_log(store: &Store) {
-    store.append(&Message::new("later", 0, b"").properties(&[("DELAY", "18")])).unwrap();
+    let level = [("DELAY", "18"), ("REAL_TOPIC", "later"), ("REAL_QID", "0")];
+    store.append(&Message::new("SCHEDULE_TOPIC_XXXX", 17, b"").properties(&level)).unwrap();
 }
 
 #[test]
@@ -403,11 +404,13 @@ fn a_corrupt_job_is_moved_as_it_is() {
 fn a_job_that_fills_a_segment_is_moved() {
     let (_, store) = new_store(options());
     let _cursor = workers(&store);
-    store.append(&Message::new(TOPIC, 0, &vec![1; SEGMENT_BYTES as usize - 220])).unwrap();
+    let body = vec![1; SEGMENT_BYTES as usize];
+    let put = |len| store.append(&Message::new(TOPIC, 0, &body[..len])).ok();
+    let job = (0..body.len()).rev().find_map(put).unwrap();
     traffic(&store, 5);
     let start = store.trim(store.watermarks().unwrap().appended).unwrap();
     assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, 1);
-    known_fault("longest-jobs-are-not-moved", start.get() > 0);
+    known_fault("longest-jobs-are-not-moved", start > job.position);
 }
 
 #[test]

@@ -45,8 +45,8 @@ impl Cleaner {
             self.progress.state.lock().futile = question;
             return Ok(false);
         }
-        // Until a move has led to a deletion, only the oldest segment is emptied. Something may keep
-        // it that cannot be moved, and the copies would be copied again and again.
+        // Until a move has led to a deletion, only the oldest segment is emptied. Something may
+        // keep it that cannot be moved, and the copies would be copied again and again.
         let start = log.start();
         if self.progress.state.lock().moved_at == Some(start)
             && let Some(oldest) = log.snapshot().segments().first()

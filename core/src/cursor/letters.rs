@@ -71,10 +71,25 @@ pub fn source_queue(letter: &MessageView<'_>, topic: &str) -> Option<u32> {
     }
 }
 
+/// Returns true if an error is caused by one job, so that the next one may succeed.
+pub fn is_fault_of_job(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::TooLarge)
+}
+
+/// Returns the first offset that a queue still has.
+pub fn start_of(engine: &Engine, topic: &str, queue: u32) -> u64 {
+    engine.queues().find(topic, queue).map_or(0, |queue| queue.bounds().min.get())
+}
+
 /// Returns the end of the dead-letter topic of the cursors with this name.
 pub fn end_of_letters(engine: &Engine, name: &str) -> u64 {
     let queue = engine.queues().find(&dead_letter_topic(name), 0);
     queue.map_or(0, |queue| queue.bounds().max.get())
+}
+
+/// Returns the end of a cursor's dead letters. In a backup, their topic may end earlier.
+pub fn end_of_own_letters(engine: &Engine, name: &str, state: &CursorState) -> u64 {
+    end_of_letters(engine, name).max(state.moved_letters.end())
 }
 
 /// Reads the next dead letters of a cursor, and advances `from`. Returns `None` at the end.
@@ -187,7 +202,7 @@ impl Letters {
         state: &Mutex<CursorState>,
     ) -> Result<()> {
         let topic = dead_letter_topic(cursor.1);
-        let min = engine.queues().find(&topic, 0).map_or(0, |queue| queue.bounds().min.get());
+        let min = start_of(engine, &topic, 0);
         let mut locked = state.lock();
         locked.moved_letters.forget_deleted(engine, (&topic, 0));
         let CursorState { dead_from, moved_letters: moved, .. } = &*locked;
@@ -196,7 +211,7 @@ impl Letters {
         let kept: Vec<_> = self.offsets.drain(..deleted).filter(|&at| moved.contains(at)).collect();
         kept.into_iter().rev().for_each(|offset| self.offsets.push_front(offset));
         self.end = self.end.max(*dead_from);
-        let end = end_of_letters(engine, cursor.1).max(moved.end());
+        let end = end_of_own_letters(engine, cursor.1, &locked);
         drop(locked);
         while self.end < end
             && let Some(batch) = read_letters(engine, cursor, state, &mut self.end)?

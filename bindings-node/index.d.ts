@@ -1099,7 +1099,9 @@ export class Store {
    *
    * An append that would exceed the quota fails with `Full`, and its error has the topic. Each
    * message counts with the length of its record, also while it is delayed or prepared, until it is
-   * deleted, or is both finished and older than the retention of the topic.
+   * deleted, or is both finished and older than the retention of the topic or the store. So do the
+   * dead letters that its cursors hold. An append that is larger than the whole quota fails with
+   * `TooLarge`.
    *
    * @param topic The topic.
    * @param options.retentionMs The age at which its messages expire; with 0, as soon as they are
@@ -1857,8 +1859,8 @@ export interface Options {
   refuseReads?: boolean;
   /**
    * Time for which a segment is kept after its last record was stored. With `unlimited`, only
-   * `trim` deletes segments, and appends are refused once the disks are full. Default: as saved, or
-   * `72h`.
+   * `trim` and the retention of topics delete segments, and appends are refused once the disks are
+   * full. Default: as saved, or `72h`.
    */
   retention?: Duration | 'unlimited';
   /**
@@ -3205,14 +3207,15 @@ export interface TopicReport {
   parkedBytes: number;
   /**
    * Length of the messages that cursors hold: in each queue, those from the first unfinished job
-   * on.
+   * on, and the jobs that were moved.
    */
   heldBytes: number;
   /** The cursor that holds the most, if any holds a message. */
   heldBy?: string;
   /**
-   * The part of `bytes` that counts against a quota: all but the finished messages that are older
-   * than `retentionMs`.
+   * What counts against a quota: `bytes` without the finished messages that are older than
+   * `retentionMs`. If the topic has a quota, the retention of the store applies too, and the dead
+   * letters that its cursors hold are added.
    */
   countedBytes: number;
   /** The quota of the topic, if it has one. */

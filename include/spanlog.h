@@ -2342,7 +2342,9 @@ SPANLOG_API spanlog_status spanlog_store_moves(
  *
  * An append that would exceed the quota fails with `Full`, and its error has the topic. Each
  * message counts with the length of its record, also while it is delayed or prepared, until it is
- * deleted, or is both finished and older than the retention of the topic.
+ * deleted, or is both finished and older than the retention of the topic or the store. So do the
+ * dead letters that its cursors hold. An append that is larger than the whole quota fails with
+ * `TooLarge`.
  *
  * Arguments:
  * - `topic`: the topic.

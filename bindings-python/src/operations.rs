@@ -686,7 +686,9 @@ impl Store {
     ///
     /// An append that would exceed the quota fails with `Full`, and its error has the topic. Each
     /// message counts with the length of its record, also while it is delayed or prepared, until it
-    /// is deleted, or is both finished and older than the retention of the topic.
+    /// is deleted, or is both finished and older than the retention of the topic or the store. So
+    /// do the dead letters that its cursors hold. An append that is larger than the whole quota
+    /// fails with `TooLarge`.
     ///
     /// Args:
     ///     topic: The topic.

@@ -61,8 +61,8 @@ use crate::{arguments, reports};
 ///         of `refuse`; only cursors with a hold continue, because cleaning waits for them.
 ///         Default: as saved, or False.
 ///     retention: Time for which a segment is kept after its last record was stored. With math.inf,
-///         only `trim` deletes segments, and appends are refused once the disks are full. In
-///         seconds. Default: as saved, or 259200.
+///         only `trim` and the retention of topics delete segments, and appends are refused once
+///         the disks are full. In seconds. Default: as saved, or 259200.
 ///     delete_hours: Hours of the day, in local time, during which expired segments are deleted
 ///         even if no disk is above `clean`: from 0 to 23 and separated by semicolons, as in
 ///         `4;16`, or `never`. Default: as saved, or "4".

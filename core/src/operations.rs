@@ -744,7 +744,9 @@ table::operations! {
     ///
     /// An append that would exceed the quota fails with `Full`, and its error has the topic. Each
     /// message counts with the length of its record, also while it is delayed or prepared, until it
-    /// is deleted, or is both finished and older than the retention of the topic.
+    /// is deleted, or is both finished and older than the retention of the topic or the store. So
+    /// do the dead letters that its cursors hold. An append that is larger than the whole quota
+    /// fails with `TooLarge`.
     ///
     /// # Arguments
     /// - `topic`: the topic.
@@ -768,7 +770,8 @@ table::operations! {
     /// let dir = tempfile::tempdir().unwrap();
     /// let store = Store::open(dir.path(), Options::new())?;
     /// store.set_topic_limits("debug", Some(Duration::from_secs(3600)), 1000)?;
-    /// let error = store.append(&Message::new("debug", 0, &[0; 1000])).unwrap_err();
+    /// store.append(&Message::new("debug", 0, &[0; 600]))?;
+    /// let error = store.append(&Message::new("debug", 0, &[0; 600])).unwrap_err();
     /// assert_eq!(error.topic(), Some("debug"));
     /// # Ok::<(), spanlog::Error>(())
     /// ```

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use spanlog_engine::Engine;
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
@@ -15,7 +16,7 @@ use crate::cursor::moved::Piece;
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
 use crate::cursor::state::CursorState;
 
-/// All cursors, for a report on many topics.
+/// The cursors that existed at one time. Measuring them keeps nobody from opening another one.
 #[derive(Debug)]
 pub struct CursorsByTopic(Entries);
 
@@ -48,6 +49,23 @@ impl CursorsByTopic {
         }
         found
     }
+
+    /// Returns the dead letters that each cursor of a topic holds, and the topic that has them.
+    /// Requires: no cursor is locked.
+    pub fn dead_letters(&self, engine: &Engine, topic: &str) -> Vec<(String, Vec<Piece>)> {
+        let mut found = Vec::new();
+        for entry in of_topic(&self.0, topic).filter(|entry| entry.state().holds()) {
+            let pieces = entry.view(engine).with_letters(|letters, state| {
+                state.moved_letters.pieces(0..u64::MAX, &|at| letters.first_from(at))
+            });
+            match pieces {
+                Ok(pieces) => found.push((dead_letter_topic(&entry.name), pieces)),
+                // An unreadable letter must not stop the producers.
+                Err(error) => log::debug!("cannot count the letters of {}: {error}", entry.name),
+            }
+        }
+        found
+    }
 }
 
 impl Cursors {
@@ -58,6 +76,14 @@ impl Cursors {
         visit: impl FnOnce(Unfinished<'_>) -> Result<T>,
     ) -> Result<T> {
         self.with_current(|entries| visit(Unfinished::of(entries, topic)))?
+    }
+
+    /// Like [`Cursors::by_topic`], for one topic that is not one of dead letters.
+    pub fn of_topic(&self, topic: &str) -> Result<CursorsByTopic> {
+        self.with_current(|entries| {
+            let found = of_topic(entries, topic).map(|entry| (entry.key(), Arc::clone(entry)));
+            CursorsByTopic(found.collect())
+        })
     }
 
     /// Like [`Cursors::all_current`], for [`Unfinished::lock`].
@@ -83,10 +109,7 @@ impl<'a> Unfinished<'a> {
             }
         }
         let mut cursors = Vec::new();
-        for (_, entry) in entries.range((Arc::from(topic), Arc::from(""))..) {
-            if &*entry.topic != topic {
-                break;
-            }
+        for entry in of_topic(entries, topic) {
             let state = entry.state();
             if state.holds() {
                 cursors.push((&**entry, state));
@@ -137,6 +160,11 @@ impl<'a> Unfinished<'a> {
         });
         jobs
     }
+}
+
+fn of_topic<'a>(entries: &'a Entries, topic: &str) -> impl Iterator<Item = &'a Arc<Entry>> {
+    let later = entries.range((Arc::from(topic), Arc::from(""))..).map(|(_, entry)| entry);
+    later.take_while(move |entry| &*entry.topic == topic)
 }
 
 /// Returns the first offset that a cursor still needs. Jobs that have left the queue do not count.

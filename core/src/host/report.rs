@@ -117,12 +117,13 @@ pub struct TopicReport {
     /// Length of its delayed and prepared messages.
     pub parked_bytes: u64,
     /// Length of the messages that cursors hold: in each queue, those from the first unfinished job
-    /// on.
+    /// on, and the jobs that were moved.
     pub held_bytes: u64,
     /// The cursor that holds the most, if any holds a message.
     pub held_by: Option<String>,
-    /// The part of `bytes` that counts against a quota: all but the finished messages that are
-    /// older than `retention_ms`.
+    /// What counts against a quota: `bytes` without the finished messages that are older than
+    /// `retention_ms`. If the topic has a quota, the retention of the store applies too, and the
+    /// dead letters that its cursors hold are added.
     pub counted_bytes: u64,
     /// The quota of the topic, if it has one.
     pub quota_bytes: Option<u64>,

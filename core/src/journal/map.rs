@@ -18,7 +18,7 @@ use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting};
 use spanlog_engine::engine::expirations::save_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
-use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, set_expired};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
@@ -36,7 +36,7 @@ use crate::journal::records::{Incoming, next_offset};
 use crate::journal::sizing::Claim;
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
-use crate::journal::topics::{decode_expirations, expiration};
+use crate::journal::topics::{Unpublished, decode_expirations, has_outdated_expiration};
 use crate::journal::values::Values;
 use crate::options::Options;
 
@@ -596,8 +596,13 @@ impl Journal {
         self.check_leading()?;
         // The engine saves the deletions at once, which must not put them ahead of other changes.
         self.flush()?;
+        let mut queues = Vec::new();
+        for (topic, id) in ends.keys() {
+            queues.extend(self.engine.queues().find(topic, *id).map(|queue| Arc::clone(&queue)));
+        }
         self.with(|state| state.merge_deletions(&self.engine, ends))?;
-        self.fit_expired()?;
+        self.forget_expired(&queues)?;
+        self.publish_expired();
         self.flush()
     }
 
@@ -609,16 +614,23 @@ impl Journal {
     pub fn expire(&self, ends: &[(&ConsumeQueue, u64)]) -> Result<()> {
         self.with(|state| {
             self.check_leading()?;
-            let mut changes = Vec::new();
-            for (queue, end) in ends {
-                changes.push(expiration(queue.topic(), queue.id(), *end));
+            state.expire(&self.engine, ends)
+        })
+    }
+
+    /// Like [`Journal::expire`], but removes the entries of those `queues` whose expired messages
+    /// were all deleted.
+    pub fn forget_expired(&self, queues: &[Arc<ConsumeQueue>]) -> Result<()> {
+        self.with(|state| {
+            self.check_leading()?;
+            let mut ends = Vec::new();
+            for queue in queues {
+                if has_outdated_expiration(state.content.values(), queue) {
+                    ends.push((&**queue, 0));
+                }
             }
-            state.write(&self.engine, &mut changes, true)?;
-            for (queue, end) in ends {
-                expire_below(self.engine.queues(), queue, *end);
-            }
-            state.has_new_expirations = true;
-            Ok(())
+            state.needs_flush |= !ends.is_empty();
+            state.expire(&self.engine, &ends)
         })
     }
 
@@ -643,12 +655,16 @@ impl Journal {
         let taken = self.with(|state| {
             // The queues do not have their true ends while that of the log is offline.
             if engine.log().status().is(LogState::EndMissing)
-                || !std::mem::take(&mut state.has_new_expirations)
+                || state.unpublished == Unpublished::Nothing
             {
                 return Ok(None);
             }
             let ends = decode_expirations(state.content.values());
-            set_expired(engine.queues(), &ends);
+            // This visits all queues. Without ends, it saves lookups the search for expired ones.
+            if state.unpublished == Unpublished::QueuesAndFile || ends.is_empty() {
+                set_expired(engine.queues(), &ends);
+            }
+            state.unpublished = Unpublished::Nothing;
             Ok(Some(ends))
         });
         let Ok(Some(ends)) = taken else { return };
@@ -657,7 +673,7 @@ impl Journal {
         if let Err(error) = flushed.and_then(|()| save_expirations(engine, &ends)) {
             log::debug!("read-only stores still return expired messages: {error}");
             if let Ok(state) = self.state.lock().as_mut() {
-                state.has_new_expirations = true;
+                state.unpublished = state.unpublished.max(Unpublished::File);
             }
         }
     }

@@ -9,7 +9,7 @@ use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
-use spanlog_engine::index::consume_queue::set_expired;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
 use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
@@ -20,7 +20,9 @@ use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
 use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, gap, next_offset};
-use crate::journal::topics::{EXPIRED, decode_expirations, fit_expirations};
+use crate::journal::topics::{
+    EXPIRED, Unpublished, decode_expirations, expiration, fit_expirations,
+};
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -51,8 +53,7 @@ pub(super) struct State {
     pub needs_flush: bool,
     /// Another store has changed the deleted topics, and the engine does not know yet.
     pub has_new_deletions: bool,
-    /// The engine, or its file for read-only stores, may not know which messages have expired.
-    pub has_new_expirations: bool,
+    pub unpublished: Unpublished,
     /// In a store opened read-only: how far the file was read.
     seen: Option<Seen>,
 }
@@ -86,7 +87,7 @@ impl State {
     /// Continues at `moment` with a map that neither the file nor the log has.
     pub fn restart(&mut self, moment: Moment) {
         self.before_gap = None;
-        self.has_new_expirations = true;
+        self.unpublished = Unpublished::QueuesAndFile;
         self.content.moment = moment;
         self.content.set_all_unlogged();
         self.incoming = Incoming::at(moment.next);
@@ -259,7 +260,24 @@ impl State {
         self.needs_flush |= !changes.is_empty();
         self.write(engine, &mut changes, true)?;
         set_expired(engine.queues(), &decode_expirations(self.content.values()));
-        self.has_new_expirations = true;
+        self.unpublished = Unpublished::File;
+        Ok(())
+    }
+
+    /// Hides the messages of each queue below an offset. With 0, removes its entry.
+    pub fn expire(&mut self, engine: &Engine, ends: &[(&ConsumeQueue, u64)]) -> Result<()> {
+        if ends.is_empty() {
+            return Ok(());
+        }
+        let mut changes = Vec::new();
+        for (queue, end) in ends {
+            changes.push(expiration(queue.topic(), queue.id(), *end));
+        }
+        self.write(engine, &mut changes, true)?;
+        for (queue, end) in ends {
+            expire_below(engine.queues(), queue, *end);
+        }
+        self.unpublished = self.unpublished.max(Unpublished::File);
         Ok(())
     }
 
@@ -267,7 +285,7 @@ impl State {
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, before_gap, file, outgoing, incoming, has_new_deletions, .. } = self;
         let is_end_missing = engine.log().status().is(LogState::EndMissing);
-        let has_new_expirations = &mut self.has_new_expirations;
+        let unpublished = &mut self.unpublished;
         let mut has_gap = false;
         incoming.read(engine, |group, next| {
             has_gap |= group.is_none();
@@ -282,8 +300,9 @@ impl State {
             let moment = Moment { position, next };
             *has_new_deletions |=
                 changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
-            *has_new_expirations |=
-                changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(EXPIRED));
+            if changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(EXPIRED)) {
+                *unpublished = Unpublished::QueuesAndFile;
+            }
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
                 && before_gap.is_none()

@@ -5,6 +5,7 @@ use std::ops::Bound::Included;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, QueueOffset};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, first_undeleted};
 use spanlog_engine::record::check_topic;
 
 use crate::journal::format::Change;
@@ -18,6 +19,16 @@ pub const EXPIRED: &str = "$expired/";
 
 /// Stands for a topic without a retention of its own.
 const NO_RETENTION: u64 = u64::MAX;
+
+/// What has yet to learn from the map which messages have expired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Unpublished {
+    #[default]
+    Nothing,
+    /// The file for read-only stores.
+    File,
+    QueuesAndFile,
+}
 
 /// The limits of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,6 +80,13 @@ pub fn decode_expiration(key: &str, value: &[u8]) -> Option<((String, u32), Queu
 /// Returns the first offset that has not expired, by topic and queue.
 pub(super) fn decode_expirations(values: &Values) -> NextOffsets {
     with_prefix(values, EXPIRED).filter_map(|(key, value)| decode_expiration(key, value)).collect()
+}
+
+/// Returns true if a queue has an entry, and all messages that it hides were deleted.
+pub(super) fn has_outdated_expiration(values: &Values, queue: &ConsumeQueue) -> bool {
+    let (key, _) = expiration(queue.topic(), queue.id(), 0);
+    let saved = values.get(&key).and_then(|value| decode_expiration(&key, value));
+    saved.is_some_and(|(_, end)| end.get() <= first_undeleted(queue))
 }
 
 /// Returns the change after which the messages of a queue below `end` have expired.

@@ -45,7 +45,7 @@ pub struct LocalStore {
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
     pub ids: Arc<Ids>,
-    pub(super) limited: Arc<LimitedTopics>,
+    pub limited: Arc<LimitedTopics>,
     pub journal: Arc<Journal>,
     pub recovery: Recovery,
     /// The role of the store in its replication group.

@@ -241,6 +241,7 @@ impl<'a> StoreCopy<'a> {
                 let journal = self.journal.as_ref().map_err(Error::duplicate)?;
                 target.journal.import(journal.clone(), id_of(self.source)?)?;
                 target.ids.reset();
+                target.limited.reload();
                 target.cursors.reload()?;
                 target.cursors.truncate()?;
                 target.limit_deleted_topics();

@@ -303,7 +303,8 @@ fn read_backup(world: &World) -> Checked<View> {
     Ok(copied)
 }
 
-/// Checks that a copy has everything of its original. It may also have messages that have expired.
+/// Checks that a copy has everything of its original. It may also have messages whose segments
+/// have expired.
 fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
     for (number, message) in world.model.messages.iter().enumerate() {
         let pair = (original.messages[number], copied.messages[number]);
@@ -317,6 +318,15 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
         let is_right = is_same || message.is_abandoned;
         if !is_right && pair.0 == State::Absent && message.may_return_in_backup {
             return Err(Stop::KnownFault("deleted-topic-returns-in-a-backup"));
+        }
+        // On a failing disk, the file for read-only stores may differ from the journal.
+        if original.hidden.contains(&number)
+            && !world.may_be_full()
+            && !world.model.has_lost_records
+        {
+            let is_shown = matches!(pair.1, State::Stored(_)) && !copied.hidden.contains(&number);
+            let is_right = !is_shown || message.is_abandoned || message.may_return_in_backup;
+            ensure!(Guarantee::Backup, is_right, "the copy returns the expired message {number}");
         }
         let guarantee =
             if message.kind == Kind::Plain { Guarantee::Backup } else { Guarantee::Parked };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use spanlog::{CursorOptions, Message, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Store};
 
 use super::Guarantee::{Deletion, FullDisk};
 use super::guarantees::{Checked, ensure};
@@ -46,10 +46,7 @@ pub fn note_expiry(model: &mut Model, cursor: &CursorOptions, latest_ms: i64) {
 
 /// Returns true if the store can tell the age of each message.
 fn knows_ages(world: &World) -> bool {
-    !world.may_fail()
-        && !world.may_be_full()
-        && !world.model.has_lost_records
-        && !world.has_had_wrong_clock
+    !world.may_fail() && !world.model.has_lost_records && !world.has_had_wrong_clock
 }
 
 fn expire_topic(world: &mut World) -> Checked {
@@ -63,7 +60,7 @@ fn expire_topic(world: &mut World) -> Checked {
     world.any_store().clean(None)?;
     world.check_guarantees()?;
     let may_be_held = topic == JOBS && world.cursor_options.hold_bytes != Some(0);
-    if !knows_ages(world) || may_be_held {
+    if !knows_ages(world) || world.may_be_full() || may_be_held {
         return Ok(());
     }
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
@@ -78,22 +75,33 @@ fn expire_topic(world: &mut World) -> Checked {
 }
 
 fn fill_quota(world: &mut World) -> Checked {
-    world.any_store().set_topic_limits(LIMITED, Some(RETENTION), QUOTA)?;
+    let retention = world.rng.bool().then_some(RETENTION);
+    world.any_store().set_topic_limits(LIMITED, retention, QUOTA)?;
+    let age = world.owner().options().retention.min(retention.unwrap_or(Duration::MAX));
+    let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     for _ in 0..world.rng.usize(1..6) {
-        let body = vec![0; world.rng.usize(..2500)];
+        let longest = if world.rng.u32(..8) == 0 { 7000 } else { 2500 };
+        let body = vec![0; world.rng.usize(..longest)];
         let len = body.len() as u64;
         let message = Message::new(LIMITED, world.rng.u32(..2), &body);
-        let most = bytes_after(world.owner(), world.clock.now_ms() - HOUR_MS)?;
+        let most = bytes_after(world.owner(), world.clock.now_ms().saturating_sub(age_ms))?;
         let outcome = world.any_store().append(&message);
         world.note(format!("  {len} bytes to {LIMITED}, which has {most}: {outcome:?}"));
         match outcome {
             Err(error) if error.topic() == Some(LIMITED) => {
-                let is_right = most + len + MAX_HEADER_BYTES > QUOTA || !knows_ages(world);
+                // On a full disk, messages count that are not indexed yet.
+                let is_exact = knows_ages(world) && !world.may_be_full();
+                let is_right = len <= QUOTA && (most + len + MAX_HEADER_BYTES > QUOTA || !is_exact);
                 ensure!(FullDisk, is_right, "{LIMITED} has {most} bytes, but: {error}");
+            }
+            Err(error) if error.kind() == ErrorKind::TooLarge => {
+                let is_right = len + MAX_HEADER_BYTES > error.limit().unwrap_or(QUOTA).min(QUOTA);
+                ensure!(FullDisk, is_right, "{len} bytes are not too many, but: {error}");
             }
             outcome => {
                 outcome?;
-                let bytes = bytes_after(world.owner(), world.clock.now_ms() - HOUR_MS)?;
+                let bytes =
+                    bytes_after(world.owner(), world.clock.now_ms().saturating_sub(age_ms))?;
                 let is_right = bytes <= QUOTA || !knows_ages(world);
                 ensure!(FullDisk, is_right, "{LIMITED} has {bytes} bytes, above its quota");
             }

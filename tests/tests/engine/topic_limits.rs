@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::jobs::JobState;
 use spanlog::read::KeyQuery;
 use spanlog::repair::StoreCopy;
 use spanlog::report::Reason;
@@ -124,6 +125,111 @@ fn failing_and_sending_back_are_never_refused() {
     }
     assert_eq!(store.redrive("jobs", "workers", None).unwrap(), 2);
     assert_eq!(fill(&store, "jobs"), 0);
+}
+
+/// Pressure deletes no dead letter, so failing jobs would fill the store for all topics.
+#[test]
+fn dead_letters_count_against_the_topic_of_their_jobs() {
+    let (_, _, store) = new_store(bare_options());
+    // Both have their letters in one topic.
+    for topic in ["jobs", "others"] {
+        store.set_topic_limits(topic, Some(Duration::ZERO), QUOTA).unwrap();
+        let cursor = store.cursor(topic, "workers", CursorOptions::new()).unwrap();
+        assert_eq!(fill(&store, topic), 3);
+        for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+            cursor.dead_letter(job.lease(), None).unwrap();
+        }
+        assert_eq!(fill(&store, topic), 0);
+    }
+    let counted = || store.topic_usage(Some("jobs"), 1).unwrap()[0].counted_bytes;
+    let before = counted();
+    assert!(before > 2400, "{before}");
+    let end = store.watermarks().unwrap().appended;
+    (0..40).for_each(|_| assert!(put(&store, "quiet").is_ok()));
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > end);
+    assert_eq!((counted(), fill(&store, "jobs")), (before, 0));
+    assert_eq!(store.purge("jobs", "workers", JobState::Dead).unwrap(), 3);
+    assert_eq!((fill(&store, "jobs"), fill(&store, "others")), (3, 0));
+}
+
+/// The last segment is never deleted, and refused appends cannot fill it.
+#[test]
+fn the_retention_of_the_store_makes_room_in_the_last_segment() {
+    let (_, clock, store) = new_store(bare_options().segment_size(1 << 20).retention(MINUTE));
+    store.set_topic_limits("noisy", None, QUOTA).unwrap();
+    assert_eq!(fill(&store, "noisy"), 3);
+    clock.advance(60_000);
+    assert_eq!(store.topic_usage(Some("noisy"), 1).unwrap()[0].counted_bytes, 0);
+    put(&store, "noisy").unwrap();
+    store.configure(&Options::new().retention(Duration::MAX)).unwrap();
+    assert_eq!(fill(&store, "noisy"), 0);
+}
+
+/// After `Full`, a producer would try again for ever.
+#[test]
+fn an_append_above_the_whole_quota_is_too_large() {
+    let (_, _, store) = new_store(bare_options().segment_size(1 << 20));
+    store.set_topic_limits("noisy", None, QUOTA).unwrap();
+    let error = store.append_many(&vec![Message::new("noisy", 0, BODY); 5]).unwrap_err();
+    assert_eq!((error.kind(), error.limit()), (ErrorKind::TooLarge, Some(QUOTA)));
+    assert_eq!(fill(&store, "noisy"), 3);
+}
+
+/// It takes locks that other topics need.
+#[test]
+fn a_costly_measurement_is_not_repeated_for_each_append() {
+    let (_, clock, store) = new_store(bare_options().segment_size(1 << 20));
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new().max_pending(2000)).unwrap();
+    let message = Message::new("jobs", 0, b"");
+    let batch = store.append_many(&vec![message.clone(); 1100]).unwrap();
+    store.set_topic_limits("jobs", Some(Duration::ZERO), batch.end - batch.position).unwrap();
+    let jobs = cursor.poll(ReadLimits::new().max_messages(1100), Duration::ZERO).unwrap();
+    assert_eq!(jobs.len(), 1100);
+    let mut leases = jobs.iter().map(|job| job.lease());
+    cursor.ack(leases.next().unwrap()).unwrap();
+    store.append(&message).unwrap();
+    cursor.ack(leases.next().unwrap()).unwrap();
+    assert_eq!(store.append(&message).unwrap_err().topic(), Some("jobs"));
+    clock.advance(100);
+    store.append(&message).unwrap();
+}
+
+#[test]
+fn a_copy_has_the_limits_of_its_source_while_it_stays_open() {
+    let (_, _, store) = new_store(bare_options());
+    put(&store, "quiet").unwrap();
+    store.set_topic_limits("noisy", None, QUOTA).unwrap();
+    let (_, _, target) = new_store(bare_options());
+    let mut copy = StoreCopy::new(&store, &target).unwrap();
+    while copy.step().unwrap().is_some() {}
+    assert_eq!(fill(&target, "noisy"), 3);
+}
+
+/// Otherwise each queue that ever had a retention would stay in the journal.
+#[test]
+fn expired_messages_are_forgotten_with_their_segments_or_their_topic() {
+    let (disk, _, store) = new_store(bare_options());
+    let names = |topic: &str| {
+        let file = disk.read(&Path::new(ROOT).join(".spanlog/expired")).unwrap().unwrap();
+        file.windows(topic.len()).any(|bytes| bytes == topic.as_bytes())
+    };
+    for topic in ["early", "quiet", "later", "gone"] {
+        (0..9).for_each(|_| assert!(put(&store, topic).is_ok()));
+    }
+    for topic in ["early", "later", "gone"] {
+        store.set_topic_limits(topic, Some(Duration::ZERO), 0).unwrap();
+    }
+    store.clean(None).unwrap();
+    assert!(names("early") && names("later") && names("gone"));
+    store.trim(store.segments().unwrap()[3].base).unwrap();
+    store.run(Task::Clean).unwrap();
+    assert!(!names("early") && names("later") && names("gone"));
+    store.delete_topic("gone", false).unwrap();
+    assert!(names("later") && !names("gone"));
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert!(!names("early"));
+    assert_eq!((first(&store, "early"), first(&store, "later")), (9, 9));
 }
 
 /// The forgotten job keeps the later messages readable, but they do not count.
@@ -307,7 +413,7 @@ fn the_metrics_have_the_largest_topics_and_those_near_their_quotas() {
         store.append(&Message::new(&topic, 0, &BODY[..10 * number])).unwrap();
     }
     let _cursor = store.cursor("topic59", "idle", CursorOptions::new()).unwrap();
-    put(&store, "topic0").unwrap_err();
+    store.append(&Message::new("topic0", 0, b"")).unwrap_err();
     let metrics = store.metrics().unwrap();
     assert_eq!((metrics.topics.len(), metrics.quota_refusals, metrics.refused_appends), (40, 1, 0));
     let largest = &metrics.topics[0];
@@ -339,7 +445,8 @@ fn moved_jobs_count_and_stop_neither_expiry_nor_the_deletion_of_segments() {
     store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
     let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
     let position = put(&store, "jobs").unwrap().position;
-    let forgotten = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().iter().next().unwrap().lease();
+    let forgotten =
+        cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().iter().next().unwrap().lease();
     let before = store.topic_usage(Some("jobs"), 1).unwrap().remove(0);
     (0..20).for_each(|_| assert!(put(&store, "brief").is_ok()));
     assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > position);

@@ -35,11 +35,12 @@ pub fn save_expirations(engine: &Engine, ends: &NextOffsets) -> Result<()> {
         return Ok(());
     }
     let table = OffsetTable::of_ends(engine.log.appended(), ends);
+    let outcome = rebuilding_bad_files(disk, &engine.root, || disk.replace(&path, &table.encode()));
     // Even if there is no room for the new file, the old one must not hide later messages.
-    if saved.is_ok_and(|saved| !table.covers(&saved)) {
+    if outcome.is_err() && saved.is_ok_and(|saved| !table.covers(&saved)) {
         disk.remove(&path)?;
     }
-    rebuilding_bad_files(disk, &engine.root, || disk.replace(&path, &table.encode()))
+    outcome
 }
 
 /// Hides the messages that the file names, unless it still has the content `known`, which this

@@ -68,7 +68,8 @@ macro_rules! store_options {
     /// only cursors with a hold continue, because cleaning waits for them.
     refuse_reads: bool = "false";
     /// Time for which a segment is kept after its last record was stored. With `unlimited`, only
-    /// `trim` deletes segments, and appends are refused once the disks are full.
+    /// `trim` and the retention of topics delete segments, and appends are refused once the disks
+    /// are full.
     retention: Duration = "72h";
     /// Hours of the day, in local time, during which expired segments are deleted even if no disk
     /// is above `clean`: from 0 to 23 and separated by semicolons, as in `4;16`, or `never`.

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::{Mutex, RwLock};
 use spanlog_engine::error::Result;
+use spanlog_engine::options::millis;
 use spanlog_engine::read::Cutoff;
 
 use crate::cursor::Cursors;
@@ -129,8 +131,18 @@ impl LimitedTopics {
         }
     }
 
-    /// Returns the cutoff of a retention, if there is one.
-    pub(super) fn cutoff(&self, limits: Limits, now_ms: i64) -> Option<Cutoff> {
-        Some(Cutoff::new(&self.engine, limits.retention_ms?, now_ms, self.opened_ms))
+    /// Returns the age up to which a finished message counts against a quota. The retention of the
+    /// store cannot wait for the deletion of the segment: the last one stays until it is full.
+    pub(super) fn counted_age_ms(&self, limits: Limits) -> Option<u64> {
+        let retention = self.engine.policy().retention;
+        if limits.quota_bytes.is_none() || retention == Duration::MAX {
+            return limits.retention_ms;
+        }
+        Some(millis(retention).min(limits.retention_ms.unwrap_or(u64::MAX)))
+    }
+
+    /// Returns the cutoff for an age, if there is one.
+    pub(super) fn cutoff(&self, age_ms: Option<u64>, now_ms: i64) -> Option<Cutoff> {
+        Some(Cutoff::new(&self.engine, age_ms?, now_ms, self.opened_ms))
     }
 }

@@ -12,19 +12,20 @@ use spanlog_engine::log::Purpose;
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::record::{Message, record_bytes};
 
-use crate::journal::Limits;
+use crate::cursor::Unfinished;
 use crate::store::LocalStore;
-use crate::store::topics::usage::{Account, bytes_of, first_young, moved_bytes};
+use crate::store::topics::usage::{Account, bytes_of, first_young, measure_letters, moved_bytes};
 
 /// A queue with fewer messages is summed up each time, which saves memory if there are many.
 const MIN_CACHED_MESSAGES: u64 = 1024;
 
-/// A measurement is costly if it visits more queues, pending jobs and blocks of parked messages.
+/// A measurement is costly if it visits more queues, pending jobs, dead letters and blocks of
+/// parked messages.
 const MAX_CHEAP_ITEMS: usize = 1000;
 
-/// How long the refusal after a costly measurement is repeated without another one, in
-/// milliseconds. It takes locks that other topics need.
-const REFUSAL_MS: u64 = 100;
+/// How long no measurement follows a costly one, in milliseconds. It takes locks that other topics
+/// need. Appends are refused meanwhile if they exceed the room that it has found.
+const PAUSE_MS: u64 = 100;
 
 /// Writes the records of one append, if the quota of their topic has room.
 #[derive(Debug)]
@@ -52,6 +53,11 @@ impl Charge<'_> {
         for record in records {
             size += record_bytes(record, engine.encoding())? as u64;
         }
+        // No later attempt could succeed.
+        if size > quota {
+            let text = format!("{size} bytes are more than the quota of topic {}", self.topic);
+            return Err(Error::new(ErrorKind::TooLarge, text).with_limit(quota));
+        }
         let bytes = self.bytes.get().unwrap_or(u64::MAX);
         if bytes.checked_add(size).is_none_or(|total| total > quota) {
             let text = format!(
@@ -60,7 +66,7 @@ impl Charge<'_> {
             );
             let error = Error::new(ErrorKind::Full, text).with_topic(self.topic).with_limit(quota);
             return Err(error.with_advice(
-                "finish its jobs and let its messages expire, delete it, or raise the quota",
+                "finish its jobs, purge its dead letters, let it expire, or raise the quota",
             ));
         }
         let receipt = engine.write(records, Purpose::Message, durable)?;
@@ -84,7 +90,9 @@ impl LocalStore {
         let Some((topic, quota)) = self.limited.find_quota(name) else { return write(&charge) };
         charge.quota = Some(quota);
         let mut account = topic.account.lock();
-        if account.losses_version != engine.losses_version() {
+        let age_ms = self.limited.counted_age_ms(topic.limits);
+        if account.losses_version != engine.losses_version() || account.age_ms != age_ms {
+            account.age_ms = age_ms;
             account.losses_version = engine.losses_version();
             account.forget();
         }
@@ -99,22 +107,20 @@ impl LocalStore {
         if !is_refusal(&outcome) {
             return outcome;
         }
-        if let Some(refused_ms) = account.refused_ms
+        if let Some(measured_ms) = account.measured_ms
             && account.bytes.is_some()
-            && refused_ms.abs_diff(engine.clock().steady_ms()) < REFUSAL_MS
+            && measured_ms.abs_diff(engine.clock().steady_ms()) < PAUSE_MS
         {
             return outcome;
         }
         // Retention may delete files meanwhile.
-        let items = retry_reading(|| self.measure(name, topic.limits, &mut account))?;
-        let outcome = attempt(&mut account);
-        let pauses = items > MAX_CHEAP_ITEMS && is_refusal(&outcome);
-        account.refused_ms = pauses.then(|| engine.clock().steady_ms());
-        outcome
+        let items = retry_reading(|| self.measure(name, &mut account))?;
+        account.measured_ms = (items > MAX_CHEAP_ITEMS).then(|| engine.clock().steady_ms());
+        attempt(&mut account)
     }
 
     /// Sets the exact bytes of an account. Returns the number of items that it has visited.
-    fn measure(&self, name: &str, limits: Limits, account: &mut Account) -> Result<usize> {
+    fn measure(&self, name: &str, account: &mut Account) -> Result<usize> {
         let engine = &*self.engine;
         engine.make_visible(account.end.min(engine.log().appended()))?;
         engine.index_topic(name)?;
@@ -128,15 +134,20 @@ impl LocalStore {
             engine.make_visible(engine.log().appended())?;
             engine.index_topic(name)?;
         }
-        let cutoff = self.limited.cutoff(limits, self.cleaner.note_clock_step());
+        let cutoff = self.limited.cutoff(account.age_ms, self.cleaner.note_clock_step());
         let young: Vec<_> = queues.iter().map(|queue| first_young(engine, queue, cutoff)).collect();
-        let counted: Vec<_> = self.cursors.with_unfinished(name, |unfinished| {
-            let pairs = queues.iter().zip(young);
-            Ok(pairs.map(|(queue, young)| unfinished.jobs(queue, young)).collect())
-        })?;
+        let cursors = self.cursors.of_topic(name)?;
+        let unfinished = Unfinished::lock(&cursors, name);
+        let pairs = queues.iter().zip(young);
+        let counted: Vec<_> = pairs.map(|(queue, young)| unfinished.jobs(queue, young)).collect();
+        drop(unfinished);
+        // Afterwards, so that a job that fails meanwhile counts as one of the two.
+        let (letters, letter_bytes) = measure_letters(engine, &cursors, name, sum_bytes)?;
+        items = items.saturating_add(usize::try_from(letters).unwrap_or(MAX_CHEAP_ITEMS));
+        bytes += letter_bytes;
         for (queue, jobs) in queues.iter().zip(&counted) {
             items += 1 + jobs.pending.len() + jobs.copies.len();
-            bytes += moved_bytes(engine, jobs)?;
+            bytes += moved_bytes(engine, &jobs.copies)?;
             bytes += bytes_of(queue, jobs, |offsets| {
                 if offsets.end.saturating_sub(offsets.start) < MIN_CACHED_MESSAGES {
                     account.sizes.remove(&queue.id());

@@ -1,5 +1,5 @@
-//! The report on the space of topics. Its cost does not grow with the number of messages, and it
-//! opens a limited number of queues.
+//! The report on the space of topics. Its cost does not grow with the number of messages, except
+//! for the dead letters of topics with a quota, and it opens a limited number of queues.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::cursor::{CursorsByTopic, Unfinished};
 use crate::host::TopicReport;
 use crate::journal::Limits;
 use crate::store::LocalStore;
-use crate::store::topics::usage::{bytes_of, first_young, moved_bytes};
+use crate::store::topics::usage::{bytes_of, first_young, measure_letters, moved_bytes};
 
 /// Number of queues of a topic that are measured. The others are assumed to be alike.
 const MAX_QUEUES_OF_TOPIC: usize = 64;
@@ -131,7 +131,8 @@ impl LocalStore {
         cursors: &CursorsByTopic,
     ) -> Result<TopicReport> {
         let Candidate { limits, queues, messages, parked_bytes } = candidate;
-        let cutoff = self.limited.cutoff(*limits, self.cleaner.note_clock_step());
+        let age_ms = self.limited.counted_age_ms(*limits);
+        let cutoff = self.limited.cutoff(age_ms, self.cleaner.note_clock_step());
         let mut measured = 0;
         let mut bytes = 0;
         let mut counted_bytes = 0;
@@ -148,7 +149,7 @@ impl LocalStore {
             let estimate =
                 |from: u64| estimate_bytes(queue, from.max(bounds.min.get())..bounds.max.get());
             measured += bounds.max.since(bounds.min);
-            let moved = moved_bytes(&self.engine, &counted)?;
+            let moved = moved_bytes(&self.engine, &counted.copies)?;
             bytes += moved + estimate(0)?;
             counted_bytes += moved + bytes_of(queue, &counted, |offsets| estimate(offsets.start))?;
             let Some((floor, cursor)) = slowest else { continue };
@@ -158,6 +159,10 @@ impl LocalStore {
                 most_held = held;
                 held_by = Some(cursor.to_string());
             }
+        }
+        let mut letter_bytes = 0;
+        if limits.quota_bytes.is_some() {
+            (_, letter_bytes) = measure_letters(&self.engine, cursors, name, estimate_bytes)?;
         }
         let scale = |bytes: u64| {
             if queues.len() < MAX_QUEUES_OF_TOPIC || measured == 0 {
@@ -173,7 +178,7 @@ impl LocalStore {
             parked_bytes: *parked_bytes,
             held_bytes: scale(held_bytes),
             held_by,
-            counted_bytes: scale(counted_bytes).saturating_add(*parked_bytes),
+            counted_bytes: scale(counted_bytes).saturating_add(*parked_bytes + letter_bytes),
             quota_bytes: limits.quota_bytes,
             retention_ms: limits.retention_ms,
         })

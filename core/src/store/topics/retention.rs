@@ -8,7 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::has_expired;
+use spanlog_engine::index::consume_queue::{has_expired, outdated_expirations};
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
 use spanlog_engine::maintenance::loss::offline_positions;
@@ -39,7 +39,7 @@ impl LimitedTopics {
             if searched == max_topics {
                 return last;
             }
-            if let Some(cutoff) = self.cutoff(topic.limits, now_ms)
+            if let Some(cutoff) = self.cutoff(topic.limits.retention_ms, now_ms)
                 && topic.oldest_ms.fetch_min(now_ms, Ordering::Relaxed) <= cutoff.time_ms
             {
                 searched += 1;
@@ -99,6 +99,21 @@ impl LimitedTopics {
         topic.oldest_ms.store(oldest_ms, Ordering::Relaxed);
         Ok(())
     }
+
+    /// Has the journal forget the expired messages whose segments were deleted.
+    fn forget_deleted(&self) -> Result<()> {
+        let engine = &*self.engine;
+        let queues = outdated_expirations(engine.queues());
+        // The queues may lack the messages of an offline directory.
+        if queues.is_empty()
+            || self.journal.is_followed()
+            || engine.log().status().is(LogState::EndMissing)
+            || !offline_positions(engine).is_empty()
+        {
+            return Ok(());
+        }
+        self.journal.forget_expired(&queues)
+    }
 }
 
 impl Hold for LimitedTopics {
@@ -108,6 +123,9 @@ impl Hold for LimitedTopics {
 
     fn begin_round(&self, cleaner: &Cleaner, _now_ms: i64) {
         let mut last = self.expired_up_to.lock();
+        if let Err(error) = self.forget_deleted() {
+            log::debug!("cannot forget expired messages yet: {error}");
+        }
         *last = self.expire_after(last.take(), ROUND_TOPICS, cleaner.note_clock_step());
         if last.is_some() {
             self.engine.directories().shortage().request_round();

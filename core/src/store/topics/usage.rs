@@ -1,5 +1,5 @@
 //! What counts against the quota of a topic: the records of its messages, until they are both older
-//! than its retention and finished.
+//! than its retention and finished, and the dead letters of its cursors.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,22 +10,24 @@ use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::{ConsumeQueue, Sizes, sum_bytes};
 use spanlog_engine::read::{Cutoff, MOVED_TOPIC, copy_overhead};
 
-use crate::cursor::UnfinishedJobs;
+use crate::cursor::{CursorsByTopic, UnfinishedJobs};
 
 /// What is known about the bytes of a topic with a quota.
 #[derive(Debug, Default)]
 pub(super) struct Account {
     /// The last measurement, plus the appends since. Nothing is ever subtracted: the topic is
-    /// measured again when this reaches the quota.
+    /// measured again when this reaches the quota. New dead letters count from then on.
     pub bytes: Option<u64>,
     /// The end of the last of these appends.
     pub end: Position,
-    /// When a costly measurement has ended in a refusal, by the steady clock.
-    pub refused_ms: Option<i64>,
+    /// When the last measurement has ended, by the steady clock, if it was costly.
+    pub measured_ms: Option<i64>,
     /// The sums of long queues.
     pub sizes: BTreeMap<u32, Sizes>,
     /// The [`Engine::losses_version`] to which they belong.
     pub losses_version: u64,
+    /// The age up to which finished messages were counted.
+    pub age_ms: Option<u64>,
 }
 
 impl Account {
@@ -59,12 +61,37 @@ pub(super) fn bytes_of(
     Ok(bytes)
 }
 
-/// Returns the bytes that the moved ones among the `jobs` had in their queue.
-pub(super) fn moved_bytes(engine: &Engine, jobs: &UnfinishedJobs) -> Result<u64> {
+/// Returns the number and the bytes of the dead letters that the cursors of a topic hold. `sum`
+/// measures consecutive offsets.
+pub(super) fn measure_letters(
+    engine: &Engine,
+    cursors: &CursorsByTopic,
+    topic: &str,
+    sum: fn(&ConsumeQueue, Range<u64>) -> Result<u64>,
+) -> Result<(u64, u64)> {
+    let mut count = 0;
+    let mut bytes = 0;
+    for (name, pieces) in cursors.dead_letters(engine, topic) {
+        let queue = engine.queues().find(&name, 0);
+        for piece in pieces {
+            count += piece.offsets.end - piece.offsets.start;
+            if let Some(copies) = piece.copies() {
+                bytes += moved_bytes(engine, &[copies])?;
+            } else if let Some(queue) = &queue {
+                let min = queue.bounds().min.get();
+                bytes += sum(queue, piece.offsets.start.max(min)..piece.offsets.end)?;
+            }
+        }
+    }
+    Ok((count, bytes))
+}
+
+/// Returns the bytes that the messages with these copies had in their queues.
+pub(super) fn moved_bytes(engine: &Engine, ranges: &[Range<u64>]) -> Result<u64> {
     let Some(copies) = engine.queues().find(MOVED_TOPIC, 0) else { return Ok(0) };
     let min = copies.bounds().min.get();
     let mut bytes = 0;
-    for offsets in &jobs.copies {
+    for offsets in ranges {
         let kept = offsets.start.max(min)..offsets.end;
         let overhead = kept.end.saturating_sub(kept.start) * copy_overhead(engine);
         bytes += sum_bytes(&copies, kept)?.saturating_sub(overhead);

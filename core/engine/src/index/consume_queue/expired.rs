@@ -1,6 +1,7 @@
 //! Messages that have expired by the retention of their topic. A queue hides them until their
 //! segments are deleted. The caller decides which ones these are.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::NextOffsets;
@@ -25,6 +26,28 @@ pub(crate) fn is_hidden(queues: &Queues, view: &MessageView<'_>) -> bool {
         return true;
     }
     queues.is_deleted(view)
+}
+
+/// Returns the offset below which all messages of a queue were deleted, with their segments or
+/// their topic. Lost ones may be restored.
+#[must_use]
+pub fn first_undeleted(queue: &ConsumeQueue) -> u64 {
+    let min = queue.entry_bounds().min.get().min(queue.lost_from.load(Ordering::Acquire));
+    min.max(queue.deleted_below())
+}
+
+/// Returns the queues whose expired messages have all been deleted since.
+#[must_use]
+pub fn outdated_expirations(queues: &Queues) -> Vec<Arc<ConsumeQueue>> {
+    if !has_expired(queues) {
+        return Vec::new();
+    }
+    let mut found = queues.all();
+    found.retain(|queue| {
+        let end = queue.expired_below.load(Ordering::Acquire);
+        end > 0 && end <= first_undeleted(queue)
+    });
+    found
 }
 
 /// Hides the messages of one queue below `end`.

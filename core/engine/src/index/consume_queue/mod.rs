@@ -22,7 +22,7 @@ mod topic;
 
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
 pub(crate) use expired::is_hidden;
-pub use expired::{expire_below, has_expired, set_expired};
+pub use expired::{expire_below, first_undeleted, has_expired, outdated_expirations, set_expired};
 pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;

@@ -66,7 +66,7 @@ pub struct ConsumeQueue {
     pub(super) expired_below: AtomicU64,
     /// The first lost message, if it is before `min`: a rebuild finds no trace of it. Otherwise
     /// `u64::MAX`.
-    lost_from: AtomicU64,
+    pub(super) lost_from: AtomicU64,
     /// The end of the range of the log that had this message.
     lost_until: AtomicU64,
     /// Offsets below this one are not assigned, even if the queue has no entries for them.

@@ -14,7 +14,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
-use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting};
+use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting, keep_remaining};
 use spanlog_engine::engine::expirations::save_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
@@ -42,6 +42,9 @@ use crate::options::Options;
 
 /// The key of the id of the store from which this one was last copied.
 const SOURCE: &str = "$source";
+
+/// The key of the end of this store's log after that copy.
+const COPIED: &str = "$copied";
 
 /// The key of the id of the store that has led the group first.
 const ORIGIN: &str = "$origin";
@@ -90,10 +93,20 @@ pub struct Journal {
 
 /// Returns the id of the store from which the one with these values was last copied.
 pub fn source_of(values: &Values) -> Option<u64> {
-    store_id(values, SOURCE)
+    number_at(values, SOURCE)
 }
 
-fn store_id(values: &Values, key: &str) -> Option<u64> {
+/// Returns the end of the log of a backup after its last complete copy.
+pub fn copied_to(values: &Values) -> Option<Position> {
+    number_at(values, COPIED).map(Position::new)
+}
+
+/// Returns true if the store has ever been part of a group, or is a copy of such a store.
+pub fn was_replicated(values: &Values) -> bool {
+    values.get(ORIGIN).is_some()
+}
+
+fn number_at(values: &Values, key: &str) -> Option<u64> {
     Some(u64::from_be_bytes(values.get(key)?.try_into().ok()?))
 }
 
@@ -252,7 +265,7 @@ impl Journal {
 
     /// Returns the id of the store, or in a group the one that all its nodes share.
     pub fn origin(&self) -> u64 {
-        let origin = self.read(|values| store_id(values, ORIGIN)).unwrap_or_default();
+        let origin = self.read(|values| number_at(values, ORIGIN)).unwrap_or_default();
         origin.unwrap_or_else(|| self.engine.directories().registry().store)
     }
 
@@ -622,8 +635,16 @@ impl Journal {
         })
     }
 
-    /// Forgets deleted topics, durably, so that their names begin at offset 0.
+    /// Forgets deleted topics, durably, so that their names begin at offset 0. Those that are in
+    /// use again stay deleted.
     pub fn forget_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
+        // An entry that says how far they have expired would hide their next messages.
+        self.fit_expired()?;
+        let outcome = self.remove_topics(topics);
+        outcome.and(keep_remaining(&self.engine, topics, |ends| self.delete_messages(ends)))
+    }
+
+    fn remove_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
         let engine = &self.engine;
         begin_forgetting(engine, topics)?;
         self.with(|state| state.remove_deletions(engine, topics))?;
@@ -800,6 +821,8 @@ impl Journal {
             state.restart(Moment { position: engine.log().visible().end(), next });
             state.catch_up(engine)?;
             state.content.apply(&mut (SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
+            let end = engine.log().appended().get();
+            state.content.apply(&mut (COPIED.to_owned(), Some(end.to_be_bytes().to_vec())));
             // The other store may have deleted records that no copy has got.
             state.content.set_all_unlogged();
             Ok(())

@@ -44,7 +44,7 @@ pub(crate) use deletions::{DELETED, Deletions, decode_deletion, forgotten_ms};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{CURSORS, Change, TABLE};
-pub(crate) use map::{IDS, Journal, source_of};
+pub(crate) use map::{IDS, Journal, copied_to, source_of, was_replicated};
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use sizing::Claim;

@@ -1,5 +1,6 @@
 //! Deleting on request: the front of the log, or a topic.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
@@ -9,6 +10,7 @@ use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::record::{check_topic, is_system_topic};
 
+use crate::journal::{Limits, was_replicated};
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -48,6 +50,7 @@ impl LocalStore {
                 outcome => outcome?,
             }
         }
+        self.ids.end_parked(topic)?;
         // An earlier call may have failed to flush the removal of a cursor.
         self.journal.check_term(term, self.cursors.make_durable())
     }
@@ -64,19 +67,37 @@ impl LocalStore {
         if self.journal.term() != 0 || self.engine.queues().deletions().len() <= kept {
             return Ok(());
         }
+        // This opening may only lack the options of its group.
+        if self.journal.read(was_replicated)? {
+            return Ok(());
+        }
         self.cleaner.release_empty_queues()?;
         let mut topics = forgettable_topics(&self.engine, kept)?;
+        // The ids are ended without the lock of the cursors, which an append may need.
+        self.cursors.with_unused_topics(&mut topics, |_| Ok(()))?;
         if topics.is_empty() {
             return Ok(());
         }
+        self.ids.end_topics(&topics)?;
         let outcome = self
             .cursors
             .with_unused_topics(&mut topics, |topics| self.journal.forget_topics(topics));
-        if !topics.is_empty() {
-            // The ids in memory refer to their offsets.
-            self.ids.reset();
+        outcome.and(self.remove_limits(topics))
+    }
+
+    /// Removes the limits of those of these topics that were forgotten.
+    fn remove_limits(&self, mut topics: BTreeSet<String>) -> Result<()> {
+        topics.retain(|topic| self.engine.queues().of_topic(topic).is_empty());
+        self.journal.read(|values| {
+            topics.retain(|topic| Limits::of(values, topic) != Limits::default());
+        })?;
+        if topics.is_empty() {
+            return Ok(());
         }
-        outcome
+        let changes = topics.iter().map(|topic| Limits::default().change(topic)).collect();
+        self.journal.update_now(|_| Ok(changes))?;
+        topics.iter().try_for_each(|topic| self.limited.load(topic))?;
+        self.journal.flush()
     }
 
     /// Deletes the messages of a topic that were appended before the call, durably.

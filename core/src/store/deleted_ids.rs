@@ -3,6 +3,9 @@
 //! Before a segment is deleted, its recent ids become a few entries of the journal, called blocks.
 //! So they survive restarts, and reach backups and followers (decision 74). The journal reserves
 //! room for them in advance, because the disk may be full by then (decision 100).
+//!
+//! The offsets of a deleted topic tell which ids were deleted with it. Where they cannot, the topic
+//! gets a *tombstone* among the ids, which ends those before it and is removed after them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -18,14 +21,15 @@ use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::disk::{Clock, is_out_of_resources};
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::last_deleted_position;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
 
 use crate::encoding::{decode, encode};
-use crate::journal::{Claim, IDS, Journal, Values, forgotten_ms};
-use crate::store::id_records::{Entry, Key, Written, is_deleted, is_forgotten, read_ids};
+use crate::journal::{Claim, IDS, Journal, Values};
+use crate::store::id_records::{Entry, Key, Written, is_deleted, key, read_ids};
 
 /// Maximum number of ids. They take about 20 MB of the journal, and 60 MB of memory.
 const MAX_IDS: u64 = 500_000;
@@ -183,13 +187,8 @@ impl DeletedIds {
 
     /// Returns the receipt of the deleted message with this key.
     pub fn find(&self, topic: &str, key: Key) -> Option<Receipt> {
-        let entry = self.with(|blocks| blocks.get(key))?;
+        let entry = self.with(|blocks| blocks.find(topic, key))?;
         if entry.time_ms <= self.start_ms() || is_deleted(&self.engine, topic, entry.record) {
-            return None;
-        }
-        if matches!(self.journal.read(forgotten_ms), Ok(Some(_)))
-            && is_forgotten(&self.engine, topic, entry.record)
-        {
             return None;
         }
         let mut receipt = entry.record.receipt;
@@ -199,6 +198,59 @@ impl DeletedIds {
             receipt.end = Position::ZERO;
         }
         Some(receipt)
+    }
+
+    /// Ends the ids of the delayed and prepared messages of a topic that was just deleted. Only its
+    /// files show which ones these are, and those may be deleted first.
+    pub fn end_parked(&self, topic: &str) -> Result<()> {
+        let _collecting = self.collecting.lock();
+        let queues = self.engine.queues().of_topic(topic);
+        if !queues.iter().any(|queue| queue.deleted_below() > 0)
+            || self.with(|blocks| blocks.parked == 0)
+        {
+            return Ok(());
+        }
+        let last = queues.iter().filter_map(|queue| last_deleted_position(queue)).max();
+        let last = last.unwrap_or_else(|| self.engine.log().start());
+        self.add_tombstones([topic], last)
+    }
+
+    /// Ends the ids of deleted topics that have no records left.
+    pub fn end_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
+        let _collecting = self.collecting.lock();
+        self.add_tombstones(topics.iter().map(String::as_str), Position::ZERO)
+    }
+
+    /// See [`Blocks::add_tombstone`]. Does not flush the journal. Requires: `collecting` is held.
+    fn add_tombstones<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a str>,
+        parked_end: Position,
+    ) -> Result<()> {
+        if !self.is_writer() {
+            return Ok(());
+        }
+        let most = self.most_ids() as usize;
+        let steady_ms = self.engine.clock().steady_ms();
+        let written = self.with(|blocks| {
+            for topic in topics {
+                blocks.add_tombstone(topic, parked_end, steady_ms, most);
+            }
+            blocks.is_last_open = false;
+            blocks.write(&self.journal)
+        });
+        self.excuse_lack_of_room(written)
+    }
+
+    /// What frees space never waits for space. The next deletion or round tries again.
+    fn excuse_lack_of_room(&self, saved: Result<()>) -> Result<()> {
+        let Err(error) = saved else { return Ok(()) };
+        let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
+        if !lacks_room && !self.engine.directories().shortage().is_short() {
+            return Err(error);
+        }
+        log::warn!("cannot save the ids of deleted messages yet: {error}");
+        Ok(())
     }
 
     fn with<T>(&self, visit: impl FnOnce(&mut Blocks) -> T) -> T {
@@ -283,7 +335,7 @@ impl DeletedIds {
         })?;
         drop(collecting);
         if needs_flush {
-            // Outside the lock, so that appends continue. Only cleaning sets the flag.
+            // Outside the lock, so that appends continue. Others flush what they write.
             self.journal.flush_and_publish()?;
             self.with(|blocks| blocks.needs_flush = false);
         }
@@ -309,14 +361,7 @@ impl Hold for DeletedIds {
         if !self.is_writer() {
             return Ok(());
         }
-        let Err(error) = self.save(end) else { return Ok(()) };
-        let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
-        if !lacks_room && !self.engine.directories().shortage().is_short() {
-            return Err(error);
-        }
-        // What frees space never waits for space. The next deletion or round tries again.
-        log::warn!("cannot save the ids of deleted messages yet: {error}");
-        Ok(())
+        self.excuse_lack_of_room(self.save(end))
     }
 }
 
@@ -329,6 +374,10 @@ struct Blocks {
     index: BTreeMap<Key, (u64, usize)>,
     /// Total length of the blocks.
     len: usize,
+    /// The number of ids of delayed and prepared messages.
+    parked: usize,
+    /// The place of the last id that is no tombstone, unless it was removed.
+    last_id: Option<(u64, usize)>,
     /// The numbers of the blocks that have to be written to the journal, or removed from it.
     changed: BTreeSet<u64>,
     needs_flush: bool,
@@ -366,15 +415,45 @@ impl Blocks {
         Some(self.all[number].ids[*at].entry())
     }
 
+    /// Like [`Blocks::get`], unless a tombstone has ended the id.
+    fn find(&self, topic: &str, key: Key) -> Option<Entry> {
+        let entry = self.get(key)?;
+        let tombstone = tombstone_key(topic);
+        let Some(end) = self.get(tombstone) else { return Some(entry) };
+        let Written { receipt, queue } = entry.record;
+        // A later parked message may still wait.
+        let was_in_topic = queue.is_some() || receipt.position < end.record.receipt.position;
+        if was_in_topic && self.index[&key] < self.index[&tombstone] { None } else { Some(entry) }
+    }
+
+    /// Ends the ids that a topic has here, but those of parked messages only before `parked_end`.
+    fn add_tombstone(&mut self, topic: &str, parked_end: Position, steady_ms: i64, most: usize) {
+        let Some(last_id) = self.last_id else { return };
+        let key = tombstone_key(topic);
+        let earlier = self.get(key).map(|entry| entry.record.receipt.position);
+        if earlier >= Some(parked_end) && self.index[&key] > last_id {
+            return;
+        }
+        let position = parked_end.max(earlier.unwrap_or(Position::ZERO));
+        let receipt = Receipt::new(position..position, QueueOffset::ZERO, 0);
+        // With this time, it leaves as soon as the ids before it have.
+        let entry = Entry { record: Written { receipt, queue: Some(0) }, time_ms: 0 };
+        self.append(SavedId::new(key, entry), steady_ms, most);
+    }
+
     fn push(&mut self, number: u64, saved: SavedId, known_ms: i64) {
         let block = self.all.entry(number).or_insert(Block { ids: Vec::new(), known_ms });
         self.index.insert(saved.key(), (number, block.ids.len()));
+        if !saved.is_tombstone() {
+            self.last_id = Some((number, block.ids.len()));
+        }
+        self.parked += usize::from(saved.queue.is_none());
         block.ids.push(saved);
         block.known_ms = known_ms;
         self.len += 1;
     }
 
-    /// Adds an id, and removes the oldest ones if there are more than `most`.
+    /// Like [`Blocks::append`], unless the id is known.
     fn add(&mut self, key: Key, entry: Entry, steady_ms: i64, most: usize) {
         // A moved message is a copy of one that is known. So is one whose deletion has failed.
         if let Some(known) = self.get(key)
@@ -384,12 +463,17 @@ impl Blocks {
         {
             return;
         }
+        self.append(SavedId::new(key, entry), steady_ms, most);
+    }
+
+    /// Adds an id, and removes the oldest ones if there are more than `most`.
+    fn append(&mut self, saved: SavedId, steady_ms: i64, most: usize) {
         let number = match self.all.last_key_value() {
             Some((&last, block)) if self.is_last_open && block.ids.len() < BLOCK_IDS => last,
             Some((&last, _)) => last.saturating_add(1),
             None => 0,
         };
-        self.push(number, SavedId::new(key, entry), steady_ms);
+        self.push(number, saved, steady_ms);
         self.changed.insert(number);
         self.is_last_open = true;
         while self.len > most {
@@ -422,7 +506,9 @@ impl Blocks {
             if self.index.get(&saved.key()) == Some(&(number, at)) {
                 self.index.remove(&saved.key());
             }
+            self.parked -= usize::from(saved.queue.is_none());
         }
+        self.last_id.take_if(|(last, _)| *last == number);
         self.len -= block.ids.len();
         self.changed.insert(number);
     }
@@ -445,6 +531,11 @@ impl Blocks {
         self.needs_flush = true;
         Ok(())
     }
+}
+
+/// Returns the key of the tombstone of a topic. No message has an empty id.
+fn tombstone_key(topic: &str) -> Key {
+    key(topic, "")
 }
 
 /// An id in a block (`FORMAT.md`, section 8). Differences are shorter than absolute values.
@@ -475,6 +566,10 @@ impl SavedId {
 
     fn key(&self) -> Key {
         self.key.map(u64::from_be_bytes)
+    }
+
+    fn is_tombstone(&self) -> bool {
+        self.len == 0
     }
 
     fn entry(&self) -> Entry {

@@ -97,19 +97,6 @@ pub fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
     Some((topic, view.unique_id()?, time_ms))
 }
 
-/// Returns true if the queue of a message that has left the log does not exist, or has begun again
-/// since: it has not reached the offset yet, or has a later message there.
-pub fn is_forgotten(engine: &Engine, topic: &str, record: Written) -> bool {
-    let Some(id) = record.queue else { return false };
-    let Some(queue) = engine.queues().find(topic, id) else { return true };
-    let offset = record.receipt.queue_offset.get();
-    let start = engine.log().start();
-    if let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) {
-        return record.receipt.position < start && start <= entry.position;
-    }
-    offset >= queue.next() || offset >= queue.bounds().max.get() && record.receipt.position < start
-}
-
 /// Returns true if the message was deleted with its topic.
 pub fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
     let Written { receipt, queue } = record;

@@ -50,6 +50,19 @@ impl Ids {
         self.deleted.reset();
     }
 
+    /// See [`DeletedIds::end_parked`].
+    pub fn end_parked(&self, topic: &str) -> Result<()> {
+        self.deleted.end_parked(topic)
+    }
+
+    /// Ends the ids of deleted topics without records, before their offsets are forgotten.
+    pub fn end_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
+        self.deleted.end_topics(topics)?;
+        // This also waits for an append that has found one of the saved ids.
+        *self.window.lock() = None;
+        Ok(())
+    }
+
     /// Calls `write` with those messages of a batch that are not duplicates. It returns the record
     /// of each. Returns the receipt of these messages, or of the duplicates if there are no others.
     pub fn write_new(

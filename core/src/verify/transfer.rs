@@ -14,7 +14,7 @@ use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::is_system_topic;
 
 use crate::handle::Store;
-use crate::journal::{Content, Deletions, forgotten_ms, source_of};
+use crate::journal::{Content, Deletions, copied_to, forgotten_ms, source_of};
 use crate::options::Options;
 use crate::verify::verification::Progress;
 
@@ -352,28 +352,37 @@ fn forgotten_by_source(
     let mut forgotten = Deletions::new();
     let Some(source_ms) = source_ms else { return Ok(forgotten) };
     let local = target.local()?;
-    if local.journal.read(forgotten_ms).unwrap_or_default() == Some(source_ms) {
+    // Only a backup has messages that are known to come from a source.
+    if local.journal.read(source_of).unwrap_or_default().is_none()
+        || local.journal.read(forgotten_ms).unwrap_or_default() == Some(source_ms)
+    {
         return Ok(forgotten);
     }
+    // An earlier release has not saved it.
+    let copied_to = local.journal.read(copied_to)?.unwrap_or(local.engine.log().appended());
     let copied_ms = local.engine.indexer().progress().1.map_or(i64::MIN, |(_, time_ms)| time_ms);
     for queue in target.queues()? {
-        let stored_ms = |store: &Store, offset| -> Result<Option<i64>> {
+        let stored = |store: &Store, offset| -> Result<Option<(Position, i64)>> {
             let one = ReadLimits::new().max_messages(1);
             let batch = store.read(&queue.topic, queue.queue, offset, one)?;
-            Ok(identity(&batch, offset).map(|(time_ms, ..)| time_ms))
+            let position = batch.iter().next().map(|stored| stored.position());
+            Ok(position.zip(identity(&batch, offset).map(|(time_ms, ..)| time_ms)))
         };
         let end = queue.bounds.max;
         let last = QueueOffset::new(end.get().saturating_sub(1));
-        let is_forgotten = match source.bounds(&queue.topic, queue.queue)? {
-            // A later message was not copied from the source.
-            None => stored_ms(target, last)?.is_none_or(|time_ms| time_ms <= source_ms),
+        let is_gone = match source.bounds(&queue.topic, queue.queue)? {
+            None if queue.bounds.min == end => true,
+            // A later message may have been appended to the target itself.
+            None => stored(target, last)?
+                .is_some_and(|(position, time_ms)| position < copied_to && time_ms <= source_ms),
             // No message is left to compare, but one that is later than the copy has begun again.
             Some(bounds) if queue.bounds.min == end && bounds.min < end => {
-                bounds.max < end || stored_ms(source, bounds.min)? > Some(copied_ms)
+                bounds.max < end
+                    || stored(source, bounds.min)?.is_some_and(|(_, time_ms)| time_ms > copied_ms)
             }
             Some(_) => false,
         };
-        if is_forgotten {
+        if is_gone {
             forgotten.insert((queue.topic, queue.queue), end.get());
         }
     }

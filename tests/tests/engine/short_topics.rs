@@ -15,6 +15,8 @@ use spanlog_tests::small_store::{ROOT, bare_options, files, open};
 const LIMITS: Limits =
     Limits { journal_half_bytes: 16_384, expired_queues: 4, deleted_queues: 4, ..Limits::DEFAULT };
 
+const MINUTE: Duration = Duration::from_secs(60);
+
 fn new_disk() -> Arc<MemDisk> {
     Arc::new(MemDisk::with_limits(LIMITS))
 }
@@ -197,17 +199,137 @@ fn a_name_can_be_used_again_after_any_failure_while_it_is_forgotten() {
 
 #[test]
 fn a_reader_finds_the_messages_of_a_name_that_has_begun_again() {
+    // A reader that is behind the start of the log starts anew.
+    for is_behind in [false, true] {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        for _ in 0..3 {
+            put(&store, "reply");
+        }
+        let reader = open(&disk, bare_options().read_only(true)).unwrap();
+        store.delete_topic("reply", false).unwrap();
+        if is_behind {
+            fill_segment(&store);
+            fill_segment(&store);
+        }
+        reader.refresh().unwrap();
+        if is_behind {
+            fill_segment(&store);
+        }
+        forget_deleted(&store);
+        for offset in 0..4 {
+            assert_eq!(put(&store, "reply"), offset);
+            reader.refresh().unwrap();
+            assert_eq!(count_from(&reader, "reply", 0) as u64, offset + 1);
+            assert_eq!(reader.bounds("reply", 0).unwrap(), store.bounds("reply", 0).unwrap());
+            assert!(reader.topics().unwrap().contains(&"reply".to_owned()));
+        }
+    }
+}
+
+/// The reader loads the list of deleted topics before it reads the log.
+#[test]
+fn a_reader_hides_the_right_messages_of_a_name_that_has_begun_again() {
+    for is_deleted_again in [false, true] {
+        let disk = new_disk();
+        let store = with_deleted_topic(&disk);
+        let reader = open(&disk, bare_options().read_only(true)).unwrap();
+        let path = Path::new(ROOT).join(".spanlog/deleted");
+        forget_deleted(&store);
+        assert_eq!(put(&store, "reply"), 0);
+        if is_deleted_again {
+            store.delete_topic("reply", false).unwrap();
+        } else {
+            // The reader sees no new list, as if the writer had replaced it during the refresh.
+            disk.remove(&path).unwrap();
+        }
+        reader.refresh().unwrap();
+        assert_eq!(count_from(&reader, "reply", 0), usize::from(!is_deleted_again));
+    }
+}
+
+#[test]
+fn a_topic_that_stays_after_a_failure_keeps_its_offset_for_a_cursor() {
+    let prepared = new_disk();
+    let store = with_deleted_topic(&prepared);
+    exceed_limit(&store);
+    store.close().unwrap();
+    for nth in (1..).step_by(2) {
+        let mem = Arc::new(prepared.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let store = open(&disk, bare_options()).unwrap();
+        store.clean(None).unwrap();
+        disk.fail(Fault { operation: None, nth, failure: Failure::Io, persistent: false });
+        let is_deleted = store.delete_topic("none", false).is_ok();
+        if store.bounds("reply", 0).unwrap().is_none() {
+            if is_deleted {
+                break;
+            }
+            continue;
+        }
+        if store.cursor("reply", "caller", CursorOptions::new()).is_ok() && store.close().is_ok() {
+            let store = open(&Arc::new(mem.kill()), bare_options()).unwrap();
+            assert_eq!(put(&store, "reply"), 2, "call {nth}");
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_topic_has_no_limits_and_no_expired_messages() {
     let disk = new_disk();
-    let store = open(&disk, bare_options()).unwrap();
+    let options = bare_options().test_clock(true);
+    let store = open(&disk, options.clone()).unwrap();
+    store.set_topic_limits("reply", Some(MINUTE), 200).unwrap();
     put(&store, "reply");
-    put(&store, "reply");
+    store.advance_clock(2 * MINUTE).unwrap();
+    store.clean(None).unwrap();
     let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    assert_eq!(count_from(&reader, "reply", 0), 0);
     store.delete_topic("reply", false).unwrap();
     forget_deleted(&store);
-    assert_eq!(put(&store, "reply"), 0);
+    for offset in 0..3 {
+        assert_eq!(put(&store, "reply"), offset);
+    }
     reader.refresh().unwrap();
-    assert_eq!(count_from(&reader, "reply", 0), 1);
-    assert_eq!(reader.bounds("reply", 0).unwrap(), store.bounds("reply", 0).unwrap());
+    assert_eq!(count_from(&reader, "reply", 0), 3);
+    store.close().unwrap();
+    let store = open(&disk, options).unwrap();
+    store.advance_clock(10 * MINUTE).unwrap();
+    store.clean(None).unwrap();
+    assert_eq!(count_from(&store, "reply", 0), 3);
+}
+
+#[test]
+fn a_queue_whose_jobs_have_all_moved_loses_its_files_and_delivers_them() {
+    let disk = Arc::new(MemDisk::with_limits(Limits { expired_queues: 0, ..LIMITS }));
+    let store = open(&disk, bare_options()).unwrap();
+    let workers = |store: &Store| store.cursor("reply", "workers", CursorOptions::new()).unwrap();
+    let take = |store: &Store| -> Vec<u64> {
+        let cursor = workers(store);
+        let mut offsets = Vec::new();
+        for _ in 0..3 {
+            for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+                assert_eq!(job.decode_verified().unwrap().stored_body(), b"reply");
+                offsets.push(job.queue_offset().get());
+            }
+        }
+        offsets
+    };
+    drop(workers(&store));
+    put(&store, "reply");
+    put(&store, "reply");
+    for _ in 0..3 {
+        fill_segment(&store);
+        pass_log(&store);
+    }
+    forget_deleted(&store);
+    assert_eq!(folders(&disk), [""; 0]);
+    for disk in [disk.kill(), disk.crash(&mut || false)] {
+        let store = open(&Arc::new(disk), bare_options()).unwrap();
+        assert_eq!(put(&store, "reply"), 2);
+        assert_eq!(take(&store), [0, 1, 2]);
+    }
+    assert_eq!(take(&store), [0, 1]);
 }
 
 #[test]
@@ -233,8 +355,85 @@ fn the_ids_of_a_forgotten_topic_stay_free() {
         store.delete_topic("reply", false).unwrap();
         forget_deleted(&store);
         assert_eq!(put(&store, "reply"), 0);
+        // Now the offsets are the same as before the deletion.
+        pass_log(&store);
         assert!(!store.append(&message).unwrap().is_duplicate);
+        pass_log(&store);
+        assert!(store.append(&message).unwrap().is_duplicate);
     }
+}
+
+#[test]
+fn the_id_of_a_delayed_message_stays_free_without_the_files_of_its_topic() {
+    for is_forgotten in [false, true] {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        let message = Message::new("reply", 0, b"reply").id("a");
+        store.append(&message.clone().keys(&["key"]).delay(MINUTE)).unwrap();
+        assert_eq!(store.cancel("reply", "key").unwrap(), 1);
+        put(&store, "reply");
+        pass_log(&store);
+        assert!(store.append(&message).unwrap().is_duplicate);
+        store.delete_topic("reply", false).unwrap();
+        if is_forgotten {
+            forget_deleted(&store);
+        }
+        pass_log(&store);
+        store.close().unwrap();
+        assert_eq!(folders(&disk), [""; 0]);
+        assert!(!open(&disk, bare_options()).unwrap().append(&message).unwrap().is_duplicate);
+    }
+}
+
+#[test]
+fn topics_with_ids_are_forgotten_within_the_window_and_other_ids_are_not() {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    let other = Message::new("orders", 0, b"tea").id("a");
+    store.append(&other).unwrap();
+    for number in 0..30 {
+        let topic = format!("reply{number}");
+        store.append(&Message::new(&topic, 0, b"reply").id("a")).unwrap();
+        pass_log(&store);
+        store.delete_topic(&topic, false).unwrap();
+    }
+    assert_eq!(store.bounds("reply15", 0).unwrap(), None);
+    assert!(store.append(&other).unwrap().is_duplicate);
+}
+
+#[test]
+fn a_copy_deletes_no_topic_that_it_has_not_copied() {
+    for is_backup in [false, true] {
+        let store = open(&new_disk(), bare_options()).unwrap();
+        let target = open(&new_disk(), bare_options()).unwrap();
+        if is_backup {
+            put(&store, "orders");
+            copy(&store, &target).unwrap();
+        }
+        put(&target, "own");
+        forget_deleted(&store);
+        assert_eq!(copy(&store, &target).unwrap_err().kind(), ErrorKind::Invalid);
+        assert_eq!(count_from(&target, "own", 0), 1);
+    }
+}
+
+/// The queue of the backup is empty and that of the source is not, as after a name has begun again.
+#[test]
+fn a_topic_that_expires_in_a_backup_first_does_not_count_as_forgotten() {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false).test_clock(true)).unwrap();
+    exceed_limit(&store);
+    store.set_topic_limits("reply", Some(MINUTE), 0).unwrap();
+    put(&store, "reply");
+    put(&store, "reply");
+    copy(&store, &backup).unwrap();
+    backup.set_topic_limits("reply", Some(MINUTE), 0).unwrap();
+    backup.advance_clock(2 * MINUTE).unwrap();
+    backup.clean(None).unwrap();
+    // This forgets the other topics.
+    store.delete_topic("none", false).unwrap();
+    assert_eq!(put(&store, "reply"), 2);
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 2), 1);
 }
 
 #[test]

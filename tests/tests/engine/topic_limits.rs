@@ -339,7 +339,8 @@ fn moved_jobs_count_and_stop_neither_expiry_nor_the_deletion_of_segments() {
     store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
     let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
     let position = put(&store, "jobs").unwrap().position;
-    let forgotten = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().iter().next().unwrap().lease();
+    let forgotten =
+        cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().iter().next().unwrap().lease();
     let before = store.topic_usage(Some("jobs"), 1).unwrap().remove(0);
     (0..20).for_each(|_| assert!(put(&store, "brief").is_ok()));
     assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > position);

@@ -5,6 +5,7 @@
 //!
 //! Topics are forgotten in an order that leaves no old offset in a file once a name can begin at 0
 //! again: [`begin_forgetting`], their removal from all lists of deleted topics, [`end_forgetting`].
+//! Whether that fails or not, [`keep_remaining`] follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -92,6 +93,21 @@ pub fn end_forgetting(engine: &Engine, topics: &BTreeSet<String>) {
     for topic in topics {
         engine.log.between_appends(|| forget::remove_forgotten(&engine.queues, topic));
     }
+}
+
+/// Undoes [`begin_forgetting`] for the topics that are still in memory. Calls `delete` with the
+/// offsets below which they were deleted, so that a later attempt finds them.
+pub fn keep_remaining(
+    engine: &Engine,
+    topics: &BTreeSet<String>,
+    delete: impl FnOnce(BTreeMap<(String, u32), u64>) -> Result<()>,
+) -> Result<()> {
+    let ends = forget::cancel_forgetting(&engine.queues, topics);
+    if ends.is_empty() {
+        return Ok(());
+    }
+    let saved = Checkpointer::new(engine).omit_forgotten();
+    saved.and(delete(ends))
 }
 
 fn save_deletions(engine: &Engine, ends: &BTreeMap<(String, u32), u64>) -> Result<()> {

@@ -129,16 +129,28 @@ impl ReadOnlyView {
         self.release_without_thread();
         let mut seen = self.seen.lock();
         let before = self.extent();
-        let has_deletions = load_deletions(&self.engine, &mut seen.deletions)?;
-        let has_expirations = load_expirations(&self.engine, &mut seen.expirations)?;
+        let mut has_hidden = self.load_hidden(&mut seen)?;
         retry_reading(|| self.follow_losses(&mut seen))?;
         retry_reading(|| self.catch_up(&mut seen))?;
         retry_reading(|| self.follow_directories(&mut seen))?;
+        if forget::take_begun_again(&self.engine.queues) {
+            // That queue hides nothing now, but the lists may have been about its new messages.
+            seen.deletions = None;
+            seen.expirations = None;
+            has_hidden |= self.load_hidden(&mut seen)?;
+        }
         self.engine.notify_waiters();
-        if has_deletions {
+        if has_hidden {
             forget::follow_forgotten(&self.engine.queues);
         }
-        Ok(has_deletions || has_expirations || self.extent() != before)
+        Ok(has_hidden || self.extent() != before)
+    }
+
+    /// Loads the lists of deleted and expired messages. Returns true if they have changed.
+    fn load_hidden(&self, seen: &mut Seen) -> Result<bool> {
+        let has_deletions = load_deletions(&self.engine, &mut seen.deletions)?;
+        let has_expirations = load_expirations(&self.engine, &mut seen.expirations)?;
+        Ok(has_deletions || has_expirations)
     }
 
     /// Polls the writer in the background while any caller waits, until the store is closed.

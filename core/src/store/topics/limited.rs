@@ -81,7 +81,7 @@ impl LimitedTopics {
     }
 
     /// Puts the limits into force that the journal has for a topic.
-    pub(super) fn load(&self, name: &str) -> Result<()> {
+    pub fn load(&self, name: &str) -> Result<()> {
         let _loading = self.loading.lock();
         let limits = self.journal.read(|values| Limits::of(values, name))?;
         let mut topics = self.topics.write();

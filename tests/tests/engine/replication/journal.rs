@@ -3,13 +3,15 @@
 use std::thread;
 use std::time::Duration;
 
+use spanlog::internal::Limits;
+use spanlog::internal::disk::MemDisk;
 use spanlog::jobs::Seek;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits};
 use spanlog_tests::rounds::seeds;
-use spanlog_tests::small_store::{TOPIC, append};
+use spanlog_tests::small_store::{TOPIC, append, bare_options};
 
 use super::healing::move_on;
-use super::{Machine, elect, follow, group, lead, report, trio, wait_for, wait_for_copy};
+use super::{Machine, elect, follow, group, lead, pair, report, trio, wait_for, wait_for_copy};
 use crate::moments::{History, Moment};
 
 #[test]
@@ -191,4 +193,25 @@ fn a_moved_job_survives_a_failover() {
     let cursor = third.cursor("mails", "workers", CursorOptions::new()).unwrap();
     let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     assert_eq!(jobs.iter().map(|job| job.position()).collect::<Vec<_>>(), [job.position]);
+}
+
+/// The standby still has the old records, and would ignore a message at offset 0.
+#[test]
+fn a_leader_that_is_opened_without_its_options_keeps_deleted_names() {
+    let limits = Limits { deleted_queues: 0, ..Limits::DEFAULT };
+    let [first, _] = pair();
+    let machine = first.with_disk(MemDisk::with_limits(limits));
+    let message = Message::new("reply", 0, b"");
+    let leader = machine.open();
+    leader.append(&message).unwrap();
+    leader.delete_topic("reply", false).unwrap();
+    leader.close().unwrap();
+
+    let store = Machine { disk: machine.disk.clone(), options: bare_options() }.open();
+    for _ in 0..3 {
+        store.append(&Message::new("filler", 0, &[7; 3000])).unwrap();
+    }
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    store.delete_topic("other", false).unwrap();
+    assert_eq!(store.append(&message).unwrap().queue_offset.get(), 1);
 }

@@ -67,7 +67,7 @@ impl<'a> Checkpointer<'a> {
         outcome.and(self.save(false))
     }
 
-    /// Writes a checkpoint after which neither the offset table nor the floors have the queues that
+    /// Writes a checkpoint after which the offset table and the floors lack exactly the queues that
     /// are being forgotten.
     pub(crate) fn omit_forgotten(mut self) -> Result<()> {
         // After the final checkpoint, the files belong to the next process that opens the store.

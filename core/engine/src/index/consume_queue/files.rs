@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
@@ -76,6 +76,8 @@ pub(crate) struct QueueStorage {
     pub(crate) access: Access,
     /// Set once the store is recovered.
     pub(super) opener: OnceLock<Weak<dyn Opener>>,
+    /// In a read-only store: a queue has begun again since the hidden messages were loaded.
+    pub(super) has_begun_again: AtomicBool,
 }
 
 impl QueueStorage {
@@ -90,7 +92,17 @@ impl QueueStorage {
         let limits = disk.limits();
         let file_len = AtomicU64::new(file_len);
         let opener = OnceLock::new();
-        Arc::new(Self { disk, limits, budget, file_len, segment_len, access, opener })
+        let has_begun_again = AtomicBool::new(false);
+        Arc::new(Self {
+            disk,
+            limits,
+            budget,
+            file_len,
+            segment_len,
+            access,
+            opener,
+            has_begun_again,
+        })
     }
 
     /// Returns the length of the files of a queue that has none yet, in bytes.

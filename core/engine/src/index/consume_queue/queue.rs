@@ -271,7 +271,9 @@ impl ConsumeQueue {
         if offset == end && (1..=MAX_OFFSET).contains(&offset) {
             return true;
         }
-        if offset < end && follows_writer(self) && (offset == 0 || self.is_empty(state)) {
+        // After a reset, only `max` shows where the queue has ended.
+        let known_end = end.max(self.max.load(Ordering::Acquire));
+        if offset < known_end && follows_writer(self) && (offset == 0 || self.is_empty(state)) {
             begin_again(self, state);
             end = 0;
         } else if offset < end && self.is_empty(state) {
@@ -421,9 +423,14 @@ impl ConsumeQueue {
         let mut state = self.state.0.lock();
         let max = self.max.load(Ordering::Acquire);
         let has_lost = self.lost_from.load(Ordering::Acquire) != u64::MAX;
-        if self.min.load(Ordering::Acquire) >= max && state.end() == max && !has_lost {
-            // The writer may delete the files, and create others with the same names.
-            self.files.forget();
+        let was_reset = state.end() == 0;
+        let is_empty = self.min.load(Ordering::Acquire) >= max && (was_reset || state.end() == max);
+        if !is_empty || has_lost {
+            return Ok(());
+        }
+        // The writer may delete the files, and create others with the same names.
+        self.files.forget();
+        if !was_reset {
             state.entries = Vec::new();
             self.start_at(&mut state, max);
         }
@@ -570,6 +577,9 @@ fn begin_again(queue: &ConsumeQueue, state: &mut Unwritten) {
         offset.store(0, Ordering::Release);
     }
     queue.forgotten_end.store(u64::MAX, Ordering::Release);
+    queue.deleted_below.store(0, Ordering::Release);
+    queue.expired_below.store(0, Ordering::Release);
+    queue.files.storage.has_begun_again.store(true, Ordering::Release);
 }
 
 impl Unwritten {

@@ -38,8 +38,9 @@ impl Queues {
         for (name, &end) in lists.deletions.iter().filter(|(name, _)| !deletions.contains_key(name))
         {
             let queue = lists.find(&name.0, name.1).expect("a listed queue is not removed");
-            queue.deleted_below.store(0, Ordering::Release);
-            if follows_writer(queue) {
+            // It is 0 already if the queue has begun again.
+            let was_deleted = queue.deleted_below.swap(0, Ordering::AcqRel) > 0;
+            if was_deleted && follows_writer(queue) {
                 queue.forgotten_end.store(end, Ordering::Release);
             }
         }

@@ -1,7 +1,7 @@
 //! Removes deleted topics of which only the offsets are left. Their names then begin at offset 0,
 //! like new ones (docs/design/decisions/102-short-lived-topics.md).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use super::is_forgotten;
@@ -12,7 +12,7 @@ use crate::index::consume_queue::{ConsumeQueue, Queues};
 /// Returns true if the queue was deleted, and has neither records nor a directory.
 fn is_only_a_name(queue: &ConsumeQueue) -> bool {
     let Some(end) = end_if_empty(queue) else { return !queue.had_messages() };
-    (queue.is_deleted() || is_forgotten(queue)) && queue.next() == end && is_released(queue, end)
+    queue.is_deleted() && queue.next() == end && is_released(queue, end)
 }
 
 fn may_be_removed(queue: &ConsumeQueue) -> bool {
@@ -57,6 +57,27 @@ pub(crate) fn begin_forgetting(queues: &Queues, topics: &BTreeSet<String>) -> Re
 /// lock and the append lock are held.
 pub(crate) fn remove_forgotten(queues: &Queues, topic: &str) {
     queues.table.remove_topic(topic, may_be_removed);
+}
+
+/// Has later checkpoints list the queues of these topics that were not removed. Returns the offsets
+/// at which they were to be forgotten.
+pub(crate) fn cancel_forgetting(
+    queues: &Queues,
+    topics: &BTreeSet<String>,
+) -> BTreeMap<(String, u32), u64> {
+    let mut ends = BTreeMap::new();
+    for queue in topics.iter().flat_map(|topic| queues.of_topic(topic)) {
+        let end = queue.forgotten_end.swap(u64::MAX, Ordering::AcqRel);
+        if end != u64::MAX {
+            ends.insert((queue.topic().to_owned(), queue.id()), end);
+        }
+    }
+    ends
+}
+
+/// Returns true if a queue of a read-only store has begun again since the last call.
+pub(crate) fn take_begun_again(queues: &Queues) -> bool {
+    queues.storage.has_begun_again.swap(false, Ordering::AcqRel)
 }
 
 /// Removes the topics that the writing process has forgotten. Used by read-only stores.

@@ -4,13 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::small_store::{ROOT, bare_options, files, open};
+use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open};
 
 const LIMITS: Limits =
     Limits { journal_half_bytes: 16_384, expired_queues: 4, deleted_queues: 4, ..Limits::DEFAULT };
@@ -277,12 +278,13 @@ fn a_topic_that_stays_after_a_failure_keeps_its_offset_for_a_cursor() {
 #[test]
 fn a_forgotten_topic_has_no_limits_and_no_expired_messages() {
     let disk = new_disk();
-    let options = bare_options().test_clock(true);
-    let store = open(&disk, options.clone()).unwrap();
+    let clock = fixed_clock();
+    let open_writer = || Store::open_on(disk.clone(), clock.clone(), ROOT, bare_options()).unwrap();
+    let store = open_writer();
     store.set_topic_limits("reply", Some(MINUTE), 200).unwrap();
     put(&store, "reply");
-    store.advance_clock(2 * MINUTE).unwrap();
-    store.clean(None).unwrap();
+    clock.advance(120_000);
+    store.run(Task::Clean).unwrap();
     let reader = open(&disk, bare_options().read_only(true)).unwrap();
     assert_eq!(count_from(&reader, "reply", 0), 0);
     store.delete_topic("reply", false).unwrap();
@@ -293,9 +295,9 @@ fn a_forgotten_topic_has_no_limits_and_no_expired_messages() {
     reader.refresh().unwrap();
     assert_eq!(count_from(&reader, "reply", 0), 3);
     store.close().unwrap();
-    let store = open(&disk, options).unwrap();
-    store.advance_clock(10 * MINUTE).unwrap();
-    store.clean(None).unwrap();
+    let store = open_writer();
+    clock.advance(120_000);
+    store.run(Task::Clean).unwrap();
     assert_eq!(count_from(&store, "reply", 0), 3);
 }
 
@@ -420,15 +422,18 @@ fn a_copy_deletes_no_topic_that_it_has_not_copied() {
 #[test]
 fn a_topic_that_expires_in_a_backup_first_does_not_count_as_forgotten() {
     let store = open(&new_disk(), bare_options()).unwrap();
-    let backup = open(&new_disk(), bare_options().deliver(false).test_clock(true)).unwrap();
+    let clock = fixed_clock();
+    let options = bare_options().deliver(false);
+    let backup = Store::open_on(new_disk(), clock.clone(), ROOT, options).unwrap();
     exceed_limit(&store);
     store.set_topic_limits("reply", Some(MINUTE), 0).unwrap();
     put(&store, "reply");
     put(&store, "reply");
     copy(&store, &backup).unwrap();
     backup.set_topic_limits("reply", Some(MINUTE), 0).unwrap();
-    backup.advance_clock(2 * MINUTE).unwrap();
-    backup.clean(None).unwrap();
+    clock.advance(120_000);
+    backup.run(Task::Clean).unwrap();
+    assert_eq!(count_from(&backup, "reply", 1), 0);
     // This forgets the other topics.
     store.delete_topic("none", false).unwrap();
     assert_eq!(put(&store, "reply"), 2);

@@ -223,27 +223,64 @@ impl CursorView<'_> {
 
     /// Adds the messages of which only copies are left to the counts, and returns their lag.
     fn add_moved(&self, report: &mut CursorReport, id: u32, excerpt: &Excerpt) -> Result<Lag> {
-        let JobCounts { ready, running, delayed, dead } = excerpt.moved_counts;
+        let mut counts = excerpt.moved_counts;
+        let mut sum = Sum::default();
+        if !excerpt.moved.is_empty()
+            && let Some(queue) = copies(self.engine)
+        {
+            let mut oldest = u64::MAX;
+            for piece in &excerpt.moved {
+                let Some(offsets) = piece.copies() else { continue };
+                oldest = oldest.min(offsets.start);
+                sum = sum.plus(Sum::of(&queue, offsets)?);
+                self.subtract_lost(&mut counts, id, piece, &queue)?;
+            }
+            let position = queue.position_from(QueueOffset::new(oldest))?;
+            report.position = report.position.into_iter().chain(position).min();
+        }
+        let JobCounts { ready, running, delayed, dead } = counts;
         report.counts.ready += ready;
         report.counts.running += running;
         report.counts.delayed += delayed + dead;
         report.counts.dead += dead;
         let Some(first) = excerpt.moved.first() else { return Ok(Lag::default()) };
-        let mut sum = Sum::default();
-        if let Some(queue) = copies(self.engine) {
-            let all: Vec<_> = excerpt.moved.iter().filter_map(Piece::copies).collect();
-            for offsets in &all {
-                sum = sum.plus(Sum::of(&queue, offsets.clone())?);
-            }
-            let oldest = all.iter().map(|offsets| offsets.start).min().unwrap_or(0);
-            let position = queue.position_from(QueueOffset::new(oldest))?;
-            report.position = report.position.into_iter().chain(position).min();
-        }
         Ok(Lag {
             messages: ready + running + delayed,
             bytes: sum.bytes.saturating_sub(sum.messages * copy_overhead(self.engine)),
             age_ms: self.age_ms(id, first.offsets.start),
         })
+    }
+
+    /// Removes the jobs of `piece` from `counts` whose copies were lost with a disk.
+    fn subtract_lost(
+        &self,
+        counts: &mut JobCounts,
+        id: u32,
+        piece: &Piece,
+        copies: &ConsumeQueue,
+    ) -> Result<()> {
+        let Some(offsets) = piece.copies() else { return Ok(()) };
+        let reader = self.engine.log().reader();
+        let mut exists = vec![false; (offsets.end - offsets.start) as usize];
+        let start = QueueOffset::new(offsets.start);
+        copies.visit(start, QueueOffset::new(offsets.end), &mut |at, entry| {
+            if let Some(entry) = entry {
+                let is_lost = entry.is_filler() || reader.lost_range(entry.position).is_some();
+                exists[(at - start) as usize] = !is_lost;
+            }
+        })?;
+        let mut lost = JobCounts::default();
+        self.with_progress(id, |progress, _| {
+            for (offset, exists) in piece.offsets.clone().zip(exists) {
+                if !exists {
+                    progress.add_counts(&mut lost, offset..offset + 1);
+                }
+            }
+        });
+        counts.ready = counts.ready.saturating_sub(lost.ready);
+        counts.running = counts.running.saturating_sub(lost.running);
+        counts.delayed = counts.delayed.saturating_sub(lost.delayed);
+        Ok(())
     }
 
     /// Returns the age of a message in milliseconds, if it can be read.

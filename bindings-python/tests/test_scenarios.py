@@ -45,6 +45,7 @@ TIMES = {
     "born_ms": "born_time",
     "delay_ms": "delay",
     "deliver_at_ms": "deliver_at",
+    "retention_ms": "retention",
     "store_ms": "store_time",
     "time_ms": "time",
     "timeout_ms": "timeout",
@@ -65,7 +66,8 @@ def keywords(step: Step, *names: str) -> Step:
 def attributes(thing: object, *names: str) -> Step:
     """Returns the named fields of a result, with times in milliseconds."""
     found = {name: getattr(thing, TIMES.get(name, name)) for name in names}
-    return found | {name: round(found[name] * 1000) for name in found.keys() & TIMES}
+    times = (name for name in found.keys() & TIMES if found[name] is not None)
+    return found | {name: round(found[name] * 1000) for name in times}
 
 
 def new_message(given: Step) -> spanlog.NewMessage:

@@ -133,7 +133,7 @@ impl LogReader {
 
     /// Returns the lost range that contains `position`, if there is one.
     #[must_use]
-    pub(crate) fn lost_range(&self, position: Position) -> Option<Range<Position>> {
+    pub fn lost_range(&self, position: Position) -> Option<Range<Position>> {
         if !self.gaps_are_lost {
             return None;
         }

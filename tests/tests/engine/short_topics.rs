@@ -228,6 +228,27 @@ fn a_reader_finds_the_messages_of_a_name_that_has_begun_again() {
     }
 }
 
+#[test]
+fn a_reader_follows_queues_whose_files_are_deleted_before_it_has_read_them() {
+    let disk = Arc::new(MemDisk::with_limits(Limits { expired_queues: 0, ..LIMITS }));
+    let store = open(&disk, bare_options()).unwrap();
+    for _ in 0..50 {
+        put(&store, "reply1");
+        put(&store, "reply2");
+    }
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    fill_segment(&store);
+    reader.refresh().unwrap();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert_eq!(folders(&disk), [""; 0]);
+    reader.refresh().unwrap();
+    for topic in ["reply1", "reply2"] {
+        assert_eq!(reader.bounds(topic, 0).unwrap(), store.bounds(topic, 0).unwrap());
+    }
+}
+
 /// The reader loads the list of deleted topics before it reads the log.
 #[test]
 fn a_reader_hides_the_right_messages_of_a_name_that_has_begun_again() {

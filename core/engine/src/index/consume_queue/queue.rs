@@ -537,6 +537,12 @@ pub(super) fn takes_space(queue: &ConsumeQueue) -> bool {
     bounds.min < bounds.max || queue.reserved_end().get() < queue.next() || has_files(queue)
 }
 
+/// Has the next use open the files again. Requires: no other thread opens them.
+pub(super) fn close_files(queue: &ConsumeQueue) {
+    queue.is_open.store(false, Ordering::Release);
+    queue.files.forget();
+}
+
 fn has_files(queue: &ConsumeQueue) -> bool {
     queue.files.covered().1 > 0
 }

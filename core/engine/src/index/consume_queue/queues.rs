@@ -14,7 +14,9 @@ use crate::files::{BATCH_QUEUES, is_unreadable};
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
-use crate::index::consume_queue::queue::{Bounds, ConsumeQueue, is_forgotten, takes_space};
+use crate::index::consume_queue::queue::{
+    Bounds, ConsumeQueue, close_files, is_forgotten, takes_space,
+};
 use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
 use crate::record::{MessageView, is_directory_name};
@@ -472,7 +474,20 @@ impl Queues {
     /// Raises the minimum offsets after the writer has moved the start of the log, and closes files
     /// that it has deleted. Used by read-only stores.
     pub(crate) fn refresh(&self, start: Position) -> Result<()> {
-        self.all().iter().try_for_each(|queue| queue.refresh(start))
+        let mut closed = Vec::new();
+        for queue in self.all() {
+            match queue.refresh(start) {
+                // The writer deletes all files of an empty queue. Only the log can show that it is
+                // empty, and one walk rebuilds all queues that are closed by then.
+                Err(error) if error.kind() == ErrorKind::Offline => {
+                    let _opening = self.opening.lock();
+                    close_files(&queue);
+                    closed.push(queue);
+                }
+                outcome => outcome?,
+            }
+        }
+        closed.iter().try_for_each(|queue| queue.refresh(start))
     }
 
     /// Discards the messages of all queues. The next message of each queue may have any offset.

@@ -2433,13 +2433,13 @@ export interface DirectoryReport {
 export interface FileSpace {
   /** The segments of the log, in bytes. */
   logBytes: number;
-  /** The consume queues, with their directories. */
+  /** The consume queues, with their directories, in bytes. */
   queueBytes: number;
-  /** The key index. */
+  /** The key index, in bytes. */
   keyBytes: number;
-  /** The journal, which has the cursors and the state. */
+  /** The journal, which has the cursors and the state, in bytes. */
   journalBytes: number;
-  /** The other files in `.spanlog`, most of which are reserves for a full disk. */
+  /** The other files in `.spanlog`, in bytes. Most are reserves for a full disk. */
   otherBytes: number;
 }
 

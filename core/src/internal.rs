@@ -12,6 +12,7 @@ pub use spanlog_engine::files::segment::name::parse_segment_name;
 pub use spanlog_engine::index::checkpoint::OffsetTable;
 pub use spanlog_engine::index::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 pub use spanlog_engine::options::Options as EngineOptions;
+pub use spanlog_engine::read::MOVED_TOPIC;
 pub use spanlog_engine::record;
 
 pub use crate::describe::{DescribeOptions, Element, Elements, describe_file};

@@ -228,7 +228,8 @@ table::operations! {
 
     /// Creates cursors with the given progress, durably. Replaces the progress of existing ones.
     /// Offsets past the end of a queue are set to the end. Like the consumer groups of a broker,
-    /// the new cursors hold no messages: their `hold_bytes` is 0.
+    /// the new cursors hold no messages: their `hold_bytes` is 0. Jobs that cleaning has moved out
+    /// of these queues stay unfinished.
     ///
     /// # Errors
     /// - `Invalid`: a topic or name is invalid, or the store was opened read-only. Nothing was

@@ -268,10 +268,10 @@ class FileSpace:
 
     Attributes:
         log_bytes: The segments of the log, in bytes.
-        queue_bytes: The consume queues, with their directories.
-        key_bytes: The key index.
-        journal_bytes: The journal, which has the cursors and the state.
-        other_bytes: The other files in `.spanlog`, most of which are reserves for a full disk.
+        queue_bytes: The consume queues, with their directories, in bytes.
+        key_bytes: The key index, in bytes.
+        journal_bytes: The journal, which has the cursors and the state, in bytes.
+        other_bytes: The other files in `.spanlog`, in bytes. Most are reserves for a full disk.
     """
 
     log_bytes: int

@@ -61,6 +61,10 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     let mut table = directory_table(&reports.inspection.directories);
     table.row(total_row(&totals));
     table.write(output)?;
+    if !reports.topics().is_empty() {
+        output.line("")?;
+        topics::table(reports.topics()).write(output)?;
+    }
     output.line(format_args!("\nstore      {}", reports.source()))?;
     output.line(format_args!("appends    {}", appends_text(reports)))?;
     if let Some(text) = totals.capacity_text() {
@@ -85,10 +89,6 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
         output.line(format_args!("moves      {segments} left ({bytes})"))?;
     }
     output.line(format_args!("health     {}", health.summary()))?;
-    if !reports.topics().is_empty() {
-        output.line("")?;
-        topics::table(reports.topics()).write(output)?;
-    }
     print_problems(health, output)?;
     print_losses(&reports.inspection.losses, output)
 }

@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use serde_json::json;
+use spanlog::internal::MOVED_TOPIC;
+use spanlog::jobs::JobState;
 use spanlog::repair::Verification;
+use spanlog::report::CursorReport;
 use spanlog::{Error, ErrorKind, Store};
 use spanlog_args::broker::topics::{self, Topics};
 use spanlog_args::broker::{self, Object};
@@ -85,11 +88,38 @@ fn check(store: &Store, conf: Option<Conf>) -> Outcome<Vec<Setting>> {
     let mut reasons = settings::mismatches(store, &directories, &conf);
     reasons.extend(settings::refused_files(store, &conf)?);
     reasons.extend(settings::refused_topics(store)?);
+    reasons.extend(moved_jobs(store)?);
     if reasons.is_empty() {
         return Ok(settings);
     }
     let text = format!("a broker cannot use the store: {}", reasons.join("; "));
     Err(Error::new(ErrorKind::Invalid, text).at(store.root()).into())
+}
+
+/// Names the cursors with jobs or dead letters that cleaning has moved. These are no longer in
+/// their topics, so a broker would never deliver them.
+fn moved_jobs(store: &Store) -> Outcome<Vec<String>> {
+    let mut reasons = Vec::new();
+    if store.bounds(MOVED_TOPIC, 0)?.is_none_or(|copies| copies.min == copies.max) {
+        return Ok(reasons);
+    }
+    let start = store.watermarks()?.start;
+    for CursorReport { topic, name, hold_bytes, queues, .. } in store.cursors()? {
+        if hold_bytes == Some(0) {
+            continue;
+        }
+        let has_jobs = queues
+            .iter()
+            .any(|queue| queue.acknowledged < queue.bounds.min && queue.lag.messages > 0);
+        let letters = store.jobs(&topic, &name, JobState::Dead, 1)?;
+        if has_jobs || letters.iter().any(|letter| letter.position < start) {
+            reasons.push(format!(
+                "cursor {name} of topic {topic} has jobs or dead letters that were moved out of \
+                 their topic: finish or purge them, or send the letters back"
+            ));
+        }
+    }
+    Ok(reasons)
 }
 
 /// Returns the numbers of changed topics and cursors. The lock of the store keeps a broker from

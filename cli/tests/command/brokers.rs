@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use spanlog::{Options, Store};
+use spanlog::jobs::JobState;
+use spanlog::{CursorOptions, Message, Options, Store};
 
 use crate::run::Cli;
 
@@ -228,5 +230,31 @@ fn groups_of_a_broker_are_shown_with_their_lag() {
         let is_row = |line: &str| line.split_whitespace().take(3).eq(["billing", "Orders", "16"]);
         assert!(text.lines().any(is_row) && !text.contains("RMQ_SYS"), "{text}");
         assert!(!cli.path("store/.spanlog").exists());
+    }
+}
+
+/// A broker would report neither of them, and delete them with its own retention.
+#[test]
+fn a_store_with_a_moved_job_or_dead_letter_is_not_handed_over() {
+    for state in [JobState::Ready, JobState::Dead] {
+        let cli = Cli::new();
+        let store = Store::open(cli.path("store"), Options::new().segment_size(1 << 16)).unwrap();
+        let cursor = store.cursor("mails", "workers", CursorOptions::new()).unwrap();
+        cursor.put(b"job").unwrap();
+        if state == JobState::Dead {
+            let job = cursor.get(Duration::ZERO).unwrap().unwrap();
+            cursor.dead_letter(job.lease(), None).unwrap();
+        }
+        for _ in 0..12 {
+            store.append(&Message::new("other", 0, &[1; 20_000])).unwrap();
+        }
+        assert!(store.trim(store.watermarks().unwrap().appended).unwrap().get() > 0);
+        store.close().unwrap();
+        assert!(refusal(&cli, "", 3).contains("cursor workers of topic mails"));
+
+        let store = Store::open(cli.path("store"), Options::new()).unwrap();
+        assert_eq!(store.purge("mails", "workers", state).unwrap(), 1);
+        store.close().unwrap();
+        cli.run("rocketmq hand-over").text();
     }
 }

@@ -73,7 +73,6 @@ pub use lease::Lease;
 pub use member::{Member, clean_reason};
 pub use name::{check_name, is_dead_letter_topic};
 pub use options::CursorOptions;
-pub use progress::Progress;
 pub use purge::Appender;
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use saved::{SavedCursors, decode_cursors, decode_value};

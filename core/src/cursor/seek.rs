@@ -1,15 +1,17 @@
 //! Moving cursors to an offset or a time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::read::{Boundary, offset_at};
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::progress::Progress;
+use crate::cursor::state::CursorState;
 use crate::cursor::view::CursorView;
 
 /// Where a cursor continues.
@@ -48,6 +50,49 @@ impl Cursors {
         })?;
         self.make_durable()
     }
+
+    /// Replaces the progress of a cursor that is not open, or creates the cursor. Does not flush.
+    pub fn set_offsets(
+        &self,
+        topic: &str,
+        name: &str,
+        offsets: &BTreeMap<u32, QueueOffset>,
+    ) -> Result<()> {
+        let set = |state: &mut CursorState| {
+            let mut queues = Vec::new();
+            for (&id, &offset) in offsets {
+                let queue = self.engine.queues().find(topic, id);
+                let bounds = queue.map(|queue| queue.bounds()).unwrap_or_default();
+                queues.push((id, progress_at(offset, bounds, state.queues.get(&id))));
+            }
+            state.queues = queues.into_iter().collect();
+        };
+        if let Some(entry) = self.find(topic, name) {
+            return self.change_unused(&entry, set);
+        }
+        // The consumer groups of a broker hold nothing, and many of them are no longer in use.
+        let mut state = CursorState { hold_bytes: Some(0), ..CursorState::default() };
+        set(&mut state);
+        self.put(topic, name, state)
+    }
+}
+
+/// Returns the progress of a consumer that has reached `offset` in a queue. It cannot have seen the
+/// jobs of which only copies are left, so those of the `old` progress stay unfinished.
+fn progress_at(offset: QueueOffset, bounds: Bounds, old: Option<&Progress>) -> Progress {
+    let next = offset.min(bounds.max).get();
+    let Some(old) = old else { return Progress::new(next) };
+    let originals_from = old.moved.originals_from(bounds);
+    let moved = old.moved_below(originals_from);
+    if moved.is_empty() {
+        return Progress::new(next);
+    }
+    let mut progress = Progress::new(next.max(originals_from));
+    progress.moved = old.moved.clone();
+    for offset in moved.into_iter().flat_map(|piece| piece.offsets) {
+        progress.requeue(offset);
+    }
+    progress
 }
 
 /// Where a seek leads in one queue.

@@ -658,6 +658,9 @@ impl Journal {
 
     fn remove_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
         let engine = &self.engine;
+        // The engine forgets at once, which must not put it ahead of the ended ids or of this time.
+        self.with(|state| state.write(engine, &mut [state.forgetting_time(engine)], true))?;
+        self.flush()?;
         begin_forgetting(engine, topics)?;
         self.with(|state| state.remove_deletions(engine, topics))?;
         self.flush()?;

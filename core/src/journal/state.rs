@@ -231,15 +231,20 @@ impl State {
         }
     }
 
+    /// Returns the change that records when topics were forgotten. A backup relies on each time
+    /// being a new one.
+    pub fn forgetting_time(&self, engine: &Engine) -> Change {
+        let earlier_ms = forgotten_ms(self.content.values()).unwrap_or(0);
+        let time_ms = engine.clock().now_ms().max(earlier_ms.saturating_add(1));
+        (FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec()))
+    }
+
     /// Removes topics from the deleted ones, in the map and then in the engine.
     pub fn remove_deletions(&mut self, engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {
         let mut kept = engine.queues().deletions();
         kept.retain(|(topic, _), _| !topics.contains(topic));
         let mut changes = changes_between(&decode_deletions(self.content.values()), &kept);
-        // A backup relies on each time being a new one.
-        let earlier_ms = forgotten_ms(self.content.values()).unwrap_or(0);
-        let time_ms = engine.clock().now_ms().max(earlier_ms.saturating_add(1));
-        changes.push((FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec())));
+        changes.push(self.forgetting_time(engine));
         self.write(engine, &mut changes, true)?;
         save_deletions(engine, kept)
     }

@@ -2,14 +2,10 @@
 
 use std::cell::LazyCell;
 
-use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
-use crate::cursor::{
-    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Origin, Progress, Seek,
-    check_name,
-};
+use crate::cursor::{CursorOffsets, CursorOptions, CursorReport, Member, Origin, Seek, check_name};
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -51,8 +47,6 @@ impl LocalStore {
     }
 
     pub(crate) fn set_cursors(&self, all: &[CursorOffsets]) -> Result<()> {
-        // The consumer groups of a broker hold nothing, and many of them are no longer in use.
-        let without_hold = CursorState { hold_bytes: Some(0), ..CursorState::default() };
         self.engine.check_writable()?;
         for cursor in all {
             check_topic(&cursor.topic)?;
@@ -61,18 +55,7 @@ impl LocalStore {
             self.engine.index_topic(&cursor.topic)?;
         }
         for CursorOffsets { topic, name, offsets } in all {
-            let known = self.cursors.find(topic, name).map(|entry| entry.state().clone());
-            let mut queues = Vec::new();
-            for (&id, &offset) in offsets {
-                let end = match self.engine.queues().find(topic, id) {
-                    Some(queue) => queue.bounds().max,
-                    None => QueueOffset::ZERO,
-                };
-                queues.push((id, Progress::new(offset.min(end).get())));
-            }
-            let queues = queues.into_iter().collect();
-            let settings = known.unwrap_or_else(|| without_hold.clone());
-            self.cursors.put(topic, name, CursorState { queues, ..settings })?;
+            self.cursors.set_offsets(topic, name, offsets)?;
         }
         self.cursors.make_durable()
     }

@@ -212,10 +212,11 @@ impl DeletedIds {
         }
         let last = queues.iter().filter_map(|queue| last_deleted_position(queue)).max();
         let last = last.unwrap_or_else(|| self.engine.log().start());
-        self.add_tombstones([topic], last)
+        self.excuse_lack_of_room(self.add_tombstones([topic], last))
     }
 
-    /// Ends the ids of deleted topics that have no records left.
+    /// Ends the ids of deleted topics that have no records left. They must not be forgotten after
+    /// an error.
     pub fn end_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
         let _collecting = self.collecting.lock();
         self.add_tombstones(topics.iter().map(String::as_str), Position::ZERO)
@@ -232,14 +233,13 @@ impl DeletedIds {
         }
         let most = self.most_ids() as usize;
         let steady_ms = self.engine.clock().steady_ms();
-        let written = self.with(|blocks| {
+        self.with(|blocks| {
             for topic in topics {
                 blocks.add_tombstone(topic, parked_end, steady_ms, most);
             }
             blocks.is_last_open = false;
             blocks.write(&self.journal)
-        });
-        self.excuse_lack_of_room(written)
+        })
     }
 
     /// What frees space never waits for space. The next deletion or round tries again.

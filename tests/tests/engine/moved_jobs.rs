@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::MOVED_TOPIC;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::jobs::{JobState, Seek};
+use spanlog::jobs::{CursorOffsets, JobState, Seek};
 use spanlog::read::{KeyQuery, TagFilter};
 use spanlog::repair::StoreCopy;
 use spanlog::{
@@ -17,7 +18,6 @@ use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SEGMENT_BYTES: u64 = 1 << 16;
-const MOVED_TOPIC: &str = "rmq_sys_moved";
 
 fn options() -> Options {
     bare_options().segment_size(SEGMENT_BYTES).queue_file_size(2000).key_index(false)
@@ -426,4 +426,19 @@ fn a_job_can_move_although_another_program_has_filled_the_disk() {
     let store = open(&disk, options()).unwrap();
     let deleted = store.clean(Some(Duration::ZERO)).unwrap();
     known_fault("jobs-lock-a-full-disk", !deleted.is_empty());
+}
+
+/// The offsets come from a broker, which cannot have delivered the moved job.
+#[test]
+fn imported_offsets_keep_a_moved_job() {
+    let (disk, store) = new_store(options());
+    workers(&store).close().unwrap();
+    put(&store, &["a"]);
+    pass(&store);
+    put(&store, &["b", "c"]);
+    let offsets = [(0, QueueOffset::new(2))].into();
+    let imported = CursorOffsets { topic: TOPIC.into(), name: "workers".into(), offsets };
+    store.set_cursors(&[imported]).unwrap();
+    let store = open(&Arc::new(disk.kill()), options()).unwrap();
+    assert_eq!(take(&workers(&store)).0, ["a1", "c1"]);
 }

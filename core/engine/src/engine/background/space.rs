@@ -154,13 +154,13 @@ impl Engine {
 pub struct FileSpace {
     /// The segments of the log, in bytes.
     pub log_bytes: u64,
-    /// The consume queues, with their directories.
+    /// The consume queues, with their directories, in bytes.
     pub queue_bytes: u64,
-    /// The key index.
+    /// The key index, in bytes.
     pub key_bytes: u64,
-    /// The journal, which has the cursors and the state.
+    /// The journal, which has the cursors and the state, in bytes.
     pub journal_bytes: u64,
-    /// The other files in `.spanlog`, most of which are reserves for a full disk.
+    /// The other files in `.spanlog`, in bytes. Most are reserves for a full disk.
     pub other_bytes: u64,
 }
 

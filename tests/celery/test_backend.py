@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import pickle
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 import spanlog
@@ -16,6 +17,12 @@ from kombu.exceptions import OperationalError
 from spanlog.celery import results
 
 DAY = 86400
+
+
+def known_fault(name, is_right):
+    """Stands for `assert is_right` where an entry of tests/known-faults.md makes that fail."""
+    assert f"- `{name}`: " in (Path(__file__).parents[1] / "known-faults.md").read_text()
+    assert not is_right, f"`{name}` is fixed: assert that, and remove it from tests/known-faults.md"
 
 
 def finish_part(app, index, group="group", result=None):
@@ -161,6 +168,30 @@ def test_other_traffic_does_not_displace_the_parts_of_a_chord(tmp_path):
         assert callbacks(app) == [["x" * 10_000, 1]]
 
 
+def test_other_traffic_does_not_displace_the_parts_beyond_the_budget_of_a_chord(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        app.backend.set_chord_size("group", 2)
+        finish_part(app, 0, result="x" * 300_000)
+        for _ in range(200):
+            store.append("other", bytes(50_000))
+        finish_part(app, 1)
+        known_fault("chords-have-no-reserved-space", callbacks(app) == [["x" * 300_000, 1]])
+        assert isinstance(app.AsyncResult("callback").result, ChordError)
+
+
+def test_unfinished_chords_do_not_fill_the_table(tmp_path):
+    """Each part is within the budget of its chord, and the log would have room for all."""
+    with small_app(tmp_path) as (app, _):
+        stored = 0
+        with contextlib.suppress(BackendStoreError):
+            for number in range(25):
+                app.backend.set_chord_size(f"group-{number}", 2)
+                finish_part(app, number, group=f"group-{number}", result="x" * 200_000)
+                stored += 1
+        assert stored > 0
+        known_fault("chords-have-no-reserved-space", stored == 25)
+
+
 def test_chord_survives_an_error_while_its_parts_are_read(tmp_path, monkeypatch):
     def fail(*_):
         raise spanlog.OfflineError("the directory is offline")
@@ -275,6 +306,23 @@ def test_backlog_is_drained_with_results_as_large_as_its_tasks(tmp_path, capacit
                 app.backend.mark_as_done(task, text)
                 message.ack()
                 assert app.AsyncResult(task).result == text
+
+
+def test_backlog_is_drained_with_results_that_are_larger_than_its_tasks(tmp_path):
+    text = "x" * 20_000
+    with small_app(tmp_path) as (app, _):
+        sent = []
+        with pytest.raises(OperationalError):
+            while True:
+                sent.append(tasks.length.apply_async([text], argsrepr="").id)
+        with app.connection() as connection, contextlib.suppress(BackendStoreError):
+            queue = app.amqp.queues["celery"](connection)
+            while sent:
+                message = queue.get()
+                app.backend.mark_as_done(sent[0], 10 * text)
+                message.ack()
+                del sent[0]
+        known_fault("large-results-fail-in-a-backlog", not sent)
 
 
 @pytest.mark.parametrize("thresholds", ["force:85%", "clean:2MiB,force:1MiB,refuse:512KiB"])

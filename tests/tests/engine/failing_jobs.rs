@@ -245,6 +245,34 @@ fn dead_jobs_without_letters_are_moved() {
     assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), 5);
 }
 
+/// Each job between two finished ones needs a key of its own in the journal.
+#[test]
+fn scattered_jobs_are_moved_although_the_journal_cannot_grow() {
+    let is_moved = |half_bytes| {
+        let world = World::new(half_bytes, CursorOptions::new());
+        world.put(240);
+        for _ in 0..240 {
+            let jobs = world.cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO);
+            let lease = jobs.unwrap().iter().next().unwrap().lease();
+            if lease.offset.get().is_multiple_of(2) {
+                world.cursor.ack(lease).unwrap();
+            }
+        }
+        // The last one begins a segment, whose rest has room for all copies.
+        for len in [60_000, 60_000, 10_000] {
+            world.store.append(&Message::new("other", 0, &vec![0; len])).unwrap();
+        }
+        world.clean();
+        world.store.flush().unwrap();
+        world.disk.set_capacity(Path::new("/"), world.disk.space(Path::new("/")).unwrap().used);
+        let start = world.store.trim(world.store.watermarks().unwrap().appended);
+        assert_eq!(world.counts(), [120, 0, 0, 0]);
+        start.unwrap().get() > 0
+    };
+    assert!(is_moved(16 * HALF_BYTES), "only the journal lacks room");
+    known_fault("full-journal-stops-moves", is_moved(HALF_BYTES));
+}
+
 #[test]
 fn unreadable_dead_jobs_do_not_hold_up_the_others() {
     let world = World::new(4 * HALF_BYTES, once());

@@ -401,6 +401,24 @@ fn a_corrupt_job_is_moved_as_it_is() {
 }
 
 #[test]
+fn a_job_with_a_corrupt_header_stops_no_topic() {
+    let (disk, store) = new_store(options().capacity(4 << 20));
+    let _cursor = workers(&store);
+    let _other = store.cursor("intact", "workers", CursorOptions::new()).unwrap();
+    let job = store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
+    store.append(&Message::new("intact", 0, b"job")).unwrap();
+    store.wait_indexed().unwrap();
+    // The position in the header, which a read compares with the index entry.
+    disk.flip(&store.segments().unwrap()[0].path, job.position.get() + 35, 1).unwrap();
+    let read = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new());
+    assert_eq!(read.err().map(|error| error.kind()), Some(ErrorKind::Corrupt));
+    let message = Message::new("other", 0, &[1; 20_000]);
+    let error = (0..300).find_map(|_| store.append(&message).err());
+    known_fault("corrupt-job-stops-moves", error.is_none());
+    assert_eq!((error.unwrap().kind(), copies(&store)), (ErrorKind::Full, 0));
+}
+
+#[test]
 fn a_job_that_fills_a_segment_is_moved() {
     let (_, store) = new_store(options());
     let _cursor = workers(&store);

@@ -474,6 +474,31 @@ fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
     assert_eq!(count_from(&backup, "reply", 0), 0);
 }
 
+/// Only a finished update saves how far the messages of the backup come from its source.
+#[test]
+fn a_backup_can_be_updated_after_its_source_has_forgotten_a_topic_of_an_interrupted_update() {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    let backup_disk = Arc::new(MemDisk::with_limits(Limits { step_bytes: 1, ..LIMITS }));
+    let backup = open(&backup_disk, bare_options().deliver(false)).unwrap();
+    put(&store, "orders");
+    copy(&store, &backup).unwrap();
+    put(&store, "reply");
+    fill_segment(&store);
+    let mut interrupted = StoreCopy::new(&store, &backup).unwrap();
+    while count_from(&backup, "reply", 0) == 0 {
+        let progress = interrupted.step().unwrap().unwrap();
+        assert!(progress.done < progress.total);
+        backup.wait_indexed().unwrap();
+    }
+    drop(interrupted);
+    store.delete_topic("reply", false).unwrap();
+    forget_deleted(&store);
+    assert_eq!(store.bounds("reply", 0).unwrap(), None);
+    let outcome = copy(&store, &backup);
+    known_fault("forgotten-topic-stops-an-interrupted-backup", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
+}
+
 #[test]
 fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
     let store = with_deleted_topic(&new_disk());

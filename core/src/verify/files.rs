@@ -283,7 +283,8 @@ fn past_queue_end(
 ) -> Option<Finding> {
     for (&id, progress) in state.queues.iter() {
         let next = progress.next();
-        let end = queue_end(offset_table, &(topic.clone(), id));
+        // A backup may have only the copies of moved jobs.
+        let end = queue_end(offset_table, &(topic.clone(), id)).max(progress.moved.end());
         if next > end {
             let text = format!(
                 "cursor {name} of topic {topic} is at offset {next} of queue {id}, which ends at \

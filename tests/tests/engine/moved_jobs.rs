@@ -9,7 +9,7 @@ use spanlog::internal::MOVED_TOPIC;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::{CursorOffsets, JobState, Seek};
 use spanlog::read::{KeyQuery, TagFilter};
-use spanlog::repair::StoreCopy;
+use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Lease, Message, Options, QueueOffset, ReadLimits, Store,
 };
@@ -459,4 +459,22 @@ fn imported_offsets_keep_a_moved_job() {
     store.set_cursors(&[imported]).unwrap();
     let store = open(&Arc::new(disk.kill()), options()).unwrap();
     assert_eq!(take(&workers(&store)).0, ["a1", "c1"]);
+}
+
+/// Regression test: the cursor seemed to be past the end of its queue, which the backup lacks.
+#[test]
+fn a_backup_with_only_the_copy_of_a_running_job_is_sound() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    put(&store, &["a"]);
+    assert_eq!(take(&cursor).0, ["a1"]);
+    pass(&store);
+    let (disk, backup) = new_store(options().deliver(false));
+    let mut copy = StoreCopy::new(&store, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    drop(copy);
+    backup.close().unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &Options::new()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.is_sound(), "{:?}", verification.findings());
 }

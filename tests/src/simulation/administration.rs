@@ -122,10 +122,17 @@ fn redrive(world: &mut World, before: &Listing) -> Checked {
     let max = world.rng.bool().then(|| world.rng.u32(..3));
     let dead = before.numbers(JobState::Dead);
     world.note(format!("  send back {max:?} of {dead:?}"));
+    let may_be_unwritten = world.may_fail() || world.may_be_full();
+    let start = world.model.start;
     for job in &before.jobs[JobState::Dead as usize] {
         let message = &mut world.model.messages[number(job)];
-        // A job whose letter was not written is delivered again itself.
-        if message.place(0).is_some_and(|place| place.position == job.position.get()) {
+        // A job whose letter was not written is delivered again itself. Once it has moved, the
+        // model cannot tell it from its letter.
+        let is_itself = match message.place(start) {
+            Some(place) => place.position == job.position.get(),
+            None => may_be_unwritten,
+        };
+        if is_itself {
             message.ack = Ack::Maybe;
         }
     }

@@ -228,8 +228,13 @@ impl World {
             ensure!(Jobs, jobs().all(|job| job.ack < Ack::Saved), "the cursor was lost");
             return Ok(());
         };
-        let least =
-            jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64 + moved;
+        let open = || jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned);
+        let counts = cursor.counts;
+        // A dead job whose letter is not written also counts as delayed, but is not in the lag.
+        let unwritten = counts.dead.min(counts.delayed);
+        let attempts = self.cursor_options.max_attempts.unwrap_or(u32::MAX);
+        let spent = open().filter(|job| job.attempts >= attempts).count() as u64;
+        let least = open().count() as u64 - spent.min(unwritten) + moved;
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
         let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
@@ -240,9 +245,7 @@ impl World {
             ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
         }
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
-        let counts = cursor.counts;
-        // A dead job whose letter is not written also counts as delayed.
-        let expected = lag + parked..=lag + parked + counts.dead.min(counts.delayed);
+        let expected = lag + parked..=lag + parked + unwritten;
         let is_complete = expected.contains(&(counts.ready + counts.running + counts.delayed));
         ensure!(Jobs, is_complete, "{counts:?}, but {lag} are unfinished and {parked} parked");
         Ok(())

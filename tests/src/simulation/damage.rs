@@ -309,7 +309,13 @@ fn check_other_queues(world: &World, path: &Path) -> Checked {
 fn corrupt_record(world: &mut World) -> Checked {
     let segments = prepare_corruption(world)?;
     let plain = world.model.messages.iter().filter(|message| message.kind == Kind::Plain);
-    let places: Vec<_> = plain.filter_map(|message| message.place(world.model.start)).collect();
+    let mut places: Vec<_> = plain.filter_map(|message| message.place(world.model.start)).collect();
+    // No read shows whether a message that has expired with its topic was lost with a disk.
+    places.retain(|place| {
+        segments.iter().any(|segment| {
+            (segment.base.get()..segment.base.get() + segment.len_bytes).contains(&place.position)
+        })
+    });
     let Some(place) = world.rng.choice(places) else {
         return if world.processes.is_empty() { world.open() } else { Ok(()) };
     };

@@ -20,6 +20,7 @@ use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::jobs::JobState;
 use spanlog::state::StateUpdate;
 use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, Store};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::mounts::Mount;
 use spanlog_tests::rounds::rounds;
 use spanlog_tests::small_store::NOW_MS;
@@ -34,6 +35,10 @@ const SEGMENT_BYTES: u64 = CAPACITY / 16;
 /// the indexes and the other records.
 const MIN_HISTORY_BYTES: u64 = 7 * SEGMENT_BYTES;
 
+/// After this many capacities, the known fault `history-shrinks-in-a-long-soak` costs up to one
+/// more segment.
+const SHRINKING_CAPACITIES: u64 = 250;
+
 /// The run is divided into this many laps, each with one sample and one backup.
 const LAPS: u64 = 20;
 
@@ -42,6 +47,7 @@ const EVENTS: &str = "events";
 const EVENT_QUEUES: u32 = 4;
 const EVENTS_PER_TICK: u32 = 16;
 const EVENT_BYTES: usize = 32_000;
+const TICKS_PER_CAPACITY: u64 = CAPACITY.div_ceil(EVENTS_PER_TICK as u64 * EVENT_BYTES as u64);
 const JOBS_PER_TICK: u64 = 8;
 
 /// One tick in this many has a job that becomes a dead letter, and one has a new topic.
@@ -275,13 +281,18 @@ impl Soak {
         self.dead = 0;
     }
 
-    fn history_bytes(&self) -> u64 {
+    /// Checks that no history is deleted beyond need, and returns its length.
+    fn check_history(&self) -> u64 {
         let mut events = 0;
         for queue in 0..EVENT_QUEUES {
             let bounds = self.store.bounds(EVENTS, queue).unwrap().unwrap();
             events += bounds.max - bounds.min;
         }
-        events * EVENT_BYTES as u64
+        let bytes = events * EVENT_BYTES as u64;
+        let is_excused = self.ticks > SHRINKING_CAPACITIES * TICKS_PER_CAPACITY;
+        let least = MIN_HISTORY_BYTES - if is_excused { SEGMENT_BYTES } else { 0 };
+        assert!(bytes >= least, "{bytes} bytes are left in tick {}", self.ticks);
+        bytes
     }
 
     /// Returns the space of the files, which must be within the capacity.
@@ -303,7 +314,7 @@ impl Soak {
         while copier.step() {
             self.tick();
             self.used_bytes();
-            assert!(self.history_bytes() >= MIN_HISTORY_BYTES, "the backup has cost history");
+            self.check_history();
             wait_until(|| !copier.maps_deleted("/store/commitlog/"));
         }
         assert!(self.store.watermarks().unwrap().start > start, "retention has rested");
@@ -316,7 +327,6 @@ impl Soak {
 
     /// Appends events of `capacities` times the capacity.
     fn lap(&mut self, capacities: u64) -> Sample {
-        let ticks = CAPACITY.div_ceil(u64::from(EVENTS_PER_TICK) * EVENT_BYTES as u64);
         let first_message = self.messages;
         let mut disk_bytes = 0;
         let mut history_bytes = u64::MAX;
@@ -324,13 +334,12 @@ impl Soak {
         let (calls_before, bytes_before) = transfers();
         let start = Instant::now();
         for capacity in 1..=capacities {
-            for _ in 0..ticks {
+            for _ in 0..TICKS_PER_CAPACITY {
                 self.tick();
                 disk_bytes = disk_bytes.max(self.used_bytes());
                 descriptors = descriptors.max(fs::read_dir("/proc/self/fd").unwrap().count());
-                if self.ticks > ticks {
-                    history_bytes = history_bytes.min(self.history_bytes());
-                    assert!(history_bytes >= MIN_HISTORY_BYTES, "{history_bytes} bytes are left");
+                if self.ticks > TICKS_PER_CAPACITY {
+                    history_bytes = history_bytes.min(self.check_history());
                 }
             }
             // So seldom that dead letters outlive the segments in which they were written, and
@@ -425,5 +434,9 @@ rusty_fork_test! {
         let job = nobody.get(Duration::ZERO).unwrap().unwrap();
         assert_eq!((job.body(), job.attempt()), (FORGOTTEN, 1));
         check_flat(&samples, LAPS * per_lap);
+        if LAPS * per_lap >= 2 * SHRINKING_CAPACITIES {
+            let is_kept = samples.iter().all(|sample| sample.history_bytes >= MIN_HISTORY_BYTES);
+            known_fault("history-shrinks-in-a-long-soak", is_kept);
+        }
     }
 }

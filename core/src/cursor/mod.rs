@@ -1,7 +1,7 @@
 //! Cursors: named consumers of a topic. They track and save which messages of each queue were
 //! delivered and which were acknowledged. A delivery is *pending* until it is acknowledged.
 //!
-//! [`Cursors`] has an `Entry` for each cursor of a store, with a [`Progress`] for each of its
+//! [`Cursors`] has an `Entry` for each cursor of a store, with a `Progress` for each of its
 //! queues. Each open handle of a cursor is a [`Member`]. `poll`, `dead_letter` and `reclaim` add
 //! one activity each to it. The journal saves all cursors; `saved` loads them, and `state`, `pages`
 //! and `time` have the encoding of their values. `sets` and `reasons` keep those short.

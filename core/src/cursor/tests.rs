@@ -9,7 +9,7 @@ use super::history::SavedOption;
 use super::pages::{
     Part, check_pages, decode_head, decode_page, decode_samples, encode_changes, set_saved,
 };
-use super::progress::Stage;
+use super::progress::{Progress, Stage};
 use super::state::{decode_settings, encode_settings};
 use super::*;
 

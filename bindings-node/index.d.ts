@@ -3203,11 +3203,11 @@ export interface TopicReport {
   messages: number;
   /** Length of these messages and of its moved jobs, plus `parkedBytes`. */
   bytes: number;
-  /** Length of its delayed and prepared messages. */
+  /** Length of its delayed and prepared messages, in bytes. */
   parkedBytes: number;
   /**
-   * Length of the messages that cursors hold: in each queue, those from the first unfinished job
-   * on, and the jobs that were moved.
+   * Length of the messages that cursors hold, in bytes: in each queue, those from the first
+   * unfinished job on, and the jobs that were moved.
    */
   heldBytes: number;
   /** The cursor that holds the most, if any holds a message. */
@@ -3218,7 +3218,7 @@ export interface TopicReport {
    * letters that its cursors hold are added.
    */
   countedBytes: number;
-  /** The quota of the topic, if it has one. */
+  /** The quota of the topic in bytes, if it has one. */
   quotaBytes?: number;
   /** The retention of the topic in milliseconds, if it has one. */
   retentionMs?: number;

@@ -1030,14 +1030,14 @@ class TopicReport:
         topic: Name of the topic.
         messages: Number of messages that can be read.
         bytes: Length of these messages and of its moved jobs, plus `parked_bytes`.
-        parked_bytes: Length of its delayed and prepared messages.
-        held_bytes: Length of the messages that cursors hold: in each queue, those from the first
-            unfinished job on, and the jobs that were moved.
+        parked_bytes: Length of its delayed and prepared messages, in bytes.
+        held_bytes: Length of the messages that cursors hold, in bytes: in each queue, those from
+            the first unfinished job on, and the jobs that were moved.
         held_by: The cursor that holds the most, if any holds a message.
         counted_bytes: What counts against a quota: `bytes` without the finished messages that are
             older than `retention_ms`. If the topic has a quota, the retention of the store applies
             too, and the dead letters that its cursors hold are added.
-        quota_bytes: The quota of the topic, if it has one.
+        quota_bytes: The quota of the topic in bytes, if it has one.
         retention: The retention of the topic in seconds, if it has one.
     """
 

@@ -114,10 +114,10 @@ pub struct TopicReport {
     pub messages: u64,
     /// Length of these messages and of its moved jobs, plus `parked_bytes`.
     pub bytes: u64,
-    /// Length of its delayed and prepared messages.
+    /// Length of its delayed and prepared messages, in bytes.
     pub parked_bytes: u64,
-    /// Length of the messages that cursors hold: in each queue, those from the first unfinished job
-    /// on, and the jobs that were moved.
+    /// Length of the messages that cursors hold, in bytes: in each queue, those from the first
+    /// unfinished job on, and the jobs that were moved.
     pub held_bytes: u64,
     /// The cursor that holds the most, if any holds a message.
     pub held_by: Option<String>,
@@ -125,7 +125,7 @@ pub struct TopicReport {
     /// `retention_ms`. If the topic has a quota, the retention of the store applies too, and the
     /// dead letters that its cursors hold are added.
     pub counted_bytes: u64,
-    /// The quota of the topic, if it has one.
+    /// The quota of the topic in bytes, if it has one.
     pub quota_bytes: Option<u64>,
     /// The retention of the topic in milliseconds, if it has one.
     pub retention_ms: Option<u64>,

@@ -112,7 +112,9 @@ pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> 
         let found = after.jobs.iter().find(|other| is_same(job, other));
         let is_needed = is_saved || is_original(message, job) && is_open(world, message);
         ensure!(Jobs, found.is_some() || !is_needed, "the job is deleted: {job:?}");
-        let has_attempts = found.is_none_or(|found| found.attempts == job.attempts);
+        // A delivery that a failed disk has kept from being saved is saved with the next change.
+        let has_attempts =
+            found.is_none_or(|found| [job.attempts, message.attempts].contains(&found.attempts));
         ensure!(Jobs, has_attempts || !is_saved, "{job:?} has become {found:?}");
     }
     let retention_ms = i64::try_from(world.options.retention.as_millis()).unwrap_or(i64::MAX);

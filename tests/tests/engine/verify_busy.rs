@@ -26,6 +26,7 @@ fn busy_store() -> (Disks, Store) {
     let of_store = Arc::new(FaultDisk::new(mem.clone()));
     let options = options().move_rate(0).index_slots(Some(4)).index_entries(Some(20));
     let store = open(&of_store, options).unwrap();
+    store.append(&Message::new("brief", 0, b"")).unwrap();
     for number in 0..65 {
         let key = number.to_string();
         store.append(&Message::new(TOPIC, 0, body(number).as_bytes()).keys(&[&key])).unwrap();
@@ -82,6 +83,17 @@ fn trim(_: &Disks, store: &Store) {
 #[test]
 fn deleted_segments_are_no_damage() {
     check_change_at_each_call(trim);
+}
+
+#[test]
+fn the_deleted_directories_of_a_topic_are_no_damage() {
+    check_change_at_each_call(|disks, store| {
+        store.delete_topic("brief", false).unwrap();
+        trim(disks, store);
+        store.clean(None).unwrap();
+        let dir = Path::new(ROOT).join("consumequeue/brief");
+        assert!(disks.mem.stat(&dir).unwrap().is_none());
+    });
 }
 
 /// A segment that the verification has mapped stays readable after its index files are deleted.

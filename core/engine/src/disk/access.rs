@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Access, Disk, File};
+use super::{Access, Disk, Entry, File};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The remedy for a denied access.
@@ -58,6 +58,16 @@ pub(crate) fn is_inaccessible(error: &Error) -> bool {
         // Not a regular file.
         io::ErrorKind::InvalidInput => source.raw_os_error().is_none(),
         _ => false,
+    }
+}
+
+/// Lists a directory of an index, which has no entries if it is missing. The writer removes such
+/// directories at any time, so asking first whether one exists would not do.
+pub(crate) fn list_if_exists(disk: &dyn Disk, dir: &Path) -> Result<Vec<Entry>> {
+    match disk.list(dir) {
+        // A file in its place has to be reported.
+        Err(error) if is_not_found(&error) && !is_inaccessible(&error) => Ok(Vec::new()),
+        outcome => outcome,
     }
 }
 

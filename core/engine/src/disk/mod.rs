@@ -40,7 +40,7 @@ pub use pool::{Call, Job, Pool, sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
-pub(crate) use access::{check_access, is_inaccessible, is_not_found};
+pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exists};
 pub(crate) use map::prefetch;
 pub(crate) use os::{UNNAMED_PREFIX, lacks_space, ok_unless_exhausted, timed};
 pub(crate) use pool::{is_pooled, ready};

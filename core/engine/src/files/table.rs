@@ -7,7 +7,7 @@ use super::{
     JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY,
     REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
 };
-use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, is_not_found};
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
 use crate::files::segment::name::{parse_segment_file, parse_segment_name};
 
@@ -259,8 +259,8 @@ impl StoreFile {
         let mut found = Vec::new();
         let mut dirs = vec![(self.dir(root), self.depth)];
         while let Some((dir, depth)) = dirs.pop() {
-            let entries = match disk.list(&dir) {
-                Err(error) if is_inaccessible(&error) || is_not_found(&error) => continue,
+            let entries = match list_if_exists(disk, &dir) {
+                Err(error) if is_inaccessible(&error) => continue,
                 entries => entries?,
             };
             for entry in entries {

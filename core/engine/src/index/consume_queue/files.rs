@@ -11,7 +11,7 @@ use crate::base::sync::RwLock;
 use crate::base::watermark::Published;
 use crate::disk::{
     Access, Disk, Entry, EntryKind, File, Limits, Map, check_access, is_out_of_resources,
-    store_dir_exists,
+    list_if_exists, store_dir_exists,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{parse_segment_name, segment_name};
@@ -178,7 +178,7 @@ impl EntryFiles {
         let file_len = storage.file_len();
         let mut found = Vec::new();
         if store_dir_exists(storage.disk.as_ref(), dir, CREATED_DEPTH)? {
-            for entry in storage.disk.list(dir)? {
+            for entry in list_if_exists(storage.disk.as_ref(), dir)? {
                 if let Some(base) = parse_file_base(&entry) {
                     check_access(storage.disk.as_ref(), &dir.join(&entry.name), storage.access)?;
                     found.push((base, entry.len));
@@ -275,7 +275,7 @@ impl EntryFiles {
             return Ok(());
         }
         // A file that is being created does not have its full length yet.
-        let entries = self.storage.disk.list(&self.dir)?.into_iter();
+        let entries = list_if_exists(self.storage.disk.as_ref(), &self.dir)?.into_iter();
         let file_len = self.file_len();
         let whole = entries.filter(|entry| entry.len == file_len);
         let mut found: Vec<_> = whole.filter_map(|entry| parse_file_base(&entry)).collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{Mutex, MutexGuard};
-use crate::disk::{Access, EntryKind, FileSystem, is_inaccessible};
+use crate::disk::{Access, EntryKind, FileSystem, is_inaccessible, list_if_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{BATCH_QUEUES, is_unreadable};
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
@@ -532,13 +532,7 @@ impl Queues {
     }
 
     pub(super) fn directories(&self, dir: &Path) -> Result<Vec<String>> {
-        let disk = &self.storage.disk;
-        let listed = match disk.stat(dir) {
-            Ok(Some(_)) => disk.list(dir),
-            Ok(None) => return Ok(Vec::new()),
-            Err(error) => Err(error),
-        };
-        let entries = match listed {
+        let entries = match list_if_exists(self.storage.disk.as_ref(), dir) {
             // The queues in it are rebuilt in memory.
             Err(error) if is_inaccessible(&error) => return Ok(Vec::new()),
             entries => entries?.into_iter(),

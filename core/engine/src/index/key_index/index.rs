@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
-use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible};
+use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible, list_if_exists};
 use crate::error::{ErrorKind, Result};
 use crate::index::key_index::active::{Active, ENTRY_CHUNK_BYTES};
 use crate::index::key_index::chain::KeyChain;
@@ -521,10 +521,7 @@ fn foreign_files(storage: &KeyIndexStorage) -> Result<Vec<Arc<IndexFile>>> {
 /// Returns the numbers and lengths of the index files in `dir`, oldest first. A directory that
 /// does not exist or is inaccessible has none.
 pub fn index_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<(u64, u64)>> {
-    if disk.stat(dir)?.is_none() {
-        return Ok(Vec::new());
-    }
-    let entries = match disk.list(dir) {
+    let entries = match list_if_exists(disk, dir) {
         Err(error) if is_inaccessible(&error) => return Ok(Vec::new()),
         entries => entries?,
     };

@@ -443,19 +443,21 @@ impl Member {
         offsets: Range<u64>,
     ) -> u64 {
         let stage = self.stage_until(delivery.due_ms);
-        let mut attempts = Vec::with_capacity(batch.len());
+        batch.truncate(QueueOffset::new(offsets.end));
         let mut end = offsets.start;
-        let read = batch.iter().map(|stored| stored.queue_offset().get());
-        for offset in read.take_while(|offset| offsets.contains(offset)) {
+        let mut at = 0;
+        while let Some(stored) = batch.get(at) {
+            let offset = stored.queue_offset().get();
             debug_assert!(offset >= end, "a batch is in the order of its queue");
             // The offsets between the messages have none that the cursor delivers.
             progress.skip(end..offset);
-            attempts.push(progress.deliver(offset, delivery.id, stage, delivery.due_ms));
+            let attempt = progress.deliver(offset, delivery.id, stage, delivery.due_ms);
+            batch.set_attempt(at, attempt);
             end = offset + 1;
+            at += 1;
         }
         let last = batch.next().get().min(offsets.end);
         progress.skip(end..last);
-        batch.set_attempts(attempts);
         end.max(last)
     }
 }

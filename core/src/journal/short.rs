@@ -82,9 +82,11 @@ impl Previous {
             return None;
         }
         let shared = u8::try_from(shared).ok()?;
-        out.extend([first, 0, 0, 0, 0, high, low, next, shared, rest.len() as u8]);
-        out.extend(rest);
-        out.extend(value);
+        out.extend_from_slice(&[first, 0, 0, 0, 0, high, low, next, shared, rest.len() as u8]);
+        if !rest.is_empty() {
+            out.extend_from_slice(rest);
+        }
+        out.extend_from_slice(value);
         let checksum = extend_checksum(header_crc, &out[SHORT_PREFIX_BYTES..]);
         put(out, 1, &checksum.to_be_bytes());
         Some(())

@@ -14,6 +14,7 @@ const REVIEWED: &[(&str, &str)] = &[
     ("libc", "the system calls that rustix lacks"),
     ("log", "log messages for the host"),
     ("lz4_flex", "bodies that RocketMQ compressed with LZ4"),
+    ("memchr", "searching the properties of a record"),
     ("memmap2", "mappings"),
     ("miniz_oxide", "bodies that RocketMQ compressed with zlib"),
     ("postcard", "the encoding of private files, and of calls between processes and nodes"),

@@ -87,10 +87,7 @@ pub enum ReadStatus {
 #[derive(Debug)]
 pub struct Batch {
     pub(super) reader: LogReader,
-    /// The queue offset and the bytes of each message.
-    pub(super) messages: Vec<(QueueOffset, Span)>,
-    /// The values of [`Stored::attempt`]. Empty unless the caller has set them.
-    attempts: Vec<u32>,
+    pub(super) messages: Vec<Located>,
     /// Total length of the records.
     pub(super) bytes: u64,
     pub(super) status: ReadStatus,
@@ -105,6 +102,15 @@ pub struct Batch {
     /// In a deserialized batch, the bytes of each message, its queue and position, and the
     /// path of its segment, for errors. The same for a moved message. Otherwise empty.
     pub(super) copies: Vec<(Slice, u32, Position, String)>,
+}
+
+/// Where a message is in its queue and in the mappings of its batch.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Located {
+    pub offset: QueueOffset,
+    pub span: Span,
+    /// See [`Stored::attempt`].
+    attempt: u32,
 }
 
 /// A message in a batch, not yet decoded.
@@ -124,7 +130,6 @@ impl Batch {
         Self {
             reader: engine.log.reader(),
             messages: Vec::new(),
-            attempts: Vec::new(),
             bytes: 0,
             status,
             next,
@@ -145,7 +150,7 @@ impl Batch {
 
     pub(super) fn add(&mut self, offset: QueueOffset, span: Span) {
         self.bytes += u64::from(span.len);
-        self.messages.push((offset, span));
+        self.messages.push(Located { offset, span, attempt: 0 });
     }
 
     /// Returns the result of the read.
@@ -215,8 +220,8 @@ impl Batch {
     pub fn remove_expired(&mut self, clock: &Clock) -> Vec<QueueOffset> {
         let Self { messages, reader, bytes, queue, .. } = self;
         let topic = queue.as_ref().map(|queue| queue.topic());
-        let is_expired = |(_, span): &mut (QueueOffset, Span)| {
-            let Ok(view) = MessageView::parse_expecting(reader.bytes(*span), topic) else {
+        let is_expired = |message: &mut Located| {
+            let Ok(view) = MessageView::parse_expecting(reader.bytes(message.span), topic) else {
                 return false;
             };
             // A corrupt time must not hide a message.
@@ -224,20 +229,26 @@ impl Batch {
                 && view.verify().is_ok()
         };
         let mut offsets = Vec::new();
-        for (offset, span) in messages.extract_if(.., is_expired) {
-            *bytes -= u64::from(span.len);
-            offsets.push(offset);
+        for message in messages.extract_if(.., is_expired) {
+            *bytes -= u64::from(message.span.len);
+            offsets.push(message.offset);
         }
         offsets
     }
 
-    /// Sets [`Stored::attempt`] of the first messages, and removes the others.
+    /// Sets [`Stored::attempt`] of the message at index `at`.
     #[doc(hidden)]
-    pub fn set_attempts(&mut self, attempts: Vec<u32>) {
-        debug_assert!(attempts.len() <= self.len(), "each attempt belongs to a message");
-        self.messages.truncate(attempts.len());
-        self.bytes = self.messages.iter().map(|(_, span)| u64::from(span.len)).sum();
-        self.attempts = attempts;
+    pub fn set_attempt(&mut self, at: usize, attempt: u32) {
+        self.messages[at].attempt = attempt;
+    }
+
+    /// Removes the messages from the offset `end` on.
+    #[doc(hidden)]
+    #[inline]
+    pub fn truncate(&mut self, end: QueueOffset) {
+        while let Some(message) = self.messages.pop_if(|last| last.offset >= end) {
+            self.bytes -= u64::from(message.span.len);
+        }
     }
 }
 
@@ -276,7 +287,7 @@ impl<'a> IntoIterator for &'a Batch {
 impl<'a> Stored<'a> {
     #[inline]
     fn span(&self) -> Span {
-        self.batch.messages[self.at].1
+        self.batch.messages[self.at].span
     }
 
     /// Returns the number of the message's queue.
@@ -294,14 +305,14 @@ impl<'a> Stored<'a> {
     /// Returns the message's offset in its queue.
     #[must_use]
     pub fn queue_offset(&self) -> QueueOffset {
-        self.batch.messages[self.at].0
+        self.batch.messages[self.at].offset
     }
 
     /// Returns how many times the message has been delivered if it is from a cursor, starting at 1.
     /// All deliveries before the store was last opened count as one. Returns 0 for other messages.
     #[must_use]
     pub fn attempt(&self) -> u32 {
-        self.batch.attempts.get(self.at).copied().unwrap_or(0)
+        self.batch.messages[self.at].attempt
     }
 
     /// Returns the position of the record in the log. A job that was moved keeps its first one.
@@ -355,8 +366,8 @@ impl<'a> Stored<'a> {
     /// error has its path and position.
     pub fn decode_verified(&self) -> Result<MessageView<'a>> {
         // Verifying reads the whole record. Meanwhile, prefetch the next one.
-        if let Some(&(_, next)) = self.batch.messages.get(self.at + 1) {
-            self.batch.reader.prefetch_span(next, AHEAD_BYTES);
+        if let Some(next) = self.batch.messages.get(self.at + 1) {
+            self.batch.reader.prefetch_span(next.span, AHEAD_BYTES);
         }
         let view = self.decode()?;
         view.verify().map_err(|damage| self.corrupt(&damage))?;
@@ -411,8 +422,8 @@ impl Serialize for Batch {
             (stored.slice(), stored.queue(), stored.position(), stored.path().to_string_lossy())
         });
         let copies: Vec<_> = copies.collect();
-        let Self { messages, attempts, bytes, status, next, kept_from, bounds, .. } = self;
-        (messages, attempts, bytes, status, next, kept_from, bounds, self.has_met_loss, copies)
+        let Self { messages, bytes, status, next, kept_from, bounds, .. } = self;
+        (messages, bytes, status, next, kept_from, bounds, self.has_met_loss, copies)
             .serialize(serializer)
     }
 }
@@ -420,12 +431,11 @@ impl Serialize for Batch {
 #[doc(hidden)]
 impl<'de> Deserialize<'de> for Batch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (messages, attempts, bytes, status, next, kept_from, bounds, has_met_loss, copies) =
+        let (messages, bytes, status, next, kept_from, bounds, has_met_loss, copies) =
             Deserialize::deserialize(from)?;
         Ok(Self {
             reader: LogReader::empty(),
             messages,
-            attempts,
             bytes,
             status,
             next,

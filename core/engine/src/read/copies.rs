@@ -77,7 +77,7 @@ pub fn read_copy(
         return Ok(result);
     }
     let position = view.map_or(stored.position(), |view| view.position());
-    let outer = batch.messages[0].1;
+    let outer = batch.messages[0].span;
     let span = Span { at: outer.at + body.start as u32, len: body.len() as u32, ..outer };
     let path = batch.reader.segment(span).path().to_string_lossy().into_owned();
     std::mem::swap(&mut result.reader, &mut batch.reader);
@@ -92,8 +92,7 @@ pub fn read_copy(
 pub fn end_batch(batch: &mut Batch, end: QueueOffset) {
     use ReadStatus::{AtEnd, Empty, Found, NoMatch, NoQueue, TooLarge, TooSmall};
 
-    batch.messages.retain(|&(offset, _)| offset < end);
-    batch.bytes = batch.messages.iter().map(|(_, span)| u64::from(span.len)).sum();
+    batch.truncate(end);
     if batch.kept_from >= end || matches!(batch.status, NoQueue | Empty | AtEnd | TooLarge) {
         batch.status = TooSmall;
         batch.next = end;

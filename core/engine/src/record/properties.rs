@@ -5,6 +5,8 @@
 //! last value counts. This matches RocketMQ's `MessageDecoder`.
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::unwrap_used))]
 
+use memchr::memrchr;
+
 /// Names of properties that the store uses.
 pub mod property {
     /// The keys by which a message can be looked up, separated by spaces.
@@ -69,7 +71,7 @@ pub fn find_properties<'a, const N: usize>(
     // Search backwards, since the last pair of a name counts.
     let mut rest = bytes;
     while !rest.is_empty() && values.contains(&None) {
-        let start = rfind(rest, VALUE_END).map_or(0, |end| end + 1);
+        let start = memrchr(VALUE_END, rest).map_or(0, |end| end + 1);
         let Some((before, pair)) = rest.split_at_checked(start) else { break };
         rest = before.strip_suffix(&[VALUE_END]).unwrap_or_default();
         for (value, name) in values.iter_mut().zip(names) {
@@ -96,23 +98,6 @@ fn value_of<'a>(pair: &'a [u8], name: &str) -> Option<&'a str> {
         return None;
     }
     str::from_utf8(value).ok()
-}
-
-/// Returns the offset of the last `byte`. Compares eight bytes at a time, since the properties of
-/// each indexed record are searched.
-fn rfind(bytes: &[u8], byte: u8) -> Option<usize> {
-    const LOW_BITS: u64 = 0x7F7F_7F7F_7F7F_7F7F;
-    let (head, words) = bytes.as_rchunks::<8>();
-    let wanted = u64::from_be_bytes([byte; 8]);
-    for (i, word) in words.iter().enumerate().rev() {
-        let differs = u64::from_be_bytes(*word) ^ wanted;
-        // The top bit of each byte that is zero, and no other bit.
-        let zeros = !(((differs & LOW_BITS) + LOW_BITS) | differs | LOW_BITS);
-        if zeros != 0 {
-            return Some(head.len() + 8 * i + 7 - zeros.trailing_zeros() as usize / 8);
-        }
-    }
-    head.iter().rposition(|other| *other == byte)
 }
 
 /// Length of the record checksum property, in bytes: name, separator, ten digits, separator.
@@ -207,20 +192,6 @@ mod tests {
         assert_eq!(pairs(b"A\x011\x013\x02"), [("A", "1\x013")], "later 0x01 belong to the value");
         assert_eq!(pairs(b"A\x01\xFF\x02B\x012\x02"), [("B", "2")], "not UTF-8");
         assert_eq!(pairs(b"A\x01\0\n\x02"), [("A", "\0\n")], "any other byte");
-    }
-
-    #[test]
-    fn rfind_finds_every_byte_at_every_offset() {
-        for byte in 0..=255_u8 {
-            for near in [byte.wrapping_sub(1), byte.wrapping_add(1), byte ^ 0x80, 0xFF - byte] {
-                let mut bytes = [near; 21];
-                assert_eq!(rfind(&bytes, byte), None);
-                for at in 0..21 {
-                    bytes[at] = byte;
-                    assert_eq!(rfind(&bytes, byte), Some(at), "{byte} among {near}");
-                }
-            }
-        }
     }
 
     #[test]

@@ -7,6 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::time::Duration;
 
+use memchr::memchr;
+
 use super::compression::{MAX_DECOMPRESSED_BYTES, decompress};
 use super::layout::{
     BODY_CHECKSUM, BORN_HOST, BORN_MS, FLAG, MAGIC, MAGIC_V1, MAGIC_V2, MIN_RECORD_BYTES, POSITION,
@@ -364,6 +366,8 @@ impl<'a> MessageView<'a> {
     /// Returns when the message's time to live ends, in ms since 1970, if it has one.
     #[must_use]
     pub fn expires_ms(&self) -> Option<i64> {
+        // Each job is asked, and most have none. One letter of the name rules that out fastest.
+        memchr(b'X', self.properties)?;
         self.property(property::EXPIRES_MS)?.parse().ok()
     }
 

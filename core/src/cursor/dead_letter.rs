@@ -81,7 +81,9 @@ impl Member {
         let reason = reason.and_then(clean_reason);
         match self.copy_dead_letter(lease, attempts, reason.as_deref()) {
             Ok(_) => self.finish_dead(lease),
-            Err(error) if error.kind() == ErrorKind::Full => self.leave_unwritten(lease, reason),
+            Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge) => {
+                self.leave_unwritten(lease, reason)
+            }
             Err(error) => Err(error),
         }
     }

@@ -11,7 +11,7 @@ use spanlog_engine::log::{Scan, StopReason};
 use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::options::{OnDamage, OptionScope, Origin, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
-use spanlog_engine::record::is_system_topic;
+use spanlog_engine::record::{check_record_size, is_system_topic};
 
 use crate::handle::Store;
 use crate::journal::{Content, Deletions, copied_to, forgotten_ms, source_of};
@@ -160,6 +160,8 @@ impl<'a> StoreCopy<'a> {
         let target = self.target.local()?;
         let records = &mut self.records;
         let step_bytes = target.engine.disk().limits().step_bytes;
+        let source_len = self.source.local()?.engine.options().segment_size;
+        let is_shorter = target.engine.options().segment_size < source_len;
         let stopped = self.scan.step(step_bytes, &mut |view| {
             // Reads cannot show how far an earlier copy got if its last messages were deleted or
             // lost since, or if those that it had to skip were restored.
@@ -168,6 +170,10 @@ impl<'a> StoreCopy<'a> {
                 && view.queue_offset().get() < queue.next()
             {
                 return Ok(());
+            }
+            // The record has to remain movable. One that a broker wrote must not stop a backup.
+            if is_shorter {
+                check_record_size(view.topic(), view.bytes().len(), target.engine.encoding())?;
             }
             *records += 1;
             target.append_raw_record(&view)

@@ -418,17 +418,50 @@ fn a_job_with_a_corrupt_header_stops_no_topic() {
     assert_eq!((error.unwrap().kind(), copies(&store)), (ErrorKind::Full, 0));
 }
 
-#[test]
-fn a_job_that_fills_a_segment_is_moved() {
-    let (_, store) = new_store(options());
-    let _cursor = workers(&store);
+/// Appends the longest job that the store accepts, and returns its record.
+fn put_longest(store: &Store) -> Vec<u8> {
     let body = vec![1; SEGMENT_BYTES as usize];
     let put = |len| store.append(&Message::new(TOPIC, 0, &body[..len])).ok();
     let job = (0..body.len()).rev().find_map(put).unwrap();
-    traffic(&store, 5);
-    let start = store.trim(store.watermarks().unwrap().appended).unwrap();
-    assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, 1);
-    known_fault("longest-jobs-are-not-moved", start > job.position);
+    store.get(job.position).unwrap().to_vec()
+}
+
+#[test]
+fn a_job_that_fills_a_segment_is_moved() {
+    let (disk, store) = new_store(options().record_checksum(false));
+    workers(&store).close().unwrap();
+    let record = put_longest(&store);
+    store.close().unwrap();
+    // The checksum makes the copy longer than it would have been at first.
+    let store = open(&disk, options().record_checksum(true).capacity(4 << 20)).unwrap();
+    traffic(&store, 150);
+    assert!(copies(&store) >= 2, "the copy is moved too");
+    let cursor = workers(&store);
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    let job = delivery.iter().next().unwrap();
+    assert!(job.bytes() == record);
+}
+
+/// Either its letter fits, or it stands for that.
+#[test]
+fn a_dead_job_that_fills_a_segment_is_moved() {
+    let (_, store) = new_store(options());
+    let cursor = workers(&store);
+    put_longest(&store);
+    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+    traffic(&store, 3);
+    pass(&store);
+    assert_eq!(cursor.redrive(None).unwrap(), 1);
+    assert_eq!(take(&cursor).1.len(), 1);
+}
+
+#[test]
+fn a_store_with_shorter_segments_gets_no_job_that_it_could_not_move() {
+    let (_, source) = new_store(options().segment_size(2 * SEGMENT_BYTES));
+    source.append(&Message::new(TOPIC, 0, &vec![1; SEGMENT_BYTES as usize - 250])).unwrap();
+    let (_, target) = new_store(options());
+    let error = StoreCopy::new(&source, &target).unwrap().step().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::TooLarge);
 }
 
 #[test]

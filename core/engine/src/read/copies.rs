@@ -12,10 +12,7 @@ use crate::read::batch::{
     Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, Stored, is_light_topic,
 };
 use crate::read::queue::read_queue;
-use crate::record::{Message, MessageView, record_bytes};
-
-/// The system topic whose queue 0 has the copies.
-pub const MOVED_TOPIC: &str = "rmq_sys_moved";
+use crate::record::{MOVED_TOPIC, Message, MessageView, record_bytes};
 
 /// Returns false if the records of a topic's queues do not have the offsets at which they are read.
 #[must_use]

@@ -14,9 +14,10 @@ mod read_only;
 mod seek_time;
 mod watch;
 
+pub use crate::record::MOVED_TOPIC;
 pub use age::Cutoff;
 pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
-pub use copies::{MOVED_TOPIC, can_copy, copy_overhead, end_batch, location_of, read_copy};
+pub use copies::{can_copy, copy_overhead, end_batch, location_of, read_copy};
 pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_in};
 pub use queue::{end_of_lost, read_queue};

@@ -13,11 +13,15 @@ use super::properties::{
     EMPTY_RECORD_CHECKSUM, FIRST_DIGIT, NAME_END, RECORD_CHECKSUM_BYTES, VALUE_END, digits,
     property, split_record_checksum,
 };
-use super::topic::check_topic;
+use super::topic::{MOVED_TOPIC, check_topic};
 use super::unique_id::UniqueId;
 use crate::base::bytes::{REPEAT_BYTE, all_words, put, read_i32, read_i64};
 use crate::base::crc::{CHECKSUM_MASK, checksum_around, crc};
 use crate::error::{Error, ErrorKind, Result};
+
+/// The room that every record leaves in a segment, so that it can be moved as the body of a record
+/// of [`MOVED_TOPIC`]. It suffices for any [`Encoding`], because a later opening may have another.
+pub const COPY_BYTES: u64 = 192;
 
 /// Settings that all records of a store share.
 #[derive(Clone, Debug)]
@@ -27,7 +31,8 @@ pub struct Encoding {
     pub record_checksum: bool,
     /// Maximum length of a body, in bytes.
     pub max_body: u32,
-    /// Maximum length of a record, in bytes: the segment length minus the padding's header.
+    /// Maximum length of a record, in bytes: the segment length minus the padding's header and
+    /// [`COPY_BYTES`]. Only a copy may exceed it, by that much.
     pub max_record: u64,
     /// The store's address, which is written to each record.
     pub store_host: SocketAddr,
@@ -73,9 +78,27 @@ pub(crate) fn checked_bytes(message: &Message<'_>, encoding: &Encoding) -> Resul
     check_size("property string", properties, MAX_PROPERTIES_BYTES as u64)?;
     let topic = topic_width(message.topic) + message.topic.len();
     let record = header_bytes(host_flags(message, encoding)) + body + topic + 2 + properties;
-    check_size("record", record, encoding.max_record.min(i32::MAX as u64))
-        .map_err(|error| error.with_advice("create the store with a larger segment_size"))?;
+    check_record_size(message.topic, record, encoding)?;
     Ok(record)
+}
+
+/// Checks the length of a record of `topic`.
+///
+/// # Errors
+/// [`ErrorKind::TooLarge`] if it exceeds [`Encoding::max_record`].
+#[inline]
+pub fn check_record_size(topic: &str, len: usize, encoding: &Encoding) -> Result<()> {
+    if len as u64 <= encoding.max_record.min(i32::MAX as u64) {
+        return Ok(());
+    }
+    check_long_record(topic, len, encoding)
+}
+
+#[cold]
+fn check_long_record(topic: &str, len: usize, encoding: &Encoding) -> Result<()> {
+    let room = if topic == MOVED_TOPIC { COPY_BYTES } else { 0 };
+    check_size("record", len, encoding.max_record.saturating_add(room).min(i32::MAX as u64))
+        .map_err(|error| error.with_advice("create the store with a larger segment_size"))
 }
 
 /// Returns the length of everything before the body of a record with these system flags.

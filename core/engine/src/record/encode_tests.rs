@@ -136,6 +136,14 @@ fn property_string_length_is_limited() {
 }
 
 #[test]
+fn the_copy_of_the_longest_record_fits_with_any_encoding() {
+    let record = [7; 1000];
+    let encoding = Encoding { max_record: 1000, ..encoding(true, V6) };
+    let copy = Message::new(super::MOVED_TOPIC, 0, &record);
+    assert!(record_bytes(&copy, &encoding).is_ok());
+}
+
+#[test]
 fn too_large_error_reports_length_and_limit() {
     let body = [7; 101];
     let limits = |max_body, max_record| Encoding { max_body, max_record, ..encoding(false, V4) };

@@ -23,7 +23,7 @@ mod view;
 mod golden_tests;
 
 pub use compression::MAX_DECOMPRESSED_BYTES;
-pub use encode::{Encoding, Stamp, encode, record_bytes, stamp};
+pub use encode::{COPY_BYTES, Encoding, Stamp, check_record_size, encode, record_bytes, stamp};
 pub use layout::{
     MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MAX_PROPERTIES_BYTES, MAX_TOPIC_BYTES, MIN_RECORD_BYTES,
     PADDING_BYTES,
@@ -32,7 +32,9 @@ pub use message::{Message, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
 pub use properties::{find_properties, parking, property, split_properties};
 pub use scan::{Content, classify, classify_structure, is_padding, resync, resync_within};
-pub use topic::{DELAY_TOPIC, check_topic, escape_topic, is_system_topic, unescape_topic};
+pub use topic::{
+    DELAY_TOPIC, MOVED_TOPIC, check_topic, escape_topic, is_system_topic, unescape_topic,
+};
 pub use unique_id::{UniqueId, UniqueIds};
 pub use view::{Damage, MessageView, reconsume_times_of};
 

@@ -6,6 +6,9 @@ use crate::error::{Error, ErrorKind, Result};
 /// Topic in which RocketMQ keeps delayed messages until their delivery time.
 pub const DELAY_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
+/// The system topic whose queue 0 has the copies of moved messages.
+pub const MOVED_TOPIC: &str = "rmq_sys_moved";
+
 /// The bytes that a topic may contain: those that RocketMQ's broker accepts, and the dot. Its store
 /// accepts any.
 const TOPIC_BYTES: [bool; 256] = {

@@ -33,7 +33,7 @@ use crate::log::{
 };
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
-use crate::record::{Encoding, PADDING_BYTES, UniqueIds};
+use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Survey, find_root};
@@ -258,7 +258,7 @@ impl Survey {
         let encoding = Encoding {
             record_checksum: options.record_checksum,
             max_body: u32::try_from(options.max_body).unwrap_or(u32::MAX),
-            max_record: options.segment_size - PADDING_BYTES,
+            max_record: options.segment_size - PADDING_BYTES - COPY_BYTES,
             store_host: options.store_host,
         };
         // The log wakes this step when it begins a segment.

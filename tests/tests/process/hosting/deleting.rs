@@ -89,7 +89,7 @@ fn a_topic_stays_deleted_when_its_queues_are_rebuilt() {
 fn offsets_continue_after_the_records_of_a_deleted_topic_are_gone() {
     let (disk, store) = filled(30);
     store.delete_topic(TOPIC, false).unwrap();
-    store.trim(store.append(&Message::new("other", 0, &[0; 3800])).unwrap().position).unwrap();
+    store.trim(store.append(&Message::new("other", 0, &[0; 3700])).unwrap().position).unwrap();
     let store = open(&Arc::new(disk.crash(&mut || false)), options()).unwrap();
     assert_eq!(store.queues().unwrap().len(), 1);
     assert_eq!(try_append(&store, 30).unwrap().queue_offset.get(), 10);

@@ -20,7 +20,10 @@ impl Member {
         offsets: &Range<u64>,
     ) -> Vec<(QueueOffset, u32)> {
         let mut expired = Vec::new();
-        for offset in batch.remove_expired(self.engine.clock()) {
+        let never_expires = |offset: QueueOffset| {
+            progress.pending().get(&offset.get()).is_some_and(|old| old.never_expires)
+        };
+        for offset in batch.remove_expired(self.engine.clock(), never_expires) {
             if offsets.contains(&offset.get()) {
                 let attempts = progress.pending().get(&offset.get()).map_or(0, |old| old.attempts);
                 expired.push((offset, attempts));

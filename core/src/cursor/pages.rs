@@ -23,6 +23,10 @@ const SET: u64 = PAGE_LEN;
 /// Added to that number if the set has a reason.
 const WITH_REASON: u64 = 8;
 
+/// Added to the number of a run's stage for [`Pending::never_expires`], and to that of a set if
+/// this is true for some of its members.
+const LASTING: u64 = 16;
+
 /// A reason that has a sample begins with this number plus that of the sample. No text is so long.
 const SAMPLE: u64 = 2048;
 
@@ -179,8 +183,9 @@ fn encode_runs<'a>(
         let (pending, reason) = state;
         let stage = stage_number(pending.stage);
         let stage = if pending.is_alone && pending.stage.is_open() { stage | ALONE } else { stage };
+        let stage = stage as u64 | if pending.never_expires { LASTING } else { 0 };
         let due_ms = pending.due_ms.max(0).unsigned_abs();
-        for number in [first - end, count, pending.attempts.into(), due_ms, stage as u64] {
+        for number in [first - end, count, pending.attempts.into(), due_ms, stage] {
             put_number(out, number);
         }
         out.extend(pending.delivery.to_be_bytes());
@@ -231,12 +236,16 @@ fn encode_with_sets(progress: &Progress, page: u64, out: &mut Vec<u8>) {
     let runs = runs.iter().map(|(offset, pending, reason)| (*offset, (*pending, reason.as_ref())));
     encode_runs(runs, start, out);
     join_sets(&mut sets, detail, now_ms);
-    for Set { stage, attempts, due_ms, reason, members } in sets {
-        let flag = if reason.is_some() { WITH_REASON } else { 0 };
-        put_number(out, SET + flag + stage_number(stage) as u64);
+    for Set { stage, attempts, due_ms, reason, members, lasting } in sets {
+        let with_reason = if reason.is_some() { WITH_REASON } else { 0 };
+        let with_lasting = if lasting == 0 { 0 } else { LASTING };
+        put_number(out, SET + with_reason + with_lasting + stage_number(stage) as u64);
         put_number(out, attempts.into());
         put_number(out, due_ms.unsigned_abs().div_ceil(MINUTE_MS));
         out.extend(members.to_be_bytes());
+        if lasting != 0 {
+            out.extend(lasting.to_be_bytes());
+        }
         if let Some(reason) = reason {
             put_reason(out, &reason);
         }
@@ -327,7 +336,9 @@ fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> 
             continue;
         }
         let (run, attempts, due_ms) = take_run(&mut from, end..within.end)?;
-        let number = usize::try_from(take_number(&mut from)?).ok()?;
+        let number = take_number(&mut from)?;
+        let never_expires = number & LASTING != 0;
+        let number = usize::try_from(number & !LASTING).ok()?;
         let is_alone = number & ALONE != 0;
         let stage = *STAGES.get(number & !ALONE)?;
         let delivery = u64::from_be_bytes(from.split_off(..8)?.try_into().ok()?);
@@ -337,7 +348,7 @@ fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> 
             load(
                 progress,
                 offset,
-                Pending { attempts, due_ms, delivery, stage, is_alone },
+                Pending { attempts, due_ms, delivery, stage, is_alone, never_expires },
                 &reason,
             );
         }
@@ -356,17 +367,24 @@ fn load(progress: &mut Progress, offset: u64, pending: Pending, reason: &Reason)
 /// Decodes a set whose messages have to be `within` a range, which starts with their page.
 fn take_set(from: &mut &[u8], progress: &mut Progress, within: &Range<u64>) -> Option<()> {
     let number = take_number(from)?.checked_sub(SET)?;
-    let stage = STAGES.get(usize::try_from(number & !WITH_REASON).ok()?);
+    let stage = STAGES.get(usize::try_from(number & !(WITH_REASON | LASTING)).ok()?);
     let stage = *stage.filter(|stage| !stage.is_open())?;
     let attempts = u32::try_from(take_number(from)?).ok()?;
     let due_ms = i64::try_from(take_number(from)?.saturating_mul(MINUTE_MS)).unwrap_or(i64::MAX);
-    let members = u32::from_be_bytes(from.split_off(..4)?.try_into().ok()?);
+    let members = take_members(from)?;
+    let lasting = if number & LASTING == 0 { 0 } else { take_members(from)? };
     let reason = if number & WITH_REASON == 0 { Reason::default() } else { take_reason(from)? };
     for at in (0..PAGE_LEN).filter(|at| members & (1 << at) != 0) {
         let offset = within.start.checked_add(at).filter(|offset| within.contains(offset))?;
-        load(progress, offset, Pending::new(attempts, due_ms, 0, stage), &reason);
+        let never_expires = lasting & (1 << at) != 0;
+        let pending = Pending { never_expires, ..Pending::new(attempts, due_ms, 0, stage) };
+        load(progress, offset, pending, &reason);
     }
     Some(())
+}
+
+fn take_members(from: &mut &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(from.split_off(..4)?.try_into().ok()?))
 }
 
 /// Decodes the offsets, the attempts and the time of a run that has to be `within` a range.

@@ -138,13 +138,15 @@ pub struct Pending {
     pub stage: Stage,
     /// That delivery was its last attempt, and had no other messages.
     pub is_alone: bool,
+    /// It was dead and was sent back, so its time to live no longer applies.
+    pub never_expires: bool,
 }
 
 impl Pending {
     /// Returns the state of a message that was not delivered alone.
     #[must_use]
     pub fn new(attempts: u32, due_ms: i64, delivery: u64, stage: Stage) -> Self {
-        Self { attempts, due_ms, delivery, stage, is_alone: false }
+        Self { attempts, due_ms, delivery, stage, is_alone: false, never_expires: false }
     }
 
     /// Returns true if the last attempt may not have been one: the delivery has ended without an
@@ -342,10 +344,14 @@ impl Progress {
 
     /// Records a delivery, which ends the previous one. Returns the number of attempts so far.
     pub fn deliver(&mut self, offset: u64, delivery: u64, stage: Stage, due_ms: i64) -> u32 {
-        let attempts = self.supersede(offset).map_or(0, |old| old.attempts).saturating_add(1);
+        let mut pending = Pending::new(1, due_ms, delivery, stage);
+        if let Some(old) = self.supersede(offset) {
+            pending.attempts = old.attempts.saturating_add(1);
+            pending.never_expires = old.never_expires;
+        }
         self.set_next(self.next.max(offset.saturating_add(1)));
-        self.insert(offset, Pending::new(attempts, due_ms, delivery, stage));
-        attempts
+        self.insert(offset, pending);
+        pending.attempts
     }
 
     /// Records that the last attempt of a message is delivered without others.
@@ -474,6 +480,16 @@ impl Progress {
         if offset < self.next && !self.pending.contains_key(&offset) {
             self.insert(offset, Pending::new(0, 0, 0, Stage::Released));
         }
+    }
+
+    /// Makes a dead message ready, with all its attempts. Returns false if it is not dead.
+    pub fn send_back(&mut self, offset: u64, never_expires: bool) -> bool {
+        if !self.dead.contains(&offset) {
+            return false;
+        }
+        self.supersede(offset);
+        self.insert(offset, Pending { never_expires, ..Pending::new(0, 0, 0, Stage::Released) });
+        true
     }
 
     /// Returns the messages that are due for redelivery, in the order of their deadlines.

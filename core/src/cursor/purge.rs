@@ -150,12 +150,9 @@ impl Cursors {
         entry.view(&self.engine).index_jobs(JobState::Dead)?;
         // Jobs that fail again are appended after this.
         let end = end_of_own_letters(&self.engine, &entry.name, &entry.state());
-        let append = |job: &Message<'_>, original| {
-            appender.append(job, original).and_then(|()| appender.secure())
-        };
         // Before anything is appended, which may make cleaning delete letters.
         entry.state().is_redriving = true;
-        let (sent, unwritten) = send_back_unwritten(&self.engine, entry, max, &append);
+        let (sent, unwritten) = send_back_unwritten(&self.engine, entry, max);
         drop(moving);
         self.engine.wake_topic(&entry.queues);
         let mut redrive = Redrive { entry, appender, end, max, sent };

@@ -11,7 +11,7 @@ use crate::cursor::entry::Entry;
 use crate::cursor::progress::{PAGE_LEN, Progress};
 
 /// The length of a page with the least detail, and of its key apart from the names in it.
-const PAGE_BYTES: u64 = 52;
+const PAGE_BYTES: u64 = 56;
 
 /// The backlog is counted again when the log has grown by this many of the shortest halves. The
 /// jobs in between need about a seventh of such a half.

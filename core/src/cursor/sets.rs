@@ -17,6 +17,8 @@ pub struct Set {
     pub reason: Option<Reason>,
     /// One bit for each offset of the page.
     pub members: u32,
+    /// The members for which [`Pending::never_expires`] is true. No detail omits that.
+    pub lasting: u32,
 }
 
 impl Set {
@@ -25,7 +27,8 @@ impl Set {
         let Pending { stage, attempts, due_ms, .. } = *pending;
         let is_due = stage != Stage::Dead && due_ms <= now_ms.max(0);
         let due_ms = if is_due { 0 } else { due_ms.max(0) };
-        Self { stage, attempts, due_ms, reason, members: 1 << at }
+        let lasting = u32::from(pending.never_expires) << at;
+        Self { stage, attempts, due_ms, reason, members: 1 << at, lasting }
     }
 
     /// Adds a set that is sorted after this one, unless `detail` tells them apart.
@@ -52,6 +55,7 @@ impl Set {
             };
         }
         self.members |= other.members;
+        self.lasting |= other.lasting;
         true
     }
 }

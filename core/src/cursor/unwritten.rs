@@ -5,13 +5,11 @@
 //! `dead_letter` puts jobs into that stage, and writes their letters later.
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
-use spanlog_engine::read::{ReadLimits, location_of};
-use spanlog_engine::record::Message;
+use spanlog_engine::read::ReadLimits;
 
 use crate::cursor::entry::Entry;
-use crate::cursor::letters::{is_fault_of_job, send_back};
 use crate::cursor::state::CursorState;
 
 /// Removes the dead jobs that have failed by the time `end_ms`. Returns the number of those that
@@ -60,78 +58,38 @@ pub fn expire_unwritten(engine: &Engine, entry: &Entry, retention_ms: u64) {
     }
 }
 
-type Append<'a> = &'a dyn Fn(&Message<'_>, Position) -> Result<()>;
-
-/// Makes up to `max` dead jobs ready again, with all their attempts. Returns their number, and the
-/// first error. Only one with a time to live is passed to `append`, which has to store a copy
-/// without it.
+/// Makes up to `max` dead jobs ready again, with all their attempts and without a time to live.
+/// Returns their number, and the first error.
 ///
 /// Requires: `Entry::moving` is held.
-pub fn send_back_unwritten(
-    engine: &Engine,
-    entry: &Entry,
-    max: u64,
-    append: Append<'_>,
-) -> (u64, Result<()>) {
+pub fn send_back_unwritten(engine: &Engine, entry: &Entry, max: u64) -> (u64, Result<()>) {
     let mut dead = Vec::new();
     for (&queue, progress) in entry.state().queues.iter() {
         dead.extend(progress.dead().iter().map(|&offset| (queue, offset)));
     }
     let mut sent = 0;
     let mut outcome = Ok(());
-    let mut append = Some(append);
     for job in dead {
         if sent == max {
             break;
         }
-        match send_back_job(engine, entry, job, append) {
+        match send_back_job(engine, entry, job) {
             Ok(is_sent) => sent += u64::from(is_sent),
-            Err(error) => {
-                // The jobs that need no room are still sent back.
-                if !is_fault_of_job(error.kind()) {
-                    append = None;
-                }
-                outcome = outcome.and(Err(error));
-            }
+            Err(error) => outcome = outcome.and(Err(error)),
         }
     }
     (sent, outcome.and(entry.save(&mut entry.state())))
 }
 
 /// Returns true if the dead job at this offset was sent back.
-fn send_back_job(
-    engine: &Engine,
-    entry: &Entry,
-    (queue, offset): (u32, u64),
-    append: Option<Append<'_>>,
-) -> Result<bool> {
+fn send_back_job(engine: &Engine, entry: &Entry, (queue, offset): (u32, u64)) -> Result<bool> {
     let one = ReadLimits::new().max_messages(1);
     let batch = entry.view(engine).read(queue, QueueOffset::new(offset), one)?;
     let found = batch.get(0).filter(|stored| stored.queue_offset().get() == offset);
     let Some(stored) = found else { return Ok(false) };
-    let mut is_copied = false;
-    if let Ok(job) = stored.decode()
-        && job.expires_ms().is_some()
-    {
-        let Some(append) = append else { return Ok(false) };
-        let cursor = (&*entry.topic, &*entry.name);
-        if !send_back(&job, queue, cursor, |copy| append(copy, location_of(&stored)))? {
-            return Ok(false);
-        }
-        is_copied = true;
-    }
+    // The others are not marked, which would take room in the journal.
+    let has_ttl = stored.decode().is_ok_and(|job| job.expires_ms().is_some());
     let mut state = entry.state();
-    let Some(progress) = state.queues.get_mut(&queue) else { return Ok(false) };
-    // It may have expired meanwhile.
-    if !progress.dead().contains(&offset) {
-        return Ok(false);
-    }
-    progress.skip(offset..offset + 1);
-    if is_copied {
-        // After a crash, it would be both ready and dead.
-        entry.save(&mut state)?;
-    } else {
-        progress.requeue(offset);
-    }
-    Ok(true)
+    // It may have been removed meanwhile.
+    Ok(state.queues.get_mut(&queue).is_some_and(|progress| progress.send_back(offset, has_ttl)))
 }

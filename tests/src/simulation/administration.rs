@@ -133,6 +133,7 @@ fn redrive(world: &mut World, before: &Listing) -> Checked {
             None => may_be_unwritten,
         };
         if is_itself {
+            message.may_outlive_ttl = true;
             message.ack = Ack::Maybe;
         }
     }

@@ -125,7 +125,8 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         let record = stored.decode_verified()?;
         let number = world.model.identify(&record)?;
         let has_time = record.expires_ms().is_none_or(|expires_ms| now_ms < expires_ms);
-        ensure!(Jobs, has_time, "job {number} is delivered after its time to live");
+        let is_exempt = world.model.messages[number].may_outlive_ttl;
+        ensure!(Jobs, has_time || is_exempt, "job {number} is delivered after its time to live");
         world.note(format!("  process {process} takes {number}, attempt {}", stored.attempt()));
         if stored.decode()?.property(REDRIVEN).is_some() {
             redriven.push(stored.lease());

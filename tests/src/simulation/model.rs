@@ -93,6 +93,8 @@ pub struct Sent {
     pub expires_ms: Option<i64>,
     /// True once the clock has reached that time.
     pub was_late: bool,
+    /// True if it may have been sent back without a copy, which ends its time to live.
+    pub may_outlive_ttl: bool,
     /// The states that it may have now.
     pub allowed: Vec<State>,
     /// The states that it had, each with the end that a log needs in order to contain it.
@@ -255,6 +257,7 @@ impl Model {
             id_ms: None,
             expires_ms: None,
             was_late: false,
+            may_outlive_ttl: false,
             allowed: vec![State::Absent],
             history: Vec::new(),
             stored_ms: 0,

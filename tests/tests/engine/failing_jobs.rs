@@ -379,21 +379,48 @@ fn giving_up_needs_no_space_and_unblocks_an_ordered_queue() {
     assert_eq!((world.letters(), world.cursor.next_due_ms().unwrap()), (3, None));
 }
 
-/// It would expire again at once, so it needs a copy.
-#[test]
-fn an_expired_job_is_only_sent_back_without_its_time_to_live() {
-    let world = World::new(HALF_BYTES, once());
-    world.store.append(&Message::new(TOPIC, 0, b"job").ttl(HOUR)).unwrap();
-    world.put(1);
+/// Returns a full store in which so many jobs have expired, and were sent back.
+fn expired_and_sent_back(count: usize) -> World {
+    let world = World::new(HALF_BYTES, CursorOptions::new().max_attempts(3));
+    for _ in 0..count / 10 {
+        let jobs = vec![Message::new(TOPIC, 0, b"job").ttl(HOUR); 10];
+        world.store.append_many(&jobs).unwrap();
+    }
     world.fill_disk();
     world.clock.advance(2 * HOUR_MS);
-    world.fail_all(traceback);
-    let outcome = world.cursor.redrive(None);
-    if let Err(error) = &outcome {
-        assert_eq!(error.kind(), ErrorKind::Full);
-        assert_eq!((world.counts(), world.reasons()), ([1, 0, 1, 1], vec!["expired".to_owned()]));
+    assert!(poll(&world.cursor).is_empty());
+    assert_eq!(world.cursor.redrive(None).unwrap(), count as u64);
+    world
+}
+
+#[test]
+fn an_expired_job_is_sent_back_without_space_and_without_its_time_to_live() {
+    let mut world = expired_and_sent_back(10);
+    for attempt in 1..=3 {
+        world.free_disk();
+        world = world.after_kill();
+        let jobs = poll(&world.cursor);
+        assert_eq!(jobs.iter().map(|job| job.attempt()).collect::<Vec<_>>(), [attempt; 10]);
+        for job in &jobs {
+            world.cursor.nack(job.lease(), Duration::ZERO, Some("bad")).unwrap();
+        }
     }
-    known_fault("time-to-live-needs-space-to-return", outcome.is_ok());
+    assert_eq!(world.reasons(), ["bad"; 10]);
+}
+
+/// The retries do not fit into the journal with all their detail.
+#[test]
+fn a_full_journal_remembers_the_jobs_that_no_longer_expire() {
+    let world = expired_and_sent_back(1000);
+    let retries = work_with_retries(&world.cursor);
+    world.clock.advance(2000 * HOUR_MS);
+    world.free_disk();
+    let world = world.after_kill();
+    let mut delivered = 0;
+    for _ in 0..10 {
+        delivered += poll(&world.cursor).len() as u64;
+    }
+    assert_eq!(delivered, retries);
 }
 
 /// The letters are twice as long as the jobs, so the store has no room for most of them.

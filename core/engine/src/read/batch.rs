@@ -215,9 +215,14 @@ impl Batch {
         BatchIter { batch: self, indexes: 0..self.messages.len() }
     }
 
-    /// Removes the messages whose time to live has ended, and returns their offsets.
+    /// Removes the messages whose time to live has ended, unless they are exempt, and returns their
+    /// offsets.
     #[doc(hidden)]
-    pub fn remove_expired(&mut self, clock: &Clock) -> Vec<QueueOffset> {
+    pub fn remove_expired(
+        &mut self,
+        clock: &Clock,
+        is_exempt: impl Fn(QueueOffset) -> bool,
+    ) -> Vec<QueueOffset> {
         let Self { messages, reader, bytes, queue, .. } = self;
         let topic = queue.as_ref().map(|queue| queue.topic());
         let is_expired = |message: &mut Located| {
@@ -226,6 +231,7 @@ impl Batch {
             };
             // A corrupt time must not hide a message.
             view.expires_ms().is_some_and(|ms| ms <= clock.now_ms_rounded_up())
+                && !is_exempt(message.offset)
                 && view.verify().is_ok()
         };
         let mut offsets = Vec::new();

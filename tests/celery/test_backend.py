@@ -146,6 +146,15 @@ def backlog(store):
         store.clean()
 
 
+def fill_with_tasks(text):
+    """Returns the ids of the tasks that were accepted."""
+    sent = []
+    with pytest.raises(OperationalError):
+        while True:
+            sent.append(tasks.length.apply_async([text], argsrepr="").id)
+    return sent
+
+
 def test_results_and_parts_beyond_the_budget_of_a_chord_take_no_room_in_the_table(tmp_path):
     with small_app(tmp_path) as (app, store):
         app.backend.set_chord_size("group", 11)
@@ -291,47 +300,41 @@ def test_results_of_a_full_store_wait_in_the_table_until_there_is_space(tmp_path
         assert backend.mget([*keys, "long-0"]) == [b"newer", None, b"new", bytes(10_000)]
 
 
-@pytest.mark.parametrize("capacity", ["8MiB", "16MiB"])
-def test_backlog_is_drained_with_results_as_large_as_its_tasks(tmp_path, capacity):
-    text = "x" * 2500 * int(capacity.removesuffix("MiB"))
+@pytest.mark.parametrize(
+    ("capacity", "task_bytes", "result_bytes"),
+    [("8MiB", 20_000, 20_000), ("16MiB", 40_000, 40_000), ("8MiB", 20_000, 200_000)],
+)
+def test_backlog_is_drained_with_all_its_results(tmp_path, capacity, task_bytes, result_bytes):
+    text = "x" * result_bytes
     with tasks.create_app(f"spanlog://{tmp_path}/store?capacity={capacity}") as app:
-        sent = []
-        with pytest.raises(OperationalError):
-            while True:
-                sent.append(tasks.length.apply_async([text], argsrepr="").id)
+        sent = fill_with_tasks("x" * task_bytes)
         with app.connection() as connection:
             queue = app.amqp.queues["celery"](connection)
             for task in sent:
                 message = queue.get()
+                assert message.headers["id"] == task
                 app.backend.mark_as_done(task, text)
                 message.ack()
                 assert app.AsyncResult(task).result == text
 
 
-def test_backlog_is_drained_with_results_that_are_larger_than_its_tasks(tmp_path):
-    text = "x" * 20_000
-    with small_app(tmp_path) as (app, _):
-        sent = []
+def test_tasks_without_results_may_fill_the_store(tmp_path):
+    with small_app(tmp_path) as (_, store):
         with pytest.raises(OperationalError):
             while True:
-                sent.append(tasks.length.apply_async([text], argsrepr="").id)
-        with app.connection() as connection, contextlib.suppress(BackendStoreError):
-            queue = app.amqp.queues["celery"](connection)
-            while sent:
-                message = queue.get()
-                app.backend.mark_as_done(sent[0], 10 * text)
-                message.ack()
-                del sent[0]
-        known_fault("large-results-fail-in-a-backlog", not sent)
+                tasks.length.apply_async(["x" * 50_000], argsrepr="", ignore_result=True)
+        assert store.topic_usage("celery")[0].bytes > 0.75 * store.inspect().files.log_bytes
 
 
 @pytest.mark.parametrize("thresholds", ["force:85%", "clean:2MiB,force:1MiB,refuse:512KiB"])
 def test_history_and_a_small_backlog_do_not_stop_tasks(tmp_path, thresholds):
     with small_app(tmp_path) as (_, store):
+        store.cursor("other", "holds nothing", hold_bytes=0).close()
         store.configure(thresholds=thresholds)
         for _ in range(200):
             store.append("other", bytes(50_000))
-        for _ in range(50):
+        # A third of the log, which gets little more than half of such a small capacity.
+        for _ in range(30):
             tasks.length.delay("x" * 50_000)
 
 

@@ -162,7 +162,7 @@ def test_expired_task_of_protocol_1_is_revoked(site, url, app, compression):
 def test_queue_with_a_dot_is_the_topic_of_that_name(store, app):
     for name in ["shop.mail", "shop%2Email", ".mail"]:
         echo.apply_async([1], queue=name)
-    assert store.topics() == ["%2Email", "shop%252Email", "shop.mail"]
+    assert store.topics() == ["%2Email", "celery|results", "shop%252Email", "shop.mail"]
 
 
 def test_command_needs_only_the_url(url, app):

@@ -24,7 +24,7 @@ from kombu.utils.encoding import ensure_bytes
 
 from .. import errors
 from .._spanlog import Store
-from .results import Results
+from .results import Results, open_reserve
 from .stores import SharedStore, logger, open_store
 
 # A caller that begins to wait also gets the unfinished states of this time.
@@ -50,6 +50,7 @@ class Backend(KeyValueStoreBackend):
         super().__init__(app, url=url, **options)
         self._opened: tuple[SharedStore, Results] | None = None
         self._checked_ttl = 0.0
+        self._is_announced = False
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(
@@ -80,6 +81,15 @@ class Backend(KeyValueStoreBackend):
         return isinstance(exc, errors.UnresponsiveError | errors.PoisonedError)
 
     # Results
+
+    def on_task_call(self, producer: Any, task_id: str) -> Any:
+        """Has the broker keep room for results before the first one is stored."""
+        if not self._is_announced and producer.connection.transport.driver_type == "spanlog":
+            # It is for the broker to refuse the task.
+            with contextlib.suppress(errors.SpanlogError), self._use_results() as results:
+                results.announce()
+                self._is_announced = True
+        return super().on_task_call(producer, task_id)
 
     def get(self, key: str) -> bytes | None:
         return self.mget([key])[0]
@@ -280,7 +290,8 @@ class Backend(KeyValueStoreBackend):
         try:
             results = self._join(header, values, chord["finished"])
             # If this process is killed before the deletion, the part runs again and repeats this.
-            callback.apply_async((results,), deduplication_id=chord["id"], add_to_parent=False)
+            with open_reserve():
+                callback.apply_async((results,), deduplication_id=chord["id"], add_to_parent=False)
         except Exception as error:
             logger.exception("chord %s failed", group_id)
             failure = error if isinstance(error, ChordError) else ChordError(repr(error))

@@ -3,8 +3,9 @@
 The newest message with a key has its value, and one that has expired removes it. The parts of a
 long value are messages of their own, which precede the one that names them.
 
-A store that is full of tasks only gets space if workers finish them. So tasks are refused earlier
-than values. A value that is refused too waits in the table, and moves to the log before a new one.
+Values can only be deleted after older tasks were finished or moved. So `Reserve` refuses a backlog
+that the store would not move. A value that is refused nevertheless, for example because of other
+jobs, waits in the table, and moves to the log before a new one.
 """
 
 from __future__ import annotations
@@ -14,12 +15,14 @@ import math
 import struct
 import time
 import uuid
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextvars import ContextVar
 from typing import NamedTuple, Self
 from urllib.parse import quote
 
 from .._spanlog import Message, Store
 from ..errors import FullError, SpanlogError, TooLargeError
+from ..reports import Inspection
 from .stores import logger
 
 # No escaped name of a queue contains this character.
@@ -44,6 +47,14 @@ _MAX_PART_BYTES = 128 << 10
 # The growth of the log after which a writer checks whether results are deleted early.
 _CHECK_BYTES = 1 << 20
 _WARNING_SECONDS = 600.0
+
+# The store moves jobs while they take at most half of the log. The difference is for the indexes of
+# results, and for the tasks that publishers add between two checks.
+_MAX_BACKLOG_SHARE = 0.4
+# By how much the copy of a moved job is longer, at most.
+_COPY_BYTES = 192
+
+_is_reserve_open = ContextVar("is_reserve_open", default=False)
 
 _HEADER = struct.Struct(">16sd")
 _UNITS = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
@@ -83,9 +94,8 @@ def _has_waiting(store: Store) -> bool:
     return store.state(_WAITING_BYTES) is not None
 
 
-def _bytes_below_force(store: Store) -> float:
+def _bytes_below_force(store: Store, report: Inspection) -> float:
     """Returns by how much the store can grow until it deletes messages early. May be negative."""
-    report = store.inspect()
     if report.capacity_bytes:
         force = store.options()["thresholds"].partition("force:")[2].partition(",")[0]
         if force.endswith("B"):
@@ -99,33 +109,59 @@ def _bytes_below_force(store: Store) -> float:
     return sum(disks.values()) if disks else math.inf
 
 
+def _unfinished_bytes(store: Store) -> int:
+    """Returns the space that copies of all jobs and delayed messages would take."""
+    by_topic: dict[str, int] = {}
+    for cursor in store.cursors():
+        # The others release their segments by themselves.
+        if cursor.hold_age is None and cursor.hold_bytes is None:
+            size = cursor.lag.bytes + cursor.lag.messages * _COPY_BYTES
+            by_topic[cursor.topic] = max(size, by_topic.get(cursor.topic, 0))
+    return sum(by_topic.values()) + sum(topic.parked_bytes for topic in store.topic_usage())
+
+
 def _is_backlogged(store: Store, segment_bytes: int) -> bool:
-    """Returns True if unfinished jobs leave less than a segment below `force`."""
-    cursors = [one for one in store.cursors() if one.lag.bytes > segment_bytes]
-    log = store.watermarks()
-    # The store moves a smaller backlog out of its old segments.
-    if 2 * sum(one.lag.bytes for one in cursors) <= log.appended - log.start:
+    """Returns True if unfinished work takes all the space that results can spare."""
+    unfinished = _unfinished_bytes(store)
+    if unfinished <= segment_bytes:
         return False
-    first = min(one.position or 0 for one in cursors)
-    deletable_segments = max(first - log.start, 0) // segment_bytes
-    return deletable_segments == 0 and _bytes_below_force(store) < segment_bytes
+    report = store.inspect()
+    room = report.files.log_bytes + _bytes_below_force(store, report)
+    if store.bounds(TOPIC) is None:
+        # No publisher has expected a result from this store so far.
+        return unfinished > room - segment_bytes
+    return unfinished > _MAX_BACKLOG_SHARE * room
+
+
+@contextlib.contextmanager
+def open_reserve() -> Iterator[None]:
+    """Lets the tasks that the caller sends pass the `Reserve`, because they end other work."""
+    token = _is_reserve_open.set(True)
+    try:
+        yield
+    finally:
+        _is_reserve_open.reset(token)
 
 
 class Reserve:
-    """Keeps a backlog of tasks from taking the last space of a store.
+    """Keeps a backlog of tasks so small that the store can move it past their results.
 
-    Space returns by segments, so the results of a segment of tasks need room before any returns.
+    The log is deleted from its start. Behind a larger backlog, no result could make room for
+    another one, however many there are.
     """
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._segment_bytes = _size(store.options()["segment_size"])
+        options = store.options()
+        # The log fills only a part of each segment if the capacity was lowered.
+        filled_bytes = _size(options["capacity"]) // 8 or math.inf
+        self._segment_bytes = int(min(_size(options["segment_size"]), filled_bytes))
         self._end = 0
         self._next_check = 0
 
     def check(self) -> None:
         """Raises FullError if there is no room for a task. Most calls do not ask the store."""
-        if self._end < self._next_check:
+        if self._end < self._next_check or _is_reserve_open.get():
             return
         if _is_backlogged(self._store, self._segment_bytes):
             raise FullError("the store is full of unfinished jobs; the rest is for results")
@@ -146,6 +182,11 @@ class Results:
         )
         self._checked_position = 0
         self._next_warning = -math.inf
+
+    def announce(self) -> None:
+        """Creates the topic, from which every `Reserve` learns that results need room."""
+        if self.store.bounds(TOPIC) is None:
+            self.store.append(TOPIC, b"")
 
     def get(self, keys: Iterable[str]) -> list[bytes | None]:
         # The table first: a value leaves it only when it is in the log.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import pickle
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 import spanlog
@@ -16,13 +15,9 @@ from conftest import PATIENCE, wait_until
 from kombu.exceptions import OperationalError
 from spanlog.celery import results
 
+from celery import chord
+
 DAY = 86400
-
-
-def known_fault(name, is_right):
-    """Stands for `assert is_right` where an entry of tests/known-faults.md makes that fail."""
-    assert f"- `{name}`: " in (Path(__file__).parents[1] / "known-faults.md").read_text()
-    assert not is_right, f"`{name}` is fixed: assert that, and remove it from tests/known-faults.md"
 
 
 def finish_part(app, index, group="group", result=None):
@@ -155,50 +150,90 @@ def fill_with_tasks(text):
     return sent
 
 
-def test_results_and_parts_beyond_the_budget_of_a_chord_take_no_room_in_the_table(tmp_path):
+def test_results_and_long_parts_take_no_room_in_the_table(tmp_path):
     with small_app(tmp_path) as (app, store):
         app.backend.set_chord_size("group", 11)
         for index in [0, 0, *range(10)]:
             app.backend.store_result(f"part-{index}", "x" * 10_000, "PROGRESS")
             finish_part(app, index, result=str(index) * 50_000)
-        assert 250_000 < sum(map(len, store.scan_state().values())) < 256 << 10
+        assert sum(map(len, store.scan_state().values())) < 1000
         finish_part(app, 10)
         assert callbacks(app) == [[*(str(index) * 50_000 for index in range(10)), 10]]
+        assert store.delayed() == []
 
 
-def test_other_traffic_does_not_displace_the_parts_of_a_chord(tmp_path):
+@pytest.mark.parametrize("length", [1, 10_000, 300_000])
+def test_other_traffic_does_not_displace_the_parts_of_a_chord(tmp_path, length):
     with small_app(tmp_path) as (app, store):
         app.backend.set_chord_size("group", 2)
-        finish_part(app, 0, result="x" * 10_000)
-        for _ in range(200):
+        finish_part(app, 0, result="x" * length)
+        for _ in range(400):
             store.append("other", bytes(50_000))
         assert app.AsyncResult("part-0").state == "PENDING"
         finish_part(app, 1)
-        assert callbacks(app) == [["x" * 10_000, 1]]
+        assert callbacks(app) == [["x" * length, 1]]
 
 
-def test_other_traffic_does_not_displace_the_parts_beyond_the_budget_of_a_chord(tmp_path):
+def test_unfinished_chords_refuse_new_tasks_and_can_be_finished(tmp_path):
+    text = "x" * 200_000
+    with tasks.create_app(f"spanlog://{tmp_path}/store?capacity=16MiB") as app:
+        assert callbacks(app) == []
+        for number in range(25):
+            app.backend.set_chord_size(f"group-{number}", 2)
+            finish_part(app, 0, group=f"group-{number}", result=text)
+        with pytest.raises(OperationalError):
+            tasks.echo.delay(1)
+        for number in range(25):
+            finish_part(app, 1, group=f"group-{number}")
+            assert callbacks(app) == [[text, 1]]
+        tasks.echo.delay(1)
+
+
+def test_new_chords_are_refused_before_the_table_is_full(store, app, monkeypatch):
+    monkeypatch.setattr("spanlog.celery.backend._MAX_JOURNAL_BYTES", 4 << 20)
+    app.backend.set_chord_size("group", 1)
+    store.set_state("other chords", bytes(2 << 20))
+    with pytest.raises(BackendStoreError):
+        chord([tasks.echo.s(1)], tasks.collect.s()).delay()
+    finish_part(app, 0)
+    assert callbacks(app) == [[0]]
+
+
+def test_long_parts_of_an_abandoned_chord_expire(store, app):
+    app.conf.result_expires = 0.2
+    finish_part(app, 0, result="x" * 1000)
+    wait_until(lambda: store.bounds("celery|chords") and not store.delayed())
+
+
+def test_long_parts_are_released_if_the_last_part_ends_meanwhile(store, app, monkeypatch):
+    release = results.Results.release
+
+    def release_and_end(*arguments):
+        release(*arguments)
+        raise SystemExit
+
+    text = "x" * 1000
+    app.backend.set_chord_size("group", 2)
+    finish_part(app, 0, result=text)
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):
+        patch.setattr(results.Results, "release", release_and_end)
+        finish_part(app, 1, result=text)
+    finish_part(app, 1, result=text)
+    assert app.AsyncResult("callback").state == "PENDING"
+    assert (callbacks(app), store.delayed(), store.scan_state("chord")) == ([[text, text]], [], {})
+
+
+def test_part_that_has_waited_in_the_table_is_held_too(tmp_path):
     with small_app(tmp_path) as (app, store):
         app.backend.set_chord_size("group", 2)
-        finish_part(app, 0, result="x" * 300_000)
+        with backlog(store):
+            finish_part(app, 0, result="x" * 50_000)
+        app.backend.set("next", b"next")
+        assert store.scan_state("celery/") == {}
         for _ in range(200):
             store.append("other", bytes(50_000))
         finish_part(app, 1)
-        known_fault("chords-have-no-reserved-space", callbacks(app) == [["x" * 300_000, 1]])
-        assert isinstance(app.AsyncResult("callback").result, ChordError)
-
-
-def test_unfinished_chords_do_not_fill_the_table(tmp_path):
-    """Each part is within the budget of its chord, and the log would have room for all."""
-    with small_app(tmp_path) as (app, _):
-        stored = 0
-        with contextlib.suppress(BackendStoreError):
-            for number in range(25):
-                app.backend.set_chord_size(f"group-{number}", 2)
-                finish_part(app, number, group=f"group-{number}", result="x" * 200_000)
-                stored += 1
-        assert stored > 0
-        known_fault("chords-have-no-reserved-space", stored == 25)
+        assert callbacks(app) == [["x" * 50_000, 1]]
 
 
 def test_chord_survives_an_error_while_its_parts_are_read(tmp_path, monkeypatch):
@@ -209,7 +244,7 @@ def test_chord_survives_an_error_while_its_parts_are_read(tmp_path, monkeypatch)
         app.backend.set_chord_size("group", 2)
         finish_part(app, 0, result="x" * 300_000)
         with monkeypatch.context() as patch, pytest.raises(spanlog.OfflineError):
-            patch.setattr(app.backend, "mget", fail)
+            patch.setattr(results.Results, "_find_held", fail)
             finish_part(app, 1)
         finish_part(app, 1)
         assert callbacks(app) == [["x" * 300_000, 1]]

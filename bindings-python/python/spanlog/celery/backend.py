@@ -30,10 +30,14 @@ from .stores import SharedStore, logger, open_store
 # A caller that begins to wait also gets the unfinished states of this time.
 _PROGRESS_SECONDS = 10.0
 
-# The results of a chord's parts are in the table, where other traffic cannot displace them. It is
-# in memory, so those that exceed the budget of their chord are messages, unless they are short.
-_MAX_CHORD_BYTES = 4 << 20
+# The table is in memory, so a longer result of a chord's part is a held value.
 _MAX_SHORT_BYTES = 256
+# The entry of a part begins with one of these, which is followed by its result or by the key.
+_SHORT = b"="
+_HELD = b">"
+# The length of the journal, at most, while the table is half full. The chords that were accepted
+# and the broker need the other half.
+_MAX_JOURNAL_BYTES = 3 * (128 << 20)
 
 _OnMessage = Callable[[Any], object]
 
@@ -51,6 +55,7 @@ class Backend(KeyValueStoreBackend):
         self._opened: tuple[SharedStore, Results] | None = None
         self._checked_ttl = 0.0
         self._is_announced = False
+        self._next_table_check = -math.inf
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(
@@ -99,15 +104,12 @@ class Backend(KeyValueStoreBackend):
             return results.get(keys)
 
     def set(self, key: str, value: bytes | str) -> None:
-        self._set(key, ensure_bytes(value), self.expires)
-
-    def _set(self, key: str, value: bytes, ttl: float | None) -> None:
-        ttl = ttl or math.inf
+        ttl = self.expires or math.inf
         with _storing(), self._use_results() as results:
             if ttl > self._checked_ttl:
                 results.warn_if_retention_is_shorter(ttl)
                 self._checked_ttl = ttl
-            results.set(key, value, ttl)
+            results.set(key, ensure_bytes(value), ttl)
 
     def delete(self, key: str) -> None:
         with _storing(), self._use_results() as results:
@@ -180,7 +182,6 @@ class Backend(KeyValueStoreBackend):
 
     # Chords. A chord has an entry with its size and the number of its finished parts, and one for
     # the result of each of them. A part that runs again finds its entry, and is not counted twice.
-    # If that entry is empty, the result is a message with the same key.
 
     def _entry(self, key: str) -> bytes | None:
         with self._use() as store:
@@ -195,11 +196,21 @@ class Backend(KeyValueStoreBackend):
         return self.prepare_expires(self.app.conf.get("result_chord_expires") or self.expires)
 
     def apply_chord(self, header_result_args: Any, body: Any, **_: Any) -> None:
+        self._check_table()
         group_id, results = header_result_args
         # The results of nested groups are nested too. A generator must not be exhausted here.
         if type(results) in (list, tuple) and any(isinstance(r, GroupResult) for r in results):
             value = self.encode(self.app.GroupResult(group_id, results).as_tuple())
             self._write_entries({self._header_key(group_id): ensure_bytes(value)})
+
+    def _check_table(self) -> None:
+        """Refuses a new chord if the table is half full. Asks the store about once a second."""
+        if time.monotonic() < self._next_table_check:
+            return
+        with self._use() as store:
+            if store.metrics().files.journal_bytes > _MAX_JOURNAL_BYTES:
+                raise BackendStoreError("cannot start a chord: the table of the store is half full")
+        self._next_table_check = time.monotonic() + 1.0
 
     def _header_key(self, group_id: str) -> str:
         return f"{self.get_key_for_chord(group_id)}/header"
@@ -217,40 +228,34 @@ class Backend(KeyValueStoreBackend):
         size: int | None = None,
         added: int = 0,
         part: tuple[str, bytes] | None = None,
+        is_ended: bool = False,
     ) -> Any:
         """Changes the entry of a chord atomically, and returns it."""
         key = self.get_key_for_chord(group_id)
-        stored_key = None
         while True:
             expected = {key: self._entry(key)}
-            new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0, "bytes": 0}
+            new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0, "ended": False}
             chord = json.loads(expected[key] or json.dumps(new))
             chord["size"] = chord["size"] if size is None else size
             chord["added"] += added
+            chord["ended"] |= is_ended
             changes: dict[str, bytes | None] = {}
             if part is not None:
                 # With the id, a chord that is applied again does not find the parts of its past.
                 part_key = f"{key}/{chord['id']}/{part[0]}"
-                old = self._entry(part_key)
-                chord["finished"] += old is None
-                chord["bytes"] -= len(old or b"")
-                if self._fits_in_table(part[1], chord["bytes"]):
-                    changes[part_key] = part[1]
-                    chord["bytes"] += len(part[1])
-                else:
-                    changes[part_key] = b""
-                    if part_key != stored_key:
-                        self._set(part_key, part[1], self._chord_ttl)
-                        stored_key = part_key
+                chord["finished"] += self._entry(part_key) is None
+                changes[part_key] = part[1]
             changes[key] = json.dumps(chord).encode()
-            if self._write_entries(changes, **expected):
+            if changes == expected or self._write_entries(changes, **expected):
                 return chord
 
-    def _fits_in_table(self, part: bytes, chord_bytes: int) -> bool:
-        if len(part) <= _MAX_SHORT_BYTES:
-            return True
-        with self._use_results() as results:
-            return chord_bytes + len(part) <= results.share_of_capacity(32, _MAX_CHORD_BYTES)
+    def _store_part(self, group_id: str, value: bytes) -> bytes:
+        """Returns the entry for the result of a part."""
+        if len(value) <= _MAX_SHORT_BYTES:
+            return _SHORT + value
+        holder = self._update_chord(group_id)["id"]
+        with _storing(), self._use_results() as results:
+            return _HELD + results.hold(holder, value, self._chord_ttl or math.inf).encode()
 
     def mark_as_done(
         self,
@@ -272,20 +277,32 @@ class Backend(KeyValueStoreBackend):
         if not group_id or not request.id:
             return
         part = [request.group_index, request.id, state, self.encode_result(result, state)]
-        chord = self._update_chord(group_id, part=(request.id, ensure_bytes(self.encode(part))))
+        entry = self._store_part(group_id, ensure_bytes(self.encode(part)))
+        chord = self._update_chord(group_id, part=(request.id, entry))
         # Celery sets the size before it sends the last part.
         if chord["size"] is None or chord["finished"] < chord["size"] + chord["added"]:
             return
         key = self.get_key_for_chord(group_id)
-        with self._use() as store:
-            parts = store.scan_state(f"{key}/{chord['id']}/")
         # An error of these reads is not a failure of the chord, which keeps its entries.
-        long = self.mget(part_key for part_key, entry in parts.items() if not entry)
-        values = [value for value in [*parts.values(), *long] if value]
+        with self._use_results() as results:
+            parts = results.store.scan_state(f"{key}/{chord['id']}/")
+            held = [one[1:].decode() for one in parts.values() if one.startswith(_HELD)]
+            values = [value for value in results.get_held(held) if value is not None]
+        values += [one[1:] for one in parts.values() if one.startswith(_SHORT)]
         header = self._entry(self._header_key(group_id))
-        if self._entry(key) is None:
+        current = json.loads(self._entry(key) or "null")
+        if current is None or current["id"] != chord["id"]:
             # Another run of a part has completed the chord meanwhile.
             return
+        if not current["ended"]:
+            self._send_callback(request, chord, header, values)
+        if held:
+            self._release_parts(group_id, chord["id"])
+        self._delete_entries([key, self._header_key(group_id), *parts])
+
+    def _send_callback(
+        self, request: Any, chord: Any, header: bytes | None, values: list[bytes]
+    ) -> None:
         callback = maybe_signature(request.chord, app=self.app)
         try:
             results = self._join(header, values, chord["finished"])
@@ -293,11 +310,19 @@ class Backend(KeyValueStoreBackend):
             with open_reserve():
                 callback.apply_async((results,), deduplication_id=chord["id"], add_to_parent=False)
         except Exception as error:
-            logger.exception("chord %s failed", group_id)
+            logger.exception("chord %s failed", request.group)
             failure = error if isinstance(error, ChordError) else ChordError(repr(error))
             failure.__cause__ = error.__cause__ if failure is error else error
             self.chord_error_from_stack(callback, failure)
-        self._delete_entries([key, self._header_key(group_id), *parts])
+
+    def _release_parts(self, group_id: str, holder: str) -> None:
+        try:
+            # A part that runs again must continue this, and not miss the results.
+            self._update_chord(group_id, is_ended=True)
+            with self._use_results() as results:
+                results.release(holder)
+        except (errors.SpanlogError, BackendStoreError) as error:
+            logger.warning("the parts of chord %s stay until they expire: %s", group_id, error)
 
     def _delete_entries(self, keys: Iterable[str]) -> None:
         for key in keys:
@@ -306,10 +331,7 @@ class Backend(KeyValueStoreBackend):
     def _join(self, header: bytes | None, values: list[bytes], count: int) -> Any:
         """Returns the argument of the callback of a chord whose parts have all finished."""
         if len(values) < count:
-            raise ChordError(
-                f"{count - len(values)} results have expired or were deleted for lack of space; "
-                "see result_expires and the capacity of the store"
-            )
+            raise ChordError(f"{count - len(values)} results have expired; see result_expires")
         parts = sorted(map(self.decode, values), key=lambda part: (part[0] is None, part[0]))
         for _, task_id, state, result in parts:
             if state in states.PROPAGATE_STATES:

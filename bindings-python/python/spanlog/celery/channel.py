@@ -31,7 +31,7 @@ from ..errors import FullError
 from .catalog import GRACE_SECONDS, Binding, Queue, Route
 from .connection import Connection
 from .dispatcher import Consumer, Source
-from .stores import logger
+from .stores import MAX_DELAY_SECONDS, logger
 
 EXCHANGE_TYPES = frozenset(["direct", "topic", "fanout"])
 
@@ -40,7 +40,6 @@ EXCHANGE_TYPES = frozenset(["direct", "topic", "fanout"])
 ETA_LEAD_SECONDS = 3600.0
 
 _EXPIRING_HEADER = "spanlog_expiring_task"
-_MAX_DELAY_SECONDS = 3650 * 86400.0
 _MAX_PRIORITY = 255
 _IN_FLIGHT = 8
 
@@ -60,7 +59,7 @@ def _delay(headers: dict[str, Any]) -> float:
     # Without a time zone, only the worker knows what is meant.
     if due is None or due.tzinfo is None:
         return 0.0
-    return min(max(due.timestamp() - time.time() - ETA_LEAD_SECONDS, 0.0), _MAX_DELAY_SECONDS)
+    return min(max(due.timestamp() - time.time() - ETA_LEAD_SECONDS, 0.0), MAX_DELAY_SECONDS)
 
 
 def mark_expiring_task(body: Any, headers: dict[str, Any], **_: Any) -> None:

@@ -3,6 +3,9 @@
 The newest message with a key has its value, and one that has expired removes it. The parts of a
 long value are messages of their own, which precede the one that names them.
 
+A *held* value, the result of a part of a chord, consists of delayed messages that are due when it
+expires. The store keeps and moves those like unfinished jobs, until they are canceled.
+
 Values can only be deleted after older tasks were finished or moved. So `Reserve` refuses a backlog
 that the store would not move. A value that is refused nevertheless, for example because of other
 jobs, waits in the table, and moves to the log before a new one.
@@ -11,11 +14,12 @@ jobs, waits in the table, and moves to the log before a new one.
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import struct
 import time
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from typing import NamedTuple, Self
 from urllib.parse import quote
@@ -23,10 +27,13 @@ from urllib.parse import quote
 from .._spanlog import Message, Store
 from ..errors import FullError, SpanlogError, TooLargeError
 from ..reports import Inspection
-from .stores import logger
+from .stores import MAX_DELAY_SECONDS, logger
 
 # No escaped name of a queue contains this character.
 TOPIC = "celery|results"
+# Held values are only appended to this topic if they expire. Until then they are in the next one.
+_HELD_TOPIC = "celery|chords"
+_DELAYED_TOPIC = "rmq_sys_wheel_timer"
 
 # The keys in the table: a prefix for the waiting values, and their total length if there are any.
 _WAITING = "celery/waiting/"
@@ -86,8 +93,26 @@ def _space(key: str, entry: bytes | None) -> int:
     return 0 if entry is None else len(key) + len(entry) + _ENTRY_BYTES
 
 
+def _body(message: Message, find: Callable[[str], Message | None]) -> bytes | None:
+    """Returns the value of a message, unless retention has deleted one of its parts."""
+    properties = message.properties
+    parts = []
+    for number in range(int(properties.get("parts", 0))):
+        part = find(f"{properties['parts-id']}:{number}")
+        if part is None:
+            return None
+        parts.append(part.body)
+    return b"".join([*parts, message.body])
+
+
 def _has_expired(message: Message) -> bool:
     return float(message.properties["expires"]) <= time.time()
+
+
+def _holder(key: str) -> str | None:
+    """Returns the holder of a held value. No quoted key has a colon."""
+    holder, colon, _ = key.partition(":")
+    return holder if colon else None
 
 
 def _has_waiting(store: Store) -> bool:
@@ -110,7 +135,7 @@ def _bytes_below_force(store: Store, report: Inspection) -> float:
 
 
 def _unfinished_bytes(store: Store) -> int:
-    """Returns the space that copies of all jobs and delayed messages would take."""
+    """Returns the space that copies of all jobs, delayed tasks and held values would take."""
     by_topic: dict[str, int] = {}
     for cursor in store.cursors():
         # The others release their segments by themselves.
@@ -189,29 +214,37 @@ class Results:
             self.store.append(TOPIC, b"")
 
     def get(self, keys: Iterable[str]) -> list[bytes | None]:
+        return self.get_held(map(quote, keys))
+
+    def get_held(self, keys: Iterable[str]) -> list[bytes | None]:
+        """Takes the keys as they are stored, which is how `hold` returns them."""
         # The table first: a value leaves it only when it is in the log.
         has_waiting = _has_waiting(self.store)
-        return [self._get(quote(key), has_waiting) for key in keys]
+        return [self._get(key, has_waiting) for key in keys]
 
     def _get(self, key: str, has_waiting: bool) -> bytes | None:
         if has_waiting and (entry := self.store.state(_WAITING + key)) is not None:
             _, value = _Value.decode(entry)
             return value.body if value.expires > time.time() else None
-        found = self.store.query(TOPIC, key, max_messages=1)
-        if not found or _has_expired(found[0]):
+        find = self._find_held if _holder(key) else self._find
+        message = find(key)
+        if message is None or _has_expired(message):
             return None
-        return self._body(found[0])
+        return _body(message, find)
 
-    def _body(self, message: Message) -> bytes | None:
-        """Returns the value of a message, unless retention has deleted one of its parts."""
-        properties = message.properties
-        parts = []
-        for number in range(int(properties.get("parts", 0))):
-            found = self.store.query(TOPIC, f"{properties['parts-id']}:{number}", max_messages=1)
-            if not found:
+    def _find(self, key: str) -> Message | None:
+        found = self.store.query(TOPIC, key, max_messages=1)
+        return found[0] if found else None
+
+    def _find_held(self, key: str) -> Message | None:
+        start = None
+        while not (found := self.store.query(_DELAYED_TOPIC, key, max_messages=1)):
+            # The message may have been moved, and its segment deleted, during the lookup.
+            before, start = start, self.store.watermarks().start
+            if start == before:
                 return None
-            parts.append(found[0].body)
-        return b"".join([*parts, message.body])
+        # Otherwise it is the record that has canceled the message.
+        return found[0] if "expires" in found[0].properties else None
 
     def history(self, key: str, offset: int, since: float) -> list[tuple[int, bytes]]:
         """Returns the values of a key from a queue offset and a time on, with their offsets."""
@@ -226,7 +259,7 @@ class Results:
             if len(recent) < count:
                 break
             count *= 4
-        values = [(message.queue_offset, self._body(message)) for message in reversed(recent)]
+        values = [(one.queue_offset, _body(one, self._find)) for one in reversed(recent)]
         return [(offset, body) for offset, body in values if body is not None]
 
     def delete(self, key: str) -> None:
@@ -235,12 +268,27 @@ class Results:
 
     def set(self, key: str, body: bytes, ttl: float) -> None:
         """Raises TooLargeError, or FullError if neither the log nor the table has room."""
+        self._set(quote(key), body, ttl)
+
+    def hold(self, holder: str, body: bytes, ttl: float) -> str:
+        """Like `set`, for a value that no lack of space deletes. Returns its key."""
+        key = f"{holder}:{uuid.uuid4().hex}"
+        self._set(key, body, ttl)
+        return key
+
+    def release(self, holder: str) -> None:
+        """Removes all values of a holder."""
+        for key, entry in self.store.scan_state(f"{_WAITING}{holder}:").items():
+            self._replace_waiting(key, entry, None, math.inf)
+        self.store.cancel(_HELD_TOPIC, holder)
+
+    def _set(self, key: str, body: bytes, ttl: float) -> None:
         if len(body) > self._part_bytes:
             # A value that is nearly as large as the store would displace its own parts.
-            limit = self.share_of_capacity(8, _MAX_VALUE_BYTES)
+            limit = self._share_of_capacity(8, _MAX_VALUE_BYTES)
             if len(body) > limit:
                 raise TooLargeError(f"the value has {len(body)} bytes, expected at most {limit}")
-        end = self._write(quote(key), _Value(body, time.time() + ttl))
+        end = self._write(key, _Value(body, time.time() + ttl))
         if end is not None and end >= self._checked_position + _CHECK_BYTES:
             self._checked_position = end
             # The value is stored, and retention may delete the record that this reads.
@@ -266,19 +314,28 @@ class Results:
 
     def _append(self, key: str, value: _Value, id_: str | None = None) -> int:
         properties = {"expires": f"{value.expires:.3f}"}
+        topic = TOPIC
+        holders = []
+        delay = None
+        if holder := _holder(key):
+            topic = _HELD_TOPIC
+            holders = [holder]
+            delay = min(max(value.expires - time.time(), 0.0), MAX_DELAY_SECONDS)
+        append = functools.partial(self.store.append, topic, delay=delay)
         size = self._part_bytes
         parts = max(len(value.body) - 1, 0) // size
         if parts:
             parts_id = id_ or uuid.uuid4().hex
-            properties |= {"parts": str(parts), "parts-id": parts_id}
             for number in range(parts):
                 part = value.body[number * size : (number + 1) * size]
                 # No quoted key has a colon.
                 part_key = f"{parts_id}:{number}"
                 # Several processes may move the same value, and each may need several attempts.
-                self.store.append(TOPIC, part, keys=[part_key], id=part_key if id_ else None)
+                part_id = part_key if id_ else None
+                append(part, keys=[part_key, *holders], properties=properties, id=part_id)
+            properties |= {"parts": str(parts), "parts-id": parts_id}
         rest = value.body[parts * size :]
-        return self.store.append(TOPIC, rest, keys=[key], properties=properties, id=id_).end
+        return append(rest, keys=[key, *holders], properties=properties, id=id_).end
 
     def _move_waiting(self) -> None:
         # Usually the store is still full, and refuses the first one.
@@ -301,7 +358,7 @@ class Results:
         if len(entry) > _MAX_ENTRY_BYTES:
             return False
         # The journal takes up to three times its content, which has to fit above `refuse`.
-        limit = self.share_of_capacity(32, _MAX_WAITING_BYTES)
+        limit = self._share_of_capacity(32, _MAX_WAITING_BYTES)
         while True:
             old = self.store.state(key)
             if self._replace_waiting(key, old, entry, limit):
@@ -324,7 +381,7 @@ class Results:
             if self.store.state(key) != old:
                 return False
 
-    def share_of_capacity(self, divisor: int, most: int) -> int:
+    def _share_of_capacity(self, divisor: int, most: int) -> int:
         capacity = _size(self.store.options()["capacity"])
         return min(capacity // divisor, most) if capacity else most
 

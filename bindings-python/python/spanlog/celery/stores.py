@@ -16,6 +16,9 @@ from ..errors import InvalidError, PoisonedError, SpanlogError
 
 logger = logging.getLogger("spanlog.celery")
 
+# The longest delay that a store accepts.
+MAX_DELAY_SECONDS = 3650 * 86400.0
+
 _OPTIONS = frozenset(inspect.signature(_spanlog.Store).parameters) - {"root"}
 
 

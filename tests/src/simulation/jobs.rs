@@ -106,6 +106,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     }
     let now_ms = world.clock.now_ms();
     let flushed = world.owner().watermarks()?.flushed.get();
+    world.model.has_unsaved_jobs = world.may_be_full();
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
     world.update_deadlines();
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {

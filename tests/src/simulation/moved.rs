@@ -99,6 +99,7 @@ impl Held {
 /// deletes no dead letter before its retention ends.
 pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
     let before = Jobs.require("list the jobs", Held::of(world))?;
+    let was_unsaved = world.model.has_unsaved_jobs;
     let outcome = operation(world);
     if before.jobs.is_empty() && before.letters.is_empty() {
         return outcome;
@@ -106,15 +107,13 @@ pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> 
     world.check_guarantees()?;
     let after = Jobs.require("list the jobs", Held::of(world))?;
     // After a failure, the owner may have changes that it has only now been able to save.
-    let is_saved = !world.may_fail() && !world.may_be_full();
+    let is_saved = !world.may_be_full() && !was_unsaved;
     for job in &before.jobs {
         let message = &world.model.messages[number(job)];
         let found = after.jobs.iter().find(|other| is_same(job, other));
         let is_needed = is_saved || is_original(message, job) && is_open(world, message);
         ensure!(Jobs, found.is_some() || !is_needed, "the job is deleted: {job:?}");
-        // A delivery that a failed disk has kept from being saved is saved with the next change.
-        let has_attempts =
-            found.is_none_or(|found| [job.attempts, message.attempts].contains(&found.attempts));
+        let has_attempts = found.is_none_or(|found| found.attempts == job.attempts);
         ensure!(Jobs, has_attempts || !is_saved, "{job:?} has become {found:?}");
     }
     let retention_ms = i64::try_from(world.options.retention.as_millis()).unwrap_or(i64::MAX);

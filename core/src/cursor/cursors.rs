@@ -11,7 +11,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::maintenance::cleaner::{Hold, Movable, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest, VacateRequest};
 use spanlog_engine::options::millis;
 use spanlog_engine::record::Message;
 
@@ -23,6 +23,7 @@ use crate::cursor::letters::end_of_letters;
 use crate::cursor::moved::Moved;
 use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::options::CursorOptions;
+use crate::cursor::outlook::Outlook;
 use crate::cursor::progress::Detail;
 use crate::cursor::room::{Schedule, needed_bytes};
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
@@ -31,7 +32,7 @@ use crate::cursor::time::{self, MIN_STEP_MS};
 use crate::cursor::unwritten::{expire_unwritten, remove_unwritten};
 use crate::cursor::vacate::{FewJobs, LastMove, expire_moved_letters};
 use crate::cursor::view::DelayedCounts;
-use crate::journal::{Claim, Journal, Limits};
+use crate::journal::{Claim, Journal, Limits, source_of};
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
@@ -61,6 +62,8 @@ pub struct Cursors {
     last_move: Mutex<LastMove>,
     /// The last move could not be saved. None is tried before the next regular round of cleaning.
     has_wasted_copies: AtomicBool,
+    /// The option `deliver`, without which the target of a copy is opened.
+    delivers: bool,
 }
 
 impl Cursors {
@@ -69,6 +72,7 @@ impl Cursors {
         saved: SavedCursors,
         append_dead_letter: AppendDeadLetter,
         count_delayed: CountDelayed,
+        delivers: bool,
     ) -> Self {
         for entry in saved.entries.values() {
             entry.state().time.update(engine.clock());
@@ -87,6 +91,7 @@ impl Cursors {
             count_delayed,
             last_move: Mutex::default(),
             has_wasted_copies: AtomicBool::new(false),
+            delivers,
         };
         // Otherwise the journal would give up the room that it has.
         cursors.reserve_room();
@@ -550,6 +555,24 @@ impl Hold for Cursors {
         if holders.iter().any(|holder| matches!(holder.reason, Reason::KeptForCursor { .. })) {
             self.few_jobs().remove_from(holders);
         }
+    }
+
+    fn oldest_movable(&self) -> Oldest {
+        let Ok(entries) = self.all() else { return Oldest::Unknown };
+        // Nothing fills a backup, whose reserve would only make it larger.
+        let is_backup = || self.journal.read(source_of).is_ok_and(|source| source.is_some());
+        if entries.is_empty() || !self.delivers && is_backup() {
+            return Oldest::None;
+        }
+        self.engine.index_if_possible();
+        match Outlook::of(&self.engine, &entries).oldest() {
+            Ok(oldest) => oldest.map_or(Oldest::None, Oldest::At),
+            Err(_) => Oldest::Unknown,
+        }
+    }
+
+    fn expect_moves(&self) -> u64 {
+        Outlook::of(&self.engine, &self.all().unwrap_or_default()).extra_bytes().unwrap_or(0)
     }
 
     fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {

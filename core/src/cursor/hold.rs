@@ -29,9 +29,9 @@ pub enum Held {
 
 /// The first offsets that a cursor needs in a queue, and among the copies of its messages.
 #[derive(Clone, Copy, Debug)]
-struct First {
-    original: Option<u64>,
-    copy: Option<u64>,
+pub struct First {
+    pub original: Option<u64>,
+    pub copy: Option<u64>,
 }
 
 impl First {
@@ -39,7 +39,7 @@ impl First {
     const NONE: Self = Self { original: None, copy: None };
 
     /// `min` is the start of the queue.
-    fn of(moved: &Moved, min: u64, unfinished: Unfinished<'_>) -> Self {
+    pub fn of(moved: &Moved, min: u64, unfinished: Unfinished<'_>) -> Self {
         let later = unfinished(moved.end());
         let mut first = Self { original: (!later.is_empty()).then_some(later.start), copy: None };
         for piece in moved.pieces(0..moved.end(), unfinished).iter().rev() {

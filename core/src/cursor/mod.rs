@@ -38,6 +38,7 @@ mod member;
 mod moved;
 mod name;
 mod options;
+mod outlook;
 mod pages;
 mod poll;
 mod progress;

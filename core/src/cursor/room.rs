@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
 
 use crate::cursor::entry::Entry;
 use crate::cursor::progress::{PAGE_LEN, Progress};
@@ -49,16 +50,21 @@ pub fn needed_bytes(engine: &Engine, entry: &Entry) -> u64 {
     }
     let mut jobs = 0_u64;
     for queue in engine.queues().of_topic(&entry.topic) {
-        let bounds = queue.bounds();
         let state = entry.state();
         let progress = state.queues.get(&queue.id());
         if progress.is_some() || !state.fixed_queues {
             let next = progress.map_or(0, Progress::next);
-            let has_moved = progress.is_some_and(|progress| next < progress.moved.end());
-            let first = if has_moved { next } else { next.max(bounds.min.get()) };
-            jobs = jobs.saturating_add(queue.next().max(bounds.max.get()).saturating_sub(first));
+            let moved_end = progress.map_or(0, |progress| progress.moved.end());
+            jobs = jobs.saturating_add(count_from(&queue, next, moved_end));
         }
     }
     let names = (entry.topic.len() + entry.name.len()) as u64;
     (jobs / PAGE_LEN).saturating_mul(PAGE_BYTES + names)
+}
+
+/// Returns at least the number of messages from `next` on. None from `moved_end` on has a copy.
+pub fn count_from(queue: &ConsumeQueue, next: u64, moved_end: u64) -> u64 {
+    let bounds = queue.bounds();
+    let first = if next < moved_end { next } else { next.max(bounds.min.get()) };
+    queue.next().max(bounds.max.get()).saturating_sub(first)
 }

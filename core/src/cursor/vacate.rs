@@ -28,7 +28,7 @@ use crate::cursor::view::DelayedCounts;
 use crate::journal::Journal;
 
 /// More jobs and letters than this are a backlog in any store. A move lists them in memory.
-const MAX_MOVED: u64 = 1 << 20;
+pub const MAX_MOVED: u64 = 1 << 20;
 
 /// What the cursors remember of their last move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -364,19 +364,23 @@ impl Movable for FewJobs<'_> {
     }
 }
 
-/// Returns the space that copies of a cursor's jobs or letters would take, and their number, which
-/// is 0 if they cannot be moved.
-fn load(engine: &Engine, entry: &Entry, held: Held) -> Result<(u64, u64)> {
+/// Returns true if cleaning moves a cursor's jobs or letters once they are few.
+pub fn can_move(engine: &Engine, entry: &Entry, held: Held) -> bool {
     let state = entry.state();
     let is_movable = match held {
         // A limit in bytes is one on the traffic since the oldest job.
         Held::Jobs => state.hold_bytes.is_none() && can_copy(engine, &entry.topic),
         Held::Letters => can_copy(engine, &dead_letter_topic(&entry.name)),
     };
-    if !is_movable || !state.holds() {
+    is_movable && state.holds()
+}
+
+/// Returns the space that copies of a cursor's jobs or letters would take, and their number, which
+/// is 0 if they cannot be moved.
+fn load(engine: &Engine, entry: &Entry, held: Held) -> Result<(u64, u64)> {
+    if !can_move(engine, entry, held) {
         return Ok((0, 0));
     }
-    drop(state);
     let mut bytes = 0;
     let mut count = 0;
     let mut dead = Vec::new();

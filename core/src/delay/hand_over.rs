@@ -20,7 +20,6 @@ const TIMER_CHECKPOINT_BYTES: usize = 4096;
 impl ParkingState {
     /// Saves the snapshot. If a broker uses the store too, updates its files first.
     pub fn close(&mut self) -> Result<()> {
-        self.reserve_space();
         let is_parking = self.delivers && lanes(&self.engine).next().is_some();
         let is_leading = !self.engine.log().status().is(LogState::Following);
         let topics = self.engine.root().join("config/topics.json");

@@ -10,7 +10,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::background::Step;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Loss;
-use spanlog_engine::maintenance::cleaner::{Hold, Movable, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest, VacateRequest};
 use spanlog_engine::record::Message;
 
 use crate::delay::append::write_delayed;
@@ -141,11 +141,13 @@ impl Hold for Parking {
     }
 
     fn catch_up(&self) {
-        let mut state = self.lock();
-        if let Err(error) = state.refresh() {
+        if let Err(error) = self.lock().refresh() {
             log::debug!("cannot determine the parked messages yet: {error}");
         }
-        state.reserve_space();
+    }
+
+    fn oldest_movable(&self) -> Oldest {
+        self.lock().oldest_movable().unwrap_or(Oldest::Unknown)
     }
 
     fn remove_movable(&self, holders: &mut Vec<Holder>) {

@@ -3,11 +3,9 @@
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::engine::background::reserve_for_moves;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::IndexEntry;
-use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, Oldest, VacateRequest};
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
@@ -60,31 +58,17 @@ impl Movable for Parked<'_> {
 }
 
 impl ParkingState {
-    /// Reserves the space that moves need on a full disk, or releases it if they need none.
-    pub fn reserve_space(&mut self) {
-        if let Err(error) = self.try_reserve_space() {
-            log::debug!("cannot reserve space for moving parked messages: {error}");
+    /// See [`Hold::oldest_movable`](spanlog_engine::maintenance::cleaner::Hold::oldest_movable).
+    pub fn oldest_movable(&mut self) -> Result<Oldest> {
+        if lanes(&self.engine).next().is_none() {
+            return Ok(Oldest::None);
         }
-    }
-
-    fn try_reserve_space(&mut self) -> Result<()> {
-        if self.engine.options().read_only || lanes(&self.engine).next().is_none() {
-            return Ok(());
-        }
-        if self.engine.log().status().is(LogState::Following) {
-            // A leader steps down before it closes, and may lead again after the next opening.
-            if self.engine.is_closed() {
-                return Ok(());
-            }
-            return reserve_for_moves(&self.engine, None);
-        }
-        // The next opening may deliver, and need what an earlier one has reserved.
         if !self.delivers {
-            return Ok(());
+            return Ok(Oldest::Unknown);
         }
         self.refresh()?;
         let oldest = self.set.oldest(&self.engine)?;
-        reserve_for_moves(&self.engine, oldest.map(|(position, _)| position))
+        Ok(oldest.map_or(Oldest::None, |(position, _)| Oldest::At(position)))
     }
 
     /// Returns true if messages may be moved.

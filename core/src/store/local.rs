@@ -148,7 +148,7 @@ impl LocalStore {
             let append = append_dead_letter(&engine, cleaner);
             let parked = Arc::clone(&parking);
             let count_delayed = Box::new(move || parked.lock().count_delayed());
-            let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
+            let new = Cursors::new(&engine, saved_cursors, append, count_delayed, options.deliver);
             let cursors = cursors.insert(Arc::new(new));
             let limited = limited.insert(Arc::new(LimitedTopics::new(&engine, &journal, cursors)));
             // In this order, a message that is delivered in between is held by one of the two.
@@ -290,7 +290,7 @@ impl LocalStore {
             view.stop();
         }
         self.mover.close();
-        self.cleaner.wait_for_deletion();
+        self.cleaner.close();
         self.cleaner.note_clock_step();
         self.cursors.save_clock_step();
         // Closing shortens the journal, so it should have no room that is no longer needed.

@@ -464,19 +464,131 @@ fn a_store_with_shorter_segments_gets_no_job_that_it_could_not_move() {
     assert_eq!(error.kind(), ErrorKind::TooLarge);
 }
 
-#[test]
-fn a_job_can_move_although_another_program_has_filled_the_disk() {
-    let (disk, store) = new_store(options());
-    let _cursor = workers(&store);
-    store.append(&Message::new(TOPIC, 0, &[1; 2000])).unwrap();
+fn reserved_bytes(disk: &MemDisk) -> u64 {
+    let stat = disk.stat(&Path::new(ROOT).join(".spanlog/reserve-segment")).unwrap();
+    stat.map_or(0, |stat| stat.len)
+}
+
+/// Appends until the last of so many segments has little room left.
+fn fill_segments(store: &Store, segments: u64) {
     let message = Message::new("other", 0, &[1; 1000]);
-    while store.append(&message).unwrap().end.get() < 4 * SEGMENT_BYTES - 1500 {}
-    store.run(Task::Clean).unwrap();
+    while store.append(&message).unwrap().end.get() < segments * SEGMENT_BYTES - 1500 {}
+}
+
+/// Opens the store after a kill, on a disk of which another program has taken the rest.
+fn reopen_when_full(disk: &MemDisk) -> Store {
     let disk = Arc::new(disk.kill());
     disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
-    let store = open(&disk, options()).unwrap();
-    let deleted = store.clean(Some(Duration::ZERO)).unwrap();
-    known_fault("jobs-lock-a-full-disk", !deleted.is_empty());
+    open(&disk, options()).unwrap()
+}
+
+/// The copies of a segment that is full of jobs take more than one, and those of short jobs three.
+#[test]
+fn jobs_can_move_although_another_program_has_filled_the_disk() {
+    for (count, len, segments) in [(1, 2000, 4), (50, 2000, 4), (700, 1, 8)] {
+        for closes in [false, true] {
+            let (disk, store) = new_store(options().queue_file_size(20_000));
+            workers(&store).close().unwrap();
+            for _ in 0..count {
+                store.append(&Message::new(TOPIC, 0, &vec![1; len])).unwrap();
+            }
+            fill_segments(&store, segments);
+            if closes {
+                store.close().unwrap();
+            } else {
+                store.run(Task::Clean).unwrap();
+            }
+            let store = reopen_when_full(&disk);
+            let deleted = store.clean(Some(Duration::ZERO)).unwrap();
+            assert!(deleted.len() >= 3, "{count} {closes}: {deleted:?}");
+            assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, count);
+        }
+    }
+}
+
+#[test]
+fn a_dead_letter_can_move_although_another_program_has_filled_the_disk() {
+    let (disk, store) = new_store(options());
+    let cursor = workers(&store);
+    store.append(&Message::new(TOPIC, 0, &[1; 2000])).unwrap();
+    cursor.dead_letter(take(&cursor).1[0], None).unwrap();
+    fill_segments(&store, 4);
+    store.close().unwrap();
+    let store = reopen_when_full(&disk);
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap().get() > 0);
+    assert_eq!(listed(&store, JobState::Dead).len(), 1);
+}
+
+/// The backlog could not move while there was space.
+#[test]
+fn the_rest_of_a_backlog_can_move_on_a_full_disk() {
+    let (disk, store) = new_store(options());
+    workers(&store).close().unwrap();
+    for _ in 0..100 {
+        store.append(&Message::new(TOPIC, 0, &[1; 2000])).unwrap();
+    }
+    fill_segments(&store, 4);
+    store.close().unwrap();
+    assert!(reserved_bytes(&disk) < 2 * SEGMENT_BYTES);
+    let store = reopen_when_full(&disk);
+    let cursor = workers(&store);
+    let mut leases = Vec::new();
+    while leases.len() < 100 {
+        leases.extend(take(&cursor).1);
+    }
+    leases[1..].iter().for_each(|&lease| cursor.ack(lease).unwrap());
+    assert!(store.clean(Some(Duration::ZERO)).unwrap().len() >= 3);
+}
+
+#[test]
+fn space_is_reserved_only_for_jobs_that_wait_for_a_whole_round() {
+    let disk = Arc::new(MemDisk::new());
+    let clock = fixed_clock();
+    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options()).unwrap();
+    let cursor = workers(&store);
+    let is_reserved = || {
+        clock.advance(60_000);
+        store.run(Task::Clean).unwrap();
+        reserved_bytes(&disk) > 0
+    };
+    assert!(!is_reserved());
+    for rounds in [1, 1, 1, 2, 1] {
+        put(&store, &["a"]);
+        traffic(&store, 1);
+        store.append(&Message::new("other", 0, &[1; 20_000])).unwrap();
+        for round in 0..rounds {
+            assert_eq!(is_reserved(), round > 0);
+        }
+        cursor.ack(take(&cursor).1[0]).unwrap();
+        assert!(!is_reserved());
+    }
+}
+
+#[test]
+fn a_small_store_has_a_small_reserve() {
+    let options = options().segment_size(1 << 30).directory("/one").directory("/two");
+    let (disk, store) = new_store(options);
+    workers(&store).close().unwrap();
+    put(&store, &["a"]);
+    let first = store.segments().unwrap()[0].path.parent().unwrap().to_owned();
+    store.drain(&first).unwrap();
+    put(&store, &["b"]);
+    store.close().unwrap();
+    assert!((1..20 << 20).contains(&reserved_bytes(&disk)), "{}", reserved_bytes(&disk));
+}
+
+#[test]
+fn a_backup_reserves_no_segment() {
+    let (backup_disk, backup) = new_store(options().deliver(false));
+    let (_, store) = new_store(options());
+    workers(&store).close().unwrap();
+    put(&store, &["a"]);
+    traffic(&store, 3);
+    let mut copy = StoreCopy::new(&store, &backup).unwrap();
+    while copy.step().unwrap().is_some() {}
+    drop(copy);
+    backup.close().unwrap();
+    assert_eq!(reserved_bytes(&backup_disk), 0);
 }
 
 /// The offsets come from a broker, which cannot have delivered the moved job.

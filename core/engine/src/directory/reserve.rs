@@ -1,8 +1,8 @@
 //! A small amount of space reserved on the disk of the root. Opening a store and deleting a segment
 //! have to write metadata first, and the reserve makes that possible on a full disk.
 //!
-//! Parked messages have to move before their segment is deleted, which may take a new one. While
-//! there are any, a further file reserves that segment.
+//! Parked messages and unfinished jobs have to move before their segment is deleted, which may take
+//! a new one. While there are any, a further file reserves that segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,19 +72,14 @@ impl Reserve {
 
     /// Returns the length of the file that reserves a segment of `len` bytes. The rest is for what
     /// the file system needs to create one.
-    pub(super) fn segment_bytes(len: u64) -> u64 {
+    pub(crate) fn segment_bytes(len: u64) -> u64 {
         len + (len / 16).min(4 * FILE_BYTES)
     }
 
-    /// Returns true if a segment of `len` bytes is reserved.
-    pub(super) fn has_segment(&self, len: u64) -> Result<bool> {
+    /// Returns the length of that file, or 0 if no segment is reserved.
+    pub(crate) fn segment_file_bytes(&self) -> Result<u64> {
         let stat = self.machine.disk.stat(&segment_path(&self.machine.root))?;
-        Ok(stat.is_some_and(|stat| stat.len == Self::segment_bytes(len)))
-    }
-
-    /// Gives up the reserved segment unless it has `len` bytes. Returns true if it did.
-    pub(crate) fn fit_segment(&self, len: u64) -> Result<bool> {
-        Ok(!self.has_segment(len)? && self.release_segment()?)
+        Ok(stat.map_or(0, |stat| stat.len))
     }
 
     /// Reserves a segment of `len` bytes. Requires: none is reserved.

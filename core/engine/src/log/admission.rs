@@ -6,8 +6,8 @@
 //! A full store has to write in order to free space: a job is only finished once its dead letter is
 //! in the log. Such records may exceed the threshold `refuse`. They leave room for one segment,
 //! though, which is kept for emptying the oldest one. So that one can always be deleted, in
-//! whatever order the records arrive. While it has parked messages, that room has real blocks,
-//! which no other program can take.
+//! whatever order the records arrive. While it has records that may have to move, that room has
+//! real blocks, which no other program can take.
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, Status};

@@ -13,6 +13,7 @@ mod forced;
 mod forecast;
 mod gain;
 mod moves;
+mod reserve;
 mod room;
 mod rounds;
 mod state;
@@ -39,7 +40,7 @@ use crate::maintenance::cleaner::state::{Progress, Schedule};
 use crate::options::{Options, millis};
 
 pub use forecast::Release;
-pub use gain::{Movable, Occupancy, VacateRequest};
+pub use gain::{Movable, Occupancy, Oldest, VacateRequest};
 pub use moves::date_record;
 pub use rounds::clean_step;
 pub use state::DeletedSegment;
@@ -77,6 +78,18 @@ pub trait Hold: Send + Sync {
     /// Returns those records, unless it has none to move for this request.
     fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
         Ok(None)
+    }
+
+    /// Returns the first record that it may have to move, now or once it has fewer. Called every
+    /// `clean_interval` and during closing, so it flushes nothing.
+    fn oldest_movable(&self) -> Oldest {
+        Oldest::None
+    }
+
+    /// Called after that while space is reserved for moves. Returns how many bytes the copies may
+    /// need in addition to one segment, because they are longer than their originals.
+    fn expect_moves(&self) -> u64 {
+        0
     }
 
     /// Returns what was agreed with other stores that have the same log, if this hold knows any.
@@ -297,11 +310,6 @@ impl Cleaner {
         }
         self.engine.probe();
         Ok(())
-    }
-
-    /// Blocks until a deletion that began before the call has ended.
-    pub fn wait_for_deletion(&self) {
-        drop(self.deleting.lock());
     }
 
     /// Frees the space of deleted segments that readers no longer use. Requires: the lock

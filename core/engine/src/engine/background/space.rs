@@ -12,16 +12,13 @@ use crate::directory::Meter;
 use crate::directory::retention::Pressure;
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind};
 use crate::files::{JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
 use crate::index::consume_queue::{BLOCK_BYTES, file_bytes_before, release};
 use crate::log::{LogState, Purpose};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
-
-/// A closed store has at least this share of its active segment left: see [`reserve_for_moves`].
-const KEPT_SHARE: u64 = 16;
 
 /// Returns the step that checks and measures the disks, and moves the end of the log off a sick
 /// one. It has a timer of its own, so that slow deletions do not delay it.
@@ -238,34 +235,4 @@ pub(crate) fn limit_new_queues(engine: &Engine) {
 pub fn index_bytes(engine: &Engine) -> u64 {
     let keys = engine.keys.full_file_bytes().saturating_add(engine.keys.last_entry_bytes());
     engine.queues.file_bytes().saturating_add(keys)
-}
-
-/// Keeps real blocks for the records that empty the oldest segments, so that those can be deleted
-/// although another program has filled the disk. `oldest` is the position of the first record that
-/// has to be written again before its segment is deleted, if there is one.
-///
-/// A file in the root reserves a whole segment. A disk without the root must have no other files
-/// than segments. While the store is open, it has the rest of the active segment or the
-/// preallocated one. Only the former outlasts closing, so the log then leaves a nearly full
-/// segment.
-///
-/// # Errors
-/// Those of the disk. The store works without the reserve.
-pub fn reserve_for_moves(engine: &Engine, oldest: Option<Position>) -> Result<()> {
-    let snapshot = engine.log.snapshot();
-    let Some(last) = snapshot.last() else { return Ok(()) };
-    if oldest.is_none_or(|oldest| oldest >= last.base()) {
-        engine.directories.reserve().release_segment()?;
-        return Ok(());
-    }
-    if engine.directories.reserve_segment()? || !engine.is_closed() {
-        return Ok(());
-    }
-    let limit = engine.directories.segment_limit();
-    let is_nearly_full = engine.log.appended().since(last.base()) > limit - limit / KEPT_SHARE;
-    // No follower could acknowledge the padding any more.
-    if is_nearly_full && !engine.log.acks.are_required() {
-        engine.log.end_segment(Purpose::Padding)?;
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Fits the files that retention never deletes to a capacity that was changed: the last segment,
 //! the reserved one, and the last files of the indexes. Also deletes the files of empty queues.
 
-use crate::directory::queue_file_len_for;
+use crate::directory::{Reserve, queue_file_len_for};
 use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
 use crate::index::consume_queue::{release, shorten};
@@ -68,13 +68,18 @@ impl Cleaner {
             .inspect_err(|_| release::set_emptied(queues))
     }
 
-    /// Returns true if a reserved segment of another length is released.
+    /// Returns true if a reserve of more than one segment is released, because the capacity has no
+    /// room for it.
     fn fit_reserve(&self) -> Result<bool> {
         let directories = &self.engine.directories;
-        if self.engine.policy().capacity == 0 {
+        let reserve = directories.reserve();
+        if self.engine.policy().capacity == 0
+            || reserve.segment_file_bytes()? <= Reserve::segment_bytes(directories.segment_limit())
+        {
             return Ok(false);
         }
-        directories.reserve().fit_segment(directories.segment_limit())
+        directories.probe();
+        Ok(self.needs_force() && reserve.release_segment()?)
     }
 
     /// Returns true if the consume queues get shorter files.

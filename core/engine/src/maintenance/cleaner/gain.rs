@@ -21,6 +21,17 @@ pub struct VacateRequest {
     pub is_urgent: bool,
 }
 
+/// The first record that a hold may have to move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Oldest {
+    /// There is none.
+    None,
+    /// Its position.
+    At(Position),
+    /// A later opening may have to move one, so what is reserved for that stays.
+    Unknown,
+}
+
 /// The records that a hold can move to the end of the log, for one request.
 pub trait Movable {
     /// Returns a number that changes when some of them are no longer needed.

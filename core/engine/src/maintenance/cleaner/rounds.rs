@@ -99,6 +99,7 @@ impl Cleaner {
             schedule.next_round_ms = Some(latest_ms);
             self.progress.state.lock().futile = None;
             self.holds.iter().for_each(|hold| hold.catch_up());
+            self.reserve_for_moves(schedule);
         }
         if let Err(error) = self.engine.log.remove_expired_files() {
             log::warn!("cannot remove the files of deleted segments: {error}");

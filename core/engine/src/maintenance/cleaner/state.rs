@@ -42,6 +42,10 @@ pub(crate) struct Schedule {
     pub(super) next_round_ms: Option<i64>,
     /// Whether the last round has left work, so that the next one follows at once.
     pub(super) continues: bool,
+    /// The end of the log at the last regular round.
+    pub(super) round_end: Option<Position>,
+    /// Whether it is known that nothing is reserved for moves.
+    pub(super) is_released: bool,
 }
 
 impl Schedule {

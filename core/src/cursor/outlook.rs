@@ -1,0 +1,158 @@
+//! [`Outlook`]: what cleaning may have to move for the cursors, so that space can be reserved for
+//! that (decision 96).
+//!
+//! It includes backlogs, of which a few jobs may be left when the disk is full. It is asked for
+//! regularly, so it reads no records, and only a few index entries of each queue.
+
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::read::copy_overhead;
+
+use crate::cursor::entry::Entry;
+use crate::cursor::hold::{First, Held};
+use crate::cursor::moved::copies;
+use crate::cursor::name::dead_letter_topic;
+use crate::cursor::progress::Progress;
+use crate::cursor::room::count_from;
+use crate::cursor::tally::Sum;
+use crate::cursor::vacate::{MAX_MOVED, can_move};
+
+/// The number of index entries from which the length of a queue's records is estimated.
+const SAMPLE_LEN: u64 = 64;
+
+/// What the log gets of the place of a moved job, in bytes.
+const LOGGED_BYTES: u64 = 64;
+
+/// The messages that a cursor needs in one queue.
+struct Needed {
+    /// At least their number.
+    count: u64,
+    /// The first original and the first copy among them, each with its queue.
+    original: Option<(Arc<ConsumeQueue>, u64)>,
+    copy: Option<(Arc<ConsumeQueue>, u64)>,
+}
+
+impl Needed {
+    fn new(engine: &Engine, queue: &Arc<ConsumeQueue>, first: First, count: u64) -> Self {
+        let copies = copies(engine).map(|copies| Arc::clone(&copies));
+        let original = first.original.map(|offset| (Arc::clone(queue), offset));
+        Self { count, original, copy: copies.zip(first.copy) }
+    }
+
+    /// Returns the estimated length of a new copy of each.
+    fn copy_bytes(&self, engine: &Engine) -> Result<u64> {
+        let mut most = 0;
+        for (first, overhead) in [(&self.original, copy_overhead(engine)), (&self.copy, 0)] {
+            let Some((queue, offset)) = first else { continue };
+            let bounds = queue.bounds();
+            let start = (*offset).clamp(bounds.min.get(), bounds.max.get());
+            let end = bounds.max.get().min(start + self.count.min(SAMPLE_LEN));
+            let sum = Sum::of(queue, start..end)?;
+            most = most.max(sum.bytes.checked_div(sum.messages).unwrap_or(0) + overhead);
+        }
+        Ok(most)
+    }
+}
+
+/// The jobs, or the dead letters, of one cursor.
+struct Load {
+    queues: Vec<Needed>,
+}
+
+impl Load {
+    fn count(&self) -> u64 {
+        self.queues.iter().fold(0, |sum, needed| sum.saturating_add(needed.count))
+    }
+}
+
+/// The unfinished jobs and the dead letters that can be moved once they are few.
+pub struct Outlook<'a> {
+    engine: &'a Engine,
+    loads: Vec<Load>,
+}
+
+impl<'a> Outlook<'a> {
+    pub fn of(engine: &'a Engine, entries: &[Arc<Entry>]) -> Self {
+        let mut loads = Vec::new();
+        for entry in entries {
+            for held in [Held::Jobs, Held::Letters] {
+                if !can_move(engine, entry, held) {
+                    continue;
+                }
+                let mut queues = match held {
+                    Held::Jobs => jobs(engine, entry),
+                    Held::Letters => Vec::from_iter(letters(engine, entry)),
+                };
+                queues.retain(|needed| needed.count > 0);
+                loads.push(Load { queues });
+            }
+        }
+        Self { engine, loads }
+    }
+
+    /// Returns the position of the first of them.
+    pub fn oldest(&self) -> Result<Option<Position>> {
+        let mut positions = Vec::new();
+        for needed in self.loads.iter().flat_map(|load| &load.queues) {
+            for (queue, offset) in needed.original.iter().chain(&needed.copy) {
+                positions.extend(queue.position_from(QueueOffset::new(*offset))?);
+            }
+        }
+        Ok(positions.into_iter().min())
+    }
+
+    /// Returns the bytes beyond one segment that copies may take before their originals are
+    /// deleted. A backlog adds none, or the reserve would be as large.
+    pub fn extra_bytes(&self) -> Result<u64> {
+        let engine = self.engine;
+        let snapshot = engine.log().snapshot();
+        let log_bytes: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
+        let mut bytes = 0;
+        let mut count = 0;
+        for load in self.loads.iter().filter(|load| load.count() <= MAX_MOVED) {
+            let mut load_bytes = 0;
+            for needed in &load.queues {
+                load_bytes += needed.count * needed.copy_bytes(engine)?;
+            }
+            if load_bytes <= log_bytes / 2 {
+                bytes += load_bytes;
+                count += load.count();
+            }
+        }
+        let bytes = bytes.min(log_bytes / 2) + count * LOGGED_BYTES;
+        let growth = count * (copy_overhead(engine) + LOGGED_BYTES);
+        Ok(bytes.saturating_sub(engine.directories().segment_limit()).min(growth))
+    }
+}
+
+fn jobs(engine: &Engine, entry: &Entry) -> Vec<Needed> {
+    let unused = Progress::default();
+    let mut all = Vec::new();
+    for queue in engine.queues().of_topic(&entry.topic) {
+        let state = entry.state();
+        let progress = match state.queues.get(&queue.id()) {
+            Some(progress) => progress,
+            None if state.fixed_queues => continue,
+            None => &unused,
+        };
+        let moved = &progress.moved;
+        let first = First::of(moved, queue.bounds().min.get(), &|at| progress.unfinished_from(at));
+        let undelivered = count_from(&queue, progress.next(), moved.end());
+        let count = undelivered.saturating_add(progress.pending().len() as u64);
+        all.push(Needed::new(engine, &queue, first, count));
+    }
+    all
+}
+
+/// Includes the letters of equally named cursors of other topics, which only their records tell.
+fn letters(engine: &Engine, entry: &Entry) -> Option<Needed> {
+    let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0)?;
+    let state = entry.state();
+    let moved = &state.moved_letters;
+    let first = First::of(moved, queue.bounds().min.get(), &|at| at.max(state.dead_from)..u64::MAX);
+    Some(Needed::new(engine, &queue, first, count_from(&queue, state.dead_from, moved.end())))
+}

@@ -17,15 +17,14 @@ use spanlog_engine::record::Message;
 
 use crate::cursor::configure::{Origin, apply_options};
 use crate::cursor::counters::CursorCounters;
-use crate::cursor::entry::{Entries, Entry, has_pending, is_full};
+use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::hold::Needs;
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::moved::Moved;
 use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::options::CursorOptions;
 use crate::cursor::outlook::Outlook;
-use crate::cursor::progress::Detail;
-use crate::cursor::room::{Schedule, needed_bytes};
+use crate::cursor::room::{Schedule, reserve_for_backlog, with_less_detail};
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
@@ -95,6 +94,11 @@ impl Cursors {
         };
         // Otherwise the journal would give up the room that it has.
         cursors.reserve_room();
+        if cursors.journal.excess_bytes() > 0
+            && let [_, .., last] = engine.log().snapshot().segments()
+        {
+            cursors.expect_moves(last.base());
+        }
         cursors
     }
 
@@ -113,8 +117,7 @@ impl Cursors {
         }
         // A follower may have to lead when its disk is full.
         let Ok(entries) = self.all_current() else { return };
-        let needed = entries.iter().map(|entry| needed_bytes(&self.engine, entry));
-        self.journal.reserve(Claim::Jobs, needed.fold(0, u64::saturating_add));
+        reserve_for_backlog(&self.engine, &self.journal, &entries);
     }
 
     /// Counts the delayed messages of all topics. Requires: no lock of a cursor is held.
@@ -309,21 +312,7 @@ impl Cursors {
     /// Requires: the state of no cursor is locked.
     #[cold]
     pub(super) fn save_beside_others(&self, entry: &Entry) -> Result<()> {
-        let mut outcome = Ok(());
-        for detail in Detail::REDUCED {
-            for other in self.all()? {
-                let mut state = other.state();
-                if has_pending(&state) {
-                    // It fails if an earlier save had even less detail.
-                    drop(other.save_with(&mut state, detail));
-                }
-            }
-            outcome = entry.save(&mut entry.state());
-            if !is_full(&outcome) {
-                break;
-            }
-        }
-        outcome
+        with_less_detail(&self.all()?, &mut || entry.save(&mut entry.state()))
     }
 
     /// Truncates the cursors to the ends of their queues, once the missing end of the log was
@@ -571,8 +560,16 @@ impl Hold for Cursors {
         }
     }
 
-    fn expect_moves(&self) -> u64 {
-        Outlook::of(&self.engine, &self.all().unwrap_or_default()).extra_bytes().unwrap_or(0)
+    fn expect_moves(&self, end: Position) -> u64 {
+        let outlook = Outlook::of(&self.engine, &self.all().unwrap_or_default()).before(end);
+        self.journal.reserve(Claim::Moves, outlook.journal_bytes());
+        outlook.extra_bytes().unwrap_or(0)
+    }
+
+    fn expect_no_moves(&self) {
+        if self.journal.reserved(Claim::Moves) > 0 {
+            self.journal.reserve(Claim::Moves, 0);
+        }
     }
 
     fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {

@@ -112,12 +112,18 @@ impl Entry {
 
     /// Writes changes of the cursor to the journal. Requires: its state is locked.
     fn write(&self, changes: &mut [Change]) -> Result<()> {
+        self.check_exists()?;
+        self.journal.write(changes)
+    }
+
+    #[inline]
+    fn check_exists(&self) -> Result<()> {
         // A call that is no member, such as one that purges, may have the entry for longer.
         if self.is_erased.load(Ordering::Relaxed) {
             let text = format!("cursor {} of topic {} was deleted", self.name, self.topic);
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        self.journal.write(changes)
+        Ok(())
     }
 
     /// Returns the changes that remove `state` from the journal.
@@ -248,6 +254,15 @@ impl Entry {
             outcome = self.save_with(state, detail);
         }
         outcome
+    }
+
+    /// Like [`Entry::save`], for the places of moved jobs. They leave the workers their room.
+    pub(super) fn save_moves(&self, state: &mut CursorState) -> Result<()> {
+        self.check_exists()?;
+        self.journal.write_for_cleaning(&mut self.changes(state))?;
+        state.queues.set_saved();
+        state.moved_letters.set_saved();
+        Ok(())
     }
 
     /// Saves all pending messages again, with less detail.

@@ -24,8 +24,11 @@ use crate::cursor::vacate::{MAX_MOVED, can_move};
 /// The number of index entries from which the length of a queue's records is estimated.
 const SAMPLE_LEN: u64 = 64;
 
-/// What the log gets of the place of a moved job, in bytes.
-const LOGGED_BYTES: u64 = 64;
+/// The length of the place of a moved job in the journal, apart from the names in its key.
+const PLACE_BYTES: u64 = 44;
+
+/// No record is shorter.
+const MIN_RECORD_BYTES: u64 = 92;
 
 /// The messages that a cursor needs in one queue.
 struct Needed {
@@ -61,11 +64,23 @@ impl Needed {
 /// The jobs, or the dead letters, of one cursor.
 struct Load {
     queues: Vec<Needed>,
+    /// The length of the place of each. The log gets that too.
+    place_bytes: u64,
 }
 
 impl Load {
     fn count(&self) -> u64 {
         self.queues.iter().fold(0, |sum, needed| sum.saturating_add(needed.count))
+    }
+
+    fn oldest(&self) -> Result<Option<Position>> {
+        let mut positions = Vec::new();
+        for needed in &self.queues {
+            for (queue, offset) in needed.original.iter().chain(&needed.copy) {
+                positions.extend(queue.position_from(QueueOffset::new(*offset))?);
+            }
+        }
+        Ok(positions.into_iter().min())
     }
 }
 
@@ -88,7 +103,8 @@ impl<'a> Outlook<'a> {
                     Held::Letters => Vec::from_iter(letters(engine, entry)),
                 };
                 queues.retain(|needed| needed.count > 0);
-                loads.push(Load { queues });
+                let place_bytes = PLACE_BYTES + (entry.topic.len() + entry.name.len()) as u64;
+                loads.push(Load { queues, place_bytes });
             }
         }
         Self { engine, loads }
@@ -97,12 +113,26 @@ impl<'a> Outlook<'a> {
     /// Returns the position of the first of them.
     pub fn oldest(&self) -> Result<Option<Position>> {
         let mut positions = Vec::new();
-        for needed in self.loads.iter().flat_map(|load| &load.queues) {
-            for (queue, offset) in needed.original.iter().chain(&needed.copy) {
-                positions.extend(queue.position_from(QueueOffset::new(*offset))?);
-            }
+        for load in &self.loads {
+            positions.extend(load.oldest()?);
         }
         Ok(positions.into_iter().min())
+    }
+
+    /// Leaves out the cursors that are known to need nothing before `end`.
+    pub fn before(mut self, end: Position) -> Self {
+        self.loads.retain(|load| match load.oldest() {
+            Ok(oldest) => oldest.is_some_and(|oldest| oldest < end),
+            Err(_) => true,
+        });
+        self
+    }
+
+    /// Returns the bytes that the journal needs for the places of those in one segment. Each may
+    /// need an entry of its own, once the jobs between them are finished.
+    pub fn journal_bytes(&self) -> u64 {
+        let most = MAX_MOVED.min(self.engine.directories().segment_limit() / MIN_RECORD_BYTES);
+        self.loads.iter().map(|load| load.count().min(most) * load.place_bytes).sum()
     }
 
     /// Returns the bytes beyond one segment that copies may take before their originals are
@@ -112,19 +142,19 @@ impl<'a> Outlook<'a> {
         let snapshot = engine.log().snapshot();
         let log_bytes: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
         let mut bytes = 0;
-        let mut count = 0;
+        let mut growth = 0;
         for load in self.loads.iter().filter(|load| load.count() <= MAX_MOVED) {
             let mut load_bytes = 0;
             for needed in &load.queues {
                 load_bytes += needed.count * needed.copy_bytes(engine)?;
             }
             if load_bytes <= log_bytes / 2 {
-                bytes += load_bytes;
-                count += load.count();
+                bytes += load_bytes + load.count() * load.place_bytes;
+                growth += load.count() * (copy_overhead(engine) + load.place_bytes);
             }
         }
-        let bytes = bytes.min(log_bytes / 2) + count * LOGGED_BYTES;
-        let growth = count * (copy_overhead(engine) + LOGGED_BYTES);
+        // Cursors share copies, and a pass through the log makes no more than this.
+        growth = growth.min(log_bytes / 2);
         Ok(bytes.saturating_sub(engine.directories().segment_limit()).min(growth))
     }
 }

@@ -3,13 +3,16 @@
 //! Any of them may fail when the disk is full and the journal cannot grow. Only workers can free
 //! space then, so the room is reserved while the backlog grows.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
+use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 
-use crate::cursor::entry::Entry;
-use crate::cursor::progress::{PAGE_LEN, Progress};
+use crate::cursor::entry::{Entry, has_pending, is_full};
+use crate::cursor::progress::{Detail, PAGE_LEN, Progress};
+use crate::journal::{Claim, Journal};
 
 /// The length of a page with the least detail, and of its key apart from the names in it.
 const PAGE_BYTES: u64 = 56;
@@ -42,9 +45,55 @@ impl Schedule {
     }
 }
 
+/// Has the journal keep room for the backlog of `entries`, which are all cursors.
+pub fn reserve_for_backlog(engine: &Engine, journal: &Journal, entries: &[Arc<Entry>]) {
+    let needed = entries.iter().map(|entry| needed_bytes(engine, entry));
+    journal.reserve(Claim::Jobs, needed.fold(0, u64::saturating_add));
+}
+
+/// Calls `write`, for which the journal has reserved room. Retries may have borrowed that room for
+/// their detail, and then give it back. Requires: as for [`with_less_detail`].
+pub fn with_claimed_room(
+    engine: &Engine,
+    journal: &Journal,
+    entries: &[Arc<Entry>],
+    write: &mut dyn FnMut() -> Result<()>,
+) -> Result<()> {
+    let mut outcome = write();
+    if is_full(&outcome) {
+        // The jobs that were delivered since the last count have their room already.
+        reserve_for_backlog(engine, journal, entries);
+        outcome = write();
+    }
+    if is_full(&outcome) { with_less_detail(entries, write) } else { outcome }
+}
+
+/// Saves `entries` with less and less detail, until the journal has room for `write`. Requires: the
+/// state of no cursor is locked.
+pub fn with_less_detail(
+    entries: &[Arc<Entry>],
+    write: &mut dyn FnMut() -> Result<()>,
+) -> Result<()> {
+    let mut outcome = Ok(());
+    for detail in Detail::REDUCED {
+        for entry in entries {
+            let mut state = entry.state();
+            if has_pending(&state) {
+                // It fails if an earlier save had even less detail.
+                drop(entry.save_with(&mut state, detail));
+            }
+        }
+        outcome = write();
+        if !is_full(&outcome) {
+            break;
+        }
+    }
+    outcome
+}
+
 /// Returns the bytes that the journal needs if all jobs fail that a cursor has yet to deliver. One
 /// without a hold needs none: cleaning frees space without its workers.
-pub fn needed_bytes(engine: &Engine, entry: &Entry) -> u64 {
+fn needed_bytes(engine: &Engine, entry: &Entry) -> u64 {
     if !entry.state().holds() {
         return 0;
     }

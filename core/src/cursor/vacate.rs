@@ -23,6 +23,7 @@ use crate::cursor::hold::{Held, letter_age_ms};
 use crate::cursor::moved::{Moved, Piece, copies};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
+use crate::cursor::room::with_claimed_room;
 use crate::cursor::state::CursorState;
 use crate::cursor::view::DelayedCounts;
 use crate::journal::Journal;
@@ -138,6 +139,7 @@ struct Job {
 pub struct FewJobs<'a> {
     engine: &'a Engine,
     journal: &'a Journal,
+    all: Vec<Arc<Entry>>,
     /// A cursor may be listed twice.
     selected: Vec<(Arc<Entry>, Held)>,
     /// The space that their copies take.
@@ -162,6 +164,7 @@ impl<'a> FewJobs<'a> {
         let mut few = Self {
             engine,
             journal,
+            all: all.to_vec(),
             selected: Vec::new(),
             bytes: 0,
             jobs: Vec::new(),
@@ -278,6 +281,8 @@ impl<'a> FewJobs<'a> {
         if self.engine.log().acks().term() != self.term {
             return Err(Error::new(ErrorKind::Unreplicated, "the leader has changed meanwhile"));
         }
+        // Only this way of saving can reduce the detail of other changes.
+        entry.save(&mut state)?;
         let mut before = BTreeMap::new();
         let mut dead_from = state.dead_from;
         for &(job, copy) in moves {
@@ -290,7 +295,7 @@ impl<'a> FewJobs<'a> {
                 None => moved.remove(job.offset..job.offset + 1),
             }
         }
-        if let Err(error) = entry.save(&mut state) {
+        if let Err(error) = entry.save_moves(&mut state) {
             // Otherwise each acknowledgement would need room for these changes too.
             for (lane, moved) in before {
                 *lane.moved(&mut state) = moved;
@@ -355,7 +360,8 @@ impl Movable for FewJobs<'_> {
         moves.sort_by_key(|(job, _)| job.cursor);
         let mut outcome = Ok(true);
         for moves in moves.chunk_by(|one, next| one.0.cursor == next.0.cursor) {
-            if let Err(error) = self.save(&self.selected[moves[0].0.cursor].0, moves) {
+            let mut save = || self.save(&self.selected[moves[0].0.cursor].0, moves);
+            if let Err(error) = with_claimed_room(self.engine, self.journal, &self.all, &mut save) {
                 outcome = Err(error);
             }
         }

@@ -146,6 +146,11 @@ impl Content {
         HEADER_BYTES + FRAME_HEADER_BYTES + self.bytes + self.removal_bytes
     }
 
+    /// Returns that length if the image does not list the keys that were removed.
+    pub(super) fn least_image_bytes(&self) -> usize {
+        self.image_bytes() - self.removal_bytes + change_bytes(EVERYTHING, &[])
+    }
+
     /// Applies a change that the log has. It gets the old value, so applying it again undoes it.
     pub(super) fn apply(&mut self, (key, value): &mut Change) {
         if key == EVERYTHING {
@@ -192,8 +197,7 @@ impl Content {
 
     /// Returns true if the image only exceeds `len` bytes because it lists keys that were removed.
     pub(super) fn exceeds_by_removals(&self, len: usize) -> bool {
-        let least = self.image_bytes() - self.removal_bytes + change_bytes(EVERYTHING, &[]);
-        least <= len && len < self.image_bytes()
+        self.least_image_bytes() <= len && len < self.image_bytes()
     }
 
     pub(super) fn is_all_unlogged(&self) -> bool {

@@ -59,14 +59,6 @@ const MAX_BYTES: usize = 256 << 20;
 /// otherwise read the group, which takes several times its length in memory.
 const MAX_REPLAYED_PARTS: u64 = 4;
 
-/// Whether a change needs room in the capacity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Charge {
-    Required,
-    /// It is made in order to free space.
-    Waived,
-}
-
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
     engine: Arc<Engine>,
@@ -337,21 +329,6 @@ impl Journal {
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.log().acks().wait_for_followers()?;
-        self.update_with(Charge::Required, change)
-    }
-
-    /// Like [`Journal::update`], for changes that a deletion needs. It does not wait for followers,
-    /// which may be waiting for room, may exceed the capacity, and may use the room of
-    /// [`Claim::Ids`].
-    pub fn update_now(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
-        self.update_with(Charge::Waived, change)
-    }
-
-    fn update_with(
-        &self,
-        charge: Charge,
-        change: impl FnOnce(&Values) -> Result<Vec<Change>>,
-    ) -> Result<()> {
         self.with(|state| {
             self.check_leading()?;
             let mut changes = change(state.content.values())?;
@@ -363,16 +340,36 @@ impl Journal {
                 return Err(error.with_limit(MAX_BYTES as u64));
             }
             let image_bytes = state.content.image_bytes() - before + after;
-            let mut unclaimed = image_bytes;
-            if charge == Charge::Waived {
-                let claimed = state.file().sizing.claims[Claim::Ids as usize];
-                unclaimed = image_bytes.saturating_sub(claimed);
-            }
-            let has_room = after <= before || state.file().has_room_for(unclaimed);
-            if !has_room && charge == Charge::Required {
+            let has_room = after <= before || state.file().has_room_for(image_bytes);
+            if !has_room {
                 state.charge(&self.engine, image_bytes)?;
             }
             state.write(&self.engine, &mut changes, has_room)
+        })
+    }
+
+    /// Like [`Journal::write`], for changes that a deletion needs. They may use all room except
+    /// that of [`Claim::Jobs`].
+    pub fn write_for_cleaning(&self, changes: &mut [Change]) -> Result<()> {
+        self.with(|state| {
+            self.check_leading()?;
+            let before = state.content.bytes();
+            let after = bytes_after(&state.content, changes);
+            let image_bytes = state.content.least_image_bytes() - before + after;
+            let file = state.file();
+            let has_room = after <= before
+                || file.sizing.has_room_for_cleaning(file.half_bytes(), image_bytes);
+            let outcome = state.write(&self.engine, changes, has_room);
+            if has_room || !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full) {
+                return outcome;
+            }
+            // The disk may have space for a file without room for later deletions.
+            let claims = state.file().sizing.claims;
+            state.file().sizing.claims[Claim::Ids as usize] = 0;
+            state.file().sizing.claims[Claim::Moves as usize] = 0;
+            let outcome = state.write(&self.engine, changes, false);
+            state.file().sizing.claims = claims;
+            outcome
         })
     }
 
@@ -551,7 +548,7 @@ impl Journal {
     }
 
     /// Replaces the file if its length no longer suits the map. Changes go on meanwhile.
-    fn resize(&self) -> Result<()> {
+    pub fn resize(&self) -> Result<()> {
         let engine = &self.engine;
         let _one_at_a_time = self.flushing.lock();
         let planned = self.with(|state| state.plan_successor(engine))?;

@@ -25,6 +25,8 @@ pub enum Claim {
     Jobs,
     /// The ids of the messages that cleaning may delete.
     Ids,
+    /// The places of the jobs that cleaning may move.
+    Moves,
 }
 
 /// Decides about the length of a half. All lengths are in bytes.
@@ -36,12 +38,15 @@ pub(super) struct Sizing {
     /// Changes have filled a half of the current file. A map that only grows gets a new file first.
     pub is_busy: bool,
     /// The reserved room, by [`Claim`].
-    pub claims: [usize; 2],
+    pub claims: [usize; 3],
+    /// The part of the room of [`Claim::Jobs`] that was needed at the last count.
+    backlog: usize,
 }
 
 impl Sizing {
     pub fn new(limits: Limits) -> Self {
-        Self { min_half: limits.journal_half_bytes, capacity: 0, is_busy: false, claims: [0; 2] }
+        let min_half = limits.journal_half_bytes;
+        Self { min_half, capacity: 0, is_busy: false, claims: [0; 3], backlog: 0 }
     }
 
     /// Reserves at least `needed` bytes, up to a limit. The room changes in large steps, because
@@ -52,6 +57,9 @@ impl Sizing {
             most = most.min(self.capacity / CAPACITY_PER_SPARE_BYTE);
         }
         let needed = needed.min(most) as usize;
+        if claim == Claim::Jobs {
+            self.backlog = needed;
+        }
         let room = &mut self.claims[claim as usize];
         if needed < self.min_half / 16 {
             // The table leaves that much anyway.
@@ -64,7 +72,7 @@ impl Sizing {
 
     #[inline]
     pub fn reserved(self) -> usize {
-        self.claims[0] + self.claims[1]
+        self.claims[0] + self.claims[1] + self.claims[2]
     }
 
     /// Returns the length of the part of a half that changes fill. They do not use the reserved
@@ -95,6 +103,12 @@ impl Sizing {
     /// Returns true if the table may grow to this image. It leaves the rest to the cursors.
     pub fn has_room(self, half: usize, image: usize) -> bool {
         image + self.least_spare(image) / 3 + self.reserved() <= half
+    }
+
+    /// Returns true if what cleaning saves may grow to this image. It leaves the workers the room
+    /// for their backlog, and at least some for their leases.
+    pub fn has_room_for_cleaning(self, half: usize, image: usize) -> bool {
+        image + self.backlog.max(self.min_half / 32) <= half
     }
 
     /// Returns true if the cursors have used up so much of the rest that a change should wait for a

@@ -94,8 +94,8 @@ impl LocalStore {
         if topics.is_empty() {
             return Ok(());
         }
-        let changes = topics.iter().map(|topic| Limits::default().change(topic)).collect();
-        self.journal.update_now(|_| Ok(changes))?;
+        let changes = topics.iter().map(|topic| Limits::default().change(topic));
+        self.journal.write_for_cleaning(&mut Vec::from_iter(changes))?;
         topics.iter().try_for_each(|topic| self.limited.load(topic))?;
         self.journal.flush()
     }

@@ -526,7 +526,7 @@ impl Blocks {
             let value = self.all.get(number).map(|block| encode(&block.ids)).transpose()?;
             changes.push((format!("{IDS}{number:016x}"), value));
         }
-        journal.update_now(|_| Ok(changes))?;
+        journal.write_for_cleaning(&mut changes)?;
         self.changed.clear();
         self.needs_flush = true;
         Ok(())

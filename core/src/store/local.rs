@@ -298,6 +298,11 @@ impl LocalStore {
         if self.journal.reserved(Claim::Ids) > 0 {
             self.ids.reserve_room();
         }
+        if self.journal.reserved(Claim::Moves) > 0
+            && let Err(error) = self.journal.resize()
+        {
+            log::debug!("cannot reserve room for the places of moved jobs: {error}");
+        }
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories().close();

@@ -63,6 +63,16 @@ impl World {
         while self.store.append(&Message::new("other", 0, &[])).is_ok() {}
     }
 
+    /// Like [`World::fill_disk`], but the store can use the space that it frees.
+    fn take_free_space(&self) {
+        self.disk.set_capacity(Path::new("/"), self.disk.space(Path::new("/")).unwrap().used);
+    }
+
+    /// Deletes as much as possible, and returns the start of the log.
+    fn trim(&self) -> u64 {
+        self.store.trim(self.store.watermarks().unwrap().appended).unwrap().get()
+    }
+
     fn free_disk(&self) {
         self.disk.set_capacity(Path::new("/"), 1 << 40);
     }
@@ -245,32 +255,87 @@ fn dead_jobs_without_letters_are_moved() {
     assert_eq!(world.cursor.purge(JobState::Dead).unwrap(), 5);
 }
 
-/// Each job between two finished ones needs a key of its own in the journal.
+/// Returns a store whose first segment has 120 jobs, each between two finished ones, so that it
+/// needs a key of its own in the journal. The rest of the last segment has room for all copies.
+fn with_scattered_jobs() -> World {
+    let world = World::new(HALF_BYTES, CursorOptions::new());
+    world.put(240);
+    for _ in 0..240 {
+        let jobs = world.cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO);
+        let lease = jobs.unwrap().iter().next().unwrap().lease();
+        if lease.offset.get().is_multiple_of(2) {
+            world.cursor.ack(lease).unwrap();
+        }
+    }
+    for len in [60_000, 60_000, 10_000] {
+        world.store.append(&Message::new("other", 0, &vec![0; len])).unwrap();
+    }
+    world
+}
+
+/// Returns a cursor of another topic with so many jobs, which cleaning does not move.
+fn with_backlog(world: &World, count: usize) -> Cursor {
+    let options = CursorOptions::new().hold_bytes(1 << 40);
+    let cursor = world.store.cursor("busy", "busy", options).unwrap();
+    for _ in 0..count / 100 {
+        world.store.append_many(&vec![Message::new("busy", 0, b""); 100]).unwrap();
+    }
+    world.store.append(&Message::new("other", 0, &[0; 60_000])).unwrap();
+    world.store.append(&Message::new("other", 0, &[0; 10_000])).unwrap();
+    cursor
+}
+
 #[test]
 fn scattered_jobs_are_moved_although_the_journal_cannot_grow() {
-    let is_moved = |half_bytes| {
-        let world = World::new(half_bytes, CursorOptions::new());
-        world.put(240);
-        for _ in 0..240 {
-            let jobs = world.cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO);
-            let lease = jobs.unwrap().iter().next().unwrap().lease();
-            if lease.offset.get().is_multiple_of(2) {
-                world.cursor.ack(lease).unwrap();
-            }
+    for closes in [false, true] {
+        let world = with_scattered_jobs();
+        if closes {
+            world.store.close().unwrap();
+        } else {
+            world.clean();
         }
-        // The last one begins a segment, whose rest has room for all copies.
-        for len in [60_000, 60_000, 10_000] {
-            world.store.append(&Message::new("other", 0, &vec![0; len])).unwrap();
-        }
+        // The room outlives the process.
+        let world = world.after_kill();
+        world.store.run(Task::Flush).unwrap();
+        let room = world.journal_bytes();
+        world.take_free_space();
+        assert!(world.trim() > 0);
+        assert_eq!(world.counts(), [120, 0, 0, 0]);
+        assert_eq!(world.journal_bytes(), room);
+    }
+}
+
+#[test]
+fn moved_jobs_and_retries_do_not_take_the_room_of_each_other() {
+    for moves_first in [false, true] {
+        let world = with_scattered_jobs();
+        let busy = with_backlog(&world, 3000);
         world.clean();
         world.store.flush().unwrap();
-        world.disk.set_capacity(Path::new("/"), world.disk.space(Path::new("/")).unwrap().used);
-        let start = world.store.trim(world.store.watermarks().unwrap().appended);
-        assert_eq!(world.counts(), [120, 0, 0, 0]);
-        start.unwrap().get() > 0
-    };
-    assert!(is_moved(16 * HALF_BYTES), "only the journal lacks room");
-    known_fault("full-journal-stops-moves", is_moved(HALF_BYTES));
+        world.store.wait_indexed().unwrap();
+        world.take_free_space();
+        if moves_first {
+            assert!(world.trim() > 0);
+            world.take_free_space();
+        }
+        work_with_retries(&busy);
+        assert!(world.trim() > 0);
+        world.free_disk();
+        assert_eq!(world.after_kill().counts(), [120, 0, 0, 0]);
+    }
+}
+
+/// No round of cleaning has reserved room for their places.
+#[test]
+fn jobs_stay_rather_than_take_the_room_of_the_workers() {
+    let world = with_scattered_jobs();
+    let busy = with_backlog(&world, 2100);
+    world.store.run(Task::Flush).unwrap();
+    world.store.flush().unwrap();
+    world.store.wait_indexed().unwrap();
+    world.take_free_space();
+    assert_eq!(world.trim(), 0);
+    work_with_retries(&busy);
 }
 
 #[test]

@@ -86,11 +86,14 @@ pub trait Hold: Send + Sync {
         Oldest::None
     }
 
-    /// Called after that while space is reserved for moves. Returns how many bytes the copies may
-    /// need in addition to one segment, because they are longer than their originals.
-    fn expect_moves(&self) -> u64 {
+    /// Called after that if records before `end` may have to move. Reserves what else the hold
+    /// needs for that, and returns how many bytes the copies may need in addition to one segment.
+    fn expect_moves(&self, _end: Position) -> u64 {
         0
     }
+
+    /// Called once none has to move any more.
+    fn expect_no_moves(&self) {}
 
     /// Returns what was agreed with other stores that have the same log, if this hold knows any.
     fn agreement(&self) -> Option<Agreement> {

@@ -66,8 +66,10 @@ impl Cleaner {
             return Ok(());
         }
         schedule.is_released = false;
+        let extra_bytes = self.holds.iter().map(|hold| hold.expect_moves(last.base())).sum();
+        let len = self.reserve_len(oldest, extra_bytes);
         let directories = &self.engine.directories;
-        if directories.reserve_segments(self.reserve_len(oldest))? || !self.engine.is_closed() {
+        if directories.reserve_segments(len)? || !self.engine.is_closed() {
             return Ok(());
         }
         let limit = directories.segment_limit();
@@ -80,8 +82,7 @@ impl Cleaner {
     }
 
     /// Returns the bytes of the new segments that moving the records from `oldest` on may take.
-    fn reserve_len(&self, oldest: Position) -> u64 {
-        let mut extra_bytes: u64 = self.holds.iter().map(|hold| hold.expect_moves()).sum();
+    fn reserve_len(&self, oldest: Position, mut extra_bytes: u64) -> u64 {
         let mut log_bytes = 0;
         for segment in self.engine.log.snapshot().segments() {
             log_bytes += segment.allocated_bytes();
@@ -100,6 +101,7 @@ impl Cleaner {
 
     fn release_reserve(&self, schedule: &mut Schedule) -> Result<()> {
         if !schedule.is_released {
+            self.holds.iter().for_each(|hold| hold.expect_no_moves());
             self.engine.directories.reserve().release_segment()?;
             schedule.is_released = true;
         }

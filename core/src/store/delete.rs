@@ -13,6 +13,9 @@ use spanlog_engine::record::{check_topic, is_system_topic};
 use crate::journal::{Limits, was_replicated};
 use crate::store::LocalStore;
 
+/// Bytes of the capacity for each deleted queue that is remembered. They take about 0.5 % of it.
+const CAPACITY_PER_DELETED_QUEUE: u64 = 64 << 10;
+
 impl LocalStore {
     pub(crate) fn trim(&self, before: Position) -> Result<Position> {
         self.engine.check_writable()?;
@@ -57,7 +60,12 @@ impl LocalStore {
 
     /// Forgets the deleted topics of which only the offsets are left, if there are too many.
     pub(crate) fn limit_deleted_topics(&self) {
-        if let Err(error) = self.forget_topics(self.engine.disk().limits().deleted_queues) {
+        let mut kept = self.engine.disk().limits().deleted_queues;
+        let capacity = self.engine.policy().capacity;
+        if capacity > 0 {
+            kept = (capacity / CAPACITY_PER_DELETED_QUEUE).min(kept as u64) as usize;
+        }
+        if let Err(error) = self.forget_topics(kept) {
             log::debug!("cannot forget deleted topics yet: {error}");
         }
     }

@@ -104,6 +104,23 @@ fn the_files_of_short_topics_do_not_fill_a_capacity() {
     }
 }
 
+/// Each name takes a slot of the floors, which counts against the capacity.
+#[test]
+fn a_small_capacity_remembers_fewer_deleted_topics() {
+    for (queues, next) in [(64, 1), (65, 0)] {
+        let limits = Limits { journal_half_bytes: 16_384, ..Limits::DEFAULT };
+        let disk = Arc::new(MemDisk::with_limits(limits));
+        let store = open(&disk, bare_options().capacity(4 << 20)).unwrap();
+        for queue in 0..queues {
+            store.append(&Message::new("reply", queue, b"reply")).unwrap();
+        }
+        store.delete_topic("reply", false).unwrap();
+        pass_log(&store);
+        store.delete_topic("none", false).unwrap();
+        assert_eq!(put(&store, "reply"), next);
+    }
+}
+
 /// Creates and deletes so many other topics that the next deletion forgets all deleted ones.
 fn exceed_limit(store: &Store) {
     for number in 0..=LIMITS.deleted_queues {

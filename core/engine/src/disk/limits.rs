@@ -36,7 +36,7 @@ impl Limits {
         unlisted_queues: 16,
         // They take 400 KB, and a queue that is used again has to fill a new file up to its offset.
         expired_queues: 32,
-        // They take about 1 MB of memory, and 400 KB of the disk.
+        // They take about 2 MB of memory, and 400 KB of the disk. A small capacity lowers it.
         deleted_queues: 1024,
         // They take about 40 MB.
         recent_ids: 250_000,

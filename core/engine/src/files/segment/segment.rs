@@ -706,9 +706,12 @@ impl Budget {
         if self.is_closed.load(Ordering::Relaxed) {
             return segment.release_map();
         }
-        // A recycled segment passes its mapping on without an eviction and leaves a stale entry.
-        if mapped.len() >= 2 * self.max {
+        // A deleted or recycled segment leaves a stale entry, which keeps its memory.
+        if mapped.len() == mapped.capacity() {
             mapped.retain(|segment| segment.strong_count() > 0);
+            // So that as many entries are added before the next search as it visits.
+            let live = mapped.len();
+            mapped.reserve_exact(live);
         }
         mapped.push(Arc::downgrade(segment));
         drop(mapped);

@@ -284,3 +284,14 @@ fn externally_changed_file_is_reported() {
     assert_eq!(kind(lost.map()), Some(ErrorKind::Gone));
     assert_eq!(budget.in_use(), 0);
 }
+
+/// Each entry keeps the memory of its segment.
+#[test]
+fn a_large_budget_lets_go_of_dropped_segments() {
+    let disk = Arc::new(MemDisk::new());
+    let budget = Budget::new(1024);
+    for number in 0..100 {
+        segment(&disk, &budget, number * LEN).map().unwrap();
+    }
+    assert!(budget.registered() <= 4);
+}

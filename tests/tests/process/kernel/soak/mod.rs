@@ -20,7 +20,6 @@ use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::jobs::JobState;
 use spanlog::state::StateUpdate;
 use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, Store};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::mounts::Mount;
 use spanlog_tests::rounds::rounds;
 use spanlog_tests::small_store::NOW_MS;
@@ -30,14 +29,13 @@ use crate::shared::wait_until;
 const CAPACITY: u64 = 16 << 20;
 const SEGMENT_BYTES: u64 = CAPACITY / 16;
 
-/// Of the 16 segments, `force` keeps three free, and space returns by a whole one. The journal
-/// takes two, the next segment one, and the reserve for delayed jobs one. One more is allowed for
-/// the indexes and the other records.
-const MIN_HISTORY_BYTES: u64 = 7 * SEGMENT_BYTES;
+/// The full segments that the log keeps. Of the 16, `force` keeps three free, and space returns by
+/// a whole one. The journal takes two, the active segment one, the reserve for delayed jobs one,
+/// and the indexes and the other reserves one.
+const MIN_HISTORY_SEGMENTS: u64 = 7;
 
-/// After this many capacities, the known fault `history-shrinks-in-a-long-soak` costs up to one
-/// more segment.
-const SHRINKING_CAPACITIES: u64 = 250;
+/// The events in those: 32 in each, or 31 beside a long change of the journal.
+const MIN_HISTORY_EVENTS: u64 = MIN_HISTORY_SEGMENTS * 31;
 
 /// The run is divided into this many laps, each with one sample and one backup.
 const LAPS: u64 = 20;
@@ -45,7 +43,9 @@ const LAPS: u64 = 20;
 const TICK: Duration = Duration::from_secs(5);
 const EVENTS: &str = "events";
 const EVENT_QUEUES: u32 = 4;
-const EVENTS_PER_TICK: u32 = 16;
+/// It has no factor in common with the events of a segment, so ticks end at every part of one.
+/// Otherwise none might end just after a deletion, when the history is shortest.
+const EVENTS_PER_TICK: u32 = 15;
 const EVENT_BYTES: usize = 32_000;
 const TICKS_PER_CAPACITY: u64 = CAPACITY.div_ceil(EVENTS_PER_TICK as u64 * EVENT_BYTES as u64);
 const JOBS_PER_TICK: u64 = 8;
@@ -288,11 +288,8 @@ impl Soak {
             let bounds = self.store.bounds(EVENTS, queue).unwrap().unwrap();
             events += bounds.max - bounds.min;
         }
-        let bytes = events * EVENT_BYTES as u64;
-        let is_excused = self.ticks > SHRINKING_CAPACITIES * TICKS_PER_CAPACITY;
-        let least = MIN_HISTORY_BYTES - if is_excused { SEGMENT_BYTES } else { 0 };
-        assert!(bytes >= least, "{bytes} bytes are left in tick {}", self.ticks);
-        bytes
+        assert!(events >= MIN_HISTORY_EVENTS, "{events} events are left in tick {}", self.ticks);
+        events * EVENT_BYTES as u64
     }
 
     /// Returns the space of the files, which must be within the capacity.
@@ -434,9 +431,5 @@ rusty_fork_test! {
         let job = nobody.get(Duration::ZERO).unwrap().unwrap();
         assert_eq!((job.body(), job.attempt()), (FORGOTTEN, 1));
         check_flat(&samples, LAPS * per_lap);
-        if LAPS * per_lap >= 2 * SHRINKING_CAPACITIES {
-            let is_kept = samples.iter().all(|sample| sample.history_bytes >= MIN_HISTORY_BYTES);
-            known_fault("history-shrinks-in-a-long-soak", is_kept);
-        }
     }
 }

@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::deletions::latest_store_ms;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
@@ -236,10 +237,11 @@ impl State {
     }
 
     /// Returns the change that records when topics were forgotten. A backup relies on each time
-    /// being a new one.
+    /// being a new one, and not before their messages, even if the clock was set back.
     pub fn forgetting_time(&self, engine: &Engine) -> Change {
         let earlier_ms = forgotten_ms(self.content.values()).unwrap_or(0);
-        let time_ms = engine.clock().now_ms().max(earlier_ms.saturating_add(1));
+        let now_ms = engine.clock().now_ms().max(latest_store_ms(engine));
+        let time_ms = now_ms.max(earlier_ms.saturating_add(1));
         (FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec()))
     }
 

@@ -266,6 +266,28 @@ fn a_reader_follows_queues_whose_files_are_deleted_before_it_has_read_them() {
     }
 }
 
+/// A failed rebuild is normally repeated only after a pause, but this one lacks only a refresh.
+#[test]
+fn a_reader_rebuilds_a_queue_although_the_writer_has_deleted_segments() {
+    let disk = Arc::new(MemDisk::with_limits(Limits { few_queues: 4, ..LIMITS }));
+    let store = open(&disk, bare_options()).unwrap();
+    // The reader opens the files of most queues on first use, and this is one of them.
+    let append = |queue| store.append(&Message::new("reply", queue, b"reply")).unwrap();
+    for queue in (0..40).chain([1; 50]) {
+        append(queue);
+    }
+    fill_segment(&store);
+    let last = append(1).queue_offset;
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    disk.lose(&Path::new(ROOT).join("consumequeue/reply/1"));
+    drop(reader.read("reply", 1, last, ReadLimits::new()));
+    reader.refresh().unwrap();
+    assert_eq!(reader.read("reply", 1, last, ReadLimits::new()).unwrap().len(), 1);
+}
+
 /// The reader loads the list of deleted topics before it reads the log.
 #[test]
 fn a_reader_hides_the_right_messages_of_a_name_that_has_begun_again() {
@@ -403,6 +425,46 @@ fn the_ids_of_a_forgotten_topic_stay_free() {
     }
 }
 
+/// Checks that the saved id of a deleted topic stays free, whichever call of the deletion that
+/// forgets the topic meets `failure`. `end` returns what is left of the disk afterwards.
+fn check_id_stays_free(failure: Failure, persistent: bool, end: fn(&MemDisk) -> MemDisk) {
+    let message = Message::new("reply", 0, b"reply").id("a");
+    let prepared = Arc::new(MemDisk::with_limits(Limits { deleted_queues: 0, ..LIMITS }));
+    let store = open(&prepared, bare_options()).unwrap();
+    store.append(&message).unwrap();
+    pass_log(&store);
+    store.delete_topic("reply", false).unwrap();
+    store.close().unwrap();
+    for nth in 1.. {
+        let mem = Arc::new(prepared.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        // So that each change of the journal is a call that can fail.
+        disk.set_sparse(true);
+        let store = open(&disk, bare_options()).unwrap();
+        store.clean(None).unwrap();
+        disk.fail(Fault { operation: None, nth, failure, persistent });
+        drop(store.delete_topic("none", false));
+        let is_undisturbed = disk.fired().is_empty();
+        let store = open(&Arc::new(end(&mem)), bare_options()).unwrap();
+        let offset = put(&store, "reply");
+        assert!(!store.append(&message).unwrap().is_duplicate, "call {nth}");
+        if is_undisturbed {
+            assert_eq!(offset, 0);
+            break;
+        }
+    }
+}
+
+#[test]
+fn the_tombstone_of_a_topic_is_durable_before_its_name_is_forgotten() {
+    check_id_stays_free(Failure::Io, true, |disk| disk.crash(&mut || false));
+}
+
+#[test]
+fn a_topic_is_not_forgotten_without_room_for_its_tombstone() {
+    check_id_stays_free(Failure::Full, false, MemDisk::kill);
+}
+
 #[test]
 fn the_id_of_a_delayed_message_stays_free_without_the_files_of_its_topic() {
     for is_forgotten in [false, true] {
@@ -481,14 +543,18 @@ fn a_topic_that_expires_in_a_backup_first_does_not_count_as_forgotten() {
 
 #[test]
 fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
-    let store = open(&new_disk(), bare_options()).unwrap();
-    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
-    put(&store, "reply");
-    copy(&store, &backup).unwrap();
-    store.delete_topic("reply", false).unwrap();
-    forget_deleted(&store);
-    copy(&store, &backup).unwrap();
-    assert_eq!(count_from(&backup, "reply", 0), 0);
+    for step_back_ms in [0, 60_000] {
+        let clock = fixed_clock();
+        let store = Store::open_on(new_disk(), clock.clone(), ROOT, bare_options()).unwrap();
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        put(&store, "reply");
+        copy(&store, &backup).unwrap();
+        clock.set(clock.now_ms() - step_back_ms);
+        store.delete_topic("reply", false).unwrap();
+        forget_deleted(&store);
+        copy(&store, &backup).unwrap();
+        assert_eq!(count_from(&backup, "reply", 0), 0);
+    }
 }
 
 /// Only a finished update saves how far the messages of the backup come from its source.

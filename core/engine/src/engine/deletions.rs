@@ -78,6 +78,12 @@ pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<Strin
     Ok(topics)
 }
 
+/// Returns the latest store time of any indexed record so far, in milliseconds since 1970.
+#[must_use]
+pub fn latest_store_ms(engine: &Engine) -> i64 {
+    engine.queues.times().high_ms
+}
+
 /// Removes topics from the offset table and the floors, durably. Until they leave the list of
 /// deleted topics too, that has their offsets.
 pub fn begin_forgetting(engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {

@@ -474,6 +474,8 @@ impl Queues {
     /// Raises the minimum offsets after the writer has moved the start of the log, and closes files
     /// that it has deleted. Used by read-only stores.
     pub(crate) fn refresh(&self, start: Position) -> Result<()> {
+        // A rebuild may have failed only because the writer had deleted a segment.
+        *self.opening.lock() = None;
         let mut closed = Vec::new();
         for queue in self.all() {
             match queue.refresh(start) {

@@ -155,14 +155,6 @@ impl Queues {
             }
         }
         let error = match self.rebuild(&bad, walk) {
-            // The writer may have deleted a segment meanwhile. A refresh finds the new start.
-            Err(error)
-                if self.storage.access == Access::Read
-                    && error.kind() == ErrorKind::Offline
-                    && error.range().is_none() =>
-            {
-                return Err(error);
-            }
             Err(error) if !is_out_of_resources(&error) => error,
             outcome => return outcome,
         };

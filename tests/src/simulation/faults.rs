@@ -116,6 +116,7 @@ impl Fault {
             Self::FullDisk => fill_disk(world, &mount),
             Self::FilledByOthers => {
                 let disks = if world.rng.bool() { mount } else { PathBuf::from("/") };
+                world.has_filled_directory |= !world.has_many_disks || disks != world.root;
                 world.conditions.filled = Some((disks, [80, 87, 95][world.rng.usize(..3)]));
             }
             Self::FailingDisk => world.conditions.failing.push(mount),
@@ -286,6 +287,7 @@ impl World {
         self.note("the faults end");
         self.faults.clear();
         self.open_files.clear();
+        self.has_filled_directory = false;
         self.conditions = Conditions::default();
         self.apply_conditions();
         self.processes.iter().for_each(|process| process.disk.heal());

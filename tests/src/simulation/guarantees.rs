@@ -153,8 +153,10 @@ impl World {
         let now_ms = self.clock.now_ms();
         let true_ms = now_ms - self.skew_ms;
         let retention_ms = i64::try_from(self.options.retention.as_millis()).unwrap_or(i64::MAX);
+        // If only the disk of the root is filled, its indexes are too small to bring it below
+        // `force`, so nothing may be deleted for it.
         let lacks_space =
-            self.has_capacity || self.has(Fault::FullDisk) || self.has(Fault::FilledByOthers);
+            self.has_capacity || self.has(Fault::FullDisk) || self.has_filled_directory;
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
         for message in &mut self.model.messages {
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);

@@ -10,6 +10,7 @@ use spanlog::{Error, ErrorKind, Message, Options, Store};
 
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking, Offsets};
 use super::damage::repair_and_open;
+use super::deletion::copy_may_forget;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, State};
 use super::overlap::Other;
@@ -235,15 +236,25 @@ pub fn back_up(world: &mut World) -> Checked {
     let disk = Arc::new(world.backup.as_ref().expect("a backup was made").disk.kill());
     let open = || Backup { disk, ..Backup::new(world) }.open(world, false);
     check_queue_ends(world, &original, &copied, open)?;
+    let mut next = Vec::new();
+    for (queue, &(topic, _)) in world.model.queues.iter().enumerate() {
+        let may_begin_again = copy_may_forget(world, &original, topic);
+        next.push(if may_begin_again { 0 } else { world.model.next_offset(queue) });
+    }
     let backup = world.backup.as_mut().expect("a backup was made");
-    let queues = 0..world.model.queues.len();
-    backup.next = queues.map(|queue| world.model.next_offset(queue)).collect();
+    backup.next = next;
     backup.is_complete = true;
     Ok(())
 }
 
 /// Copies the store in a process that reads it. `other` runs in between.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
+    if world.model.has_reused_name() && world.backup.take().is_some() {
+        world.excuse("reused-name-stops-a-backup");
+    }
+    if world.backup.is_none() {
+        world.model.forgotten_topics.clear();
+    }
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
@@ -271,6 +282,14 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("interrupted-backup-seems-foreign"));
+        }
+        Err(error)
+            if error.kind() == ErrorKind::Invalid
+                && was_interrupted
+                && !world.model.forgotten_topics.is_empty() =>
+        {
+            world.note(format!("  {error}"));
+            return Err(Stop::KnownFault("forgotten-topic-stops-an-interrupted-backup"));
         }
         outcome => outcome?,
     }
@@ -346,6 +365,7 @@ fn check_queue_ends(
 ) -> Checked {
     let mut shorter: Vec<_> = (0..original.bounds.len()).collect();
     shorter.retain(|&at| copied.bounds[at].max < original.bounds[at].max);
+    shorter.retain(|&at| !copy_may_forget(world, original, world.model.queues[at].0));
     if shorter.is_empty() {
         return Ok(());
     }

@@ -12,7 +12,7 @@
 //! | `world.rs` | the machine: disks, clock and processes |
 //! | `operations.rs`, `jobs.rs`, `state.rs` | what programs do |
 //! | `administration.rs`, `maintenance.rs` | what operators do |
-//! | `topics.rs` | the retention and the quota of topics |
+//! | `topics.rs`, `deletion.rs` | the retention and the quota of topics, and deleting them |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
@@ -23,6 +23,7 @@
 mod administration;
 mod coverage;
 mod damage;
+mod deletion;
 mod faults;
 mod guarantees;
 mod health;

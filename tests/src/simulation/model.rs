@@ -113,6 +113,8 @@ pub struct Sent {
     pub twin_fault: Option<&'static str>,
     /// True if its record, or the record of the journal with its id, may have been destroyed.
     pub has_met_loss: bool,
+    /// True once a call may have deleted it with its topic.
+    pub may_be_deleted: bool,
     /// True if its topic was deleted while the journal may have been unable to record that.
     pub may_return_in_backup: bool,
     /// True if the cursor has had it as a job after its segment was deleted.
@@ -175,6 +177,8 @@ pub struct Assigned {
     /// The end of its record.
     end: u64,
     trace: Trace,
+    /// True once a call may have deleted its message with the topic.
+    may_be_deleted: bool,
 }
 
 /// What is left of a message to show that its offset is taken.
@@ -225,8 +229,10 @@ pub struct Model {
     pub are_jobs_held: bool,
     /// True if a fault may have kept the owner from saving the cursor. The next poll saves it.
     pub has_unsaved_jobs: bool,
-    /// Number of attempts to delete a topic.
-    pub deleted_topics: u64,
+    /// The topics that a call has tried to delete.
+    pub deleted_topics: BTreeSet<&'static str>,
+    /// Those that the store may have forgotten since its backup was created.
+    pub forgotten_topics: BTreeSet<&'static str>,
 }
 
 impl Model {
@@ -269,6 +275,7 @@ impl Model {
             is_abandoned: false,
             twin_fault: None,
             has_met_loss: false,
+            may_be_deleted: false,
             may_return_in_backup: false,
             is_moved: false,
             ack: Ack::No,
@@ -328,6 +335,42 @@ impl Model {
         self.messages.iter_mut().filter(move |message| queues[message.queue].0 == topic)
     }
 
+    /// Returns the offsets that each queue of a topic has assigned.
+    fn offsets_of(&mut self, topic: &str) -> impl Iterator<Item = &mut BTreeMap<u64, Assigned>> {
+        let queues = self.queues.iter().zip(&mut self.offsets);
+        queues.filter(move |((name, _), _)| *name == topic).map(|(_, offsets)| offsets)
+    }
+
+    /// Notes that a call may have deleted a topic.
+    pub fn note_deletion(&mut self, topic: &'static str) {
+        self.deleted_topics.insert(topic);
+        for assigned in self.offsets_of(topic).flat_map(BTreeMap::values_mut) {
+            assigned.may_be_deleted = true;
+        }
+    }
+
+    /// Returns true if all messages of a topic may have been deleted with it, and their records are
+    /// before `start` or may be lost.
+    pub fn is_only_a_name(&mut self, topic: &str, start: u64) -> bool {
+        self.offsets_of(topic).flat_map(|offsets| offsets.values()).all(|assigned| {
+            let is_gone = assigned.end <= start || assigned.trace != Trace::Bounds;
+            assigned.may_be_deleted && is_gone || assigned.excuse().is_some()
+        })
+    }
+
+    /// Allows the queues of a topic to begin at offset 0 again.
+    pub fn forget(&mut self, topic: &'static str) {
+        self.offsets_of(topic).for_each(BTreeMap::clear);
+        self.forgotten_topics.insert(topic);
+    }
+
+    /// Returns true if one of [`Model::forgotten_topics`] has had a message since.
+    pub fn has_reused_name(&self) -> bool {
+        let mut queues = self.queues.iter().zip(&self.offsets);
+        queues
+            .any(|((name, _), offsets)| self.forgotten_topics.contains(name) && !offsets.is_empty())
+    }
+
     /// Records a view that the checks have accepted. `skew_ms` is the error of the clock. Returns
     /// the known faults that have made a queue reuse an offset.
     pub fn learn(&mut self, view: &View, skew_ms: i64) -> Vec<&'static str> {
@@ -338,7 +381,8 @@ impl Model {
                 && seen == State::Absent
                 && !message.allowed.contains(&State::Absent);
             if let State::Stored(place) = seen {
-                let assigned = Assigned { end: place.end, trace: Trace::Bounds };
+                let may_be_deleted = message.may_be_deleted;
+                let assigned = Assigned { end: place.end, trace: Trace::Bounds, may_be_deleted };
                 let old = self.offsets[message.queue].insert(place.offset, assigned);
                 if seen != message.state() {
                     faults.extend(old.and_then(|old| old.excuse()));
@@ -453,8 +497,10 @@ impl Model {
             message.settle(state);
         }
         self.offsets.iter_mut().for_each(BTreeMap::clear);
-        for (offsets, &end) in self.offsets.iter_mut().zip(next).filter(|(_, end)| **end > 0) {
-            offsets.insert(end - 1, Assigned { end: 0, trace: Trace::Reserved });
+        for (queue, &end) in next.iter().enumerate().filter(|(_, end)| **end > 0) {
+            let may_be_deleted = self.deleted_topics.contains(self.queues[queue].0);
+            let assigned = Assigned { end: 0, trace: Trace::Reserved, may_be_deleted };
+            self.offsets[queue].insert(end - 1, assigned);
         }
         self.is_copy = true;
         self.states = vec![view.state.clone()];

@@ -11,13 +11,13 @@ use spanlog::{Durability, Error, ErrorKind, Message, Position, QueueOffset, Rece
 
 use super::Guarantee::{Answers, Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, JOBS, KEYS, Kind, Sent, State};
+use super::model::{JOBS, KEYS, Kind, Sent, State};
 use super::moved::keeping_jobs;
 use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
-    Fault, administration, health, ids, jobs, listed, loss, maintenance, moves, policy, space,
-    state, topics,
+    Fault, administration, deletion, health, ids, jobs, listed, loss, maintenance, moves, policy,
+    space, state, topics,
 };
 
 listed! {
@@ -61,7 +61,7 @@ listed! {
         Clean,
         /// Appends until a capacity is used up.
         Overflow,
-        /// Deletes a topic.
+        /// Deletes a topic, and may have it forgotten.
         DeleteTopic,
         /// Gives a topic a retention, and appends to one with a quota.
         LimitTopics,
@@ -121,7 +121,7 @@ impl Operation {
             Self::Trim => keeping_jobs(world, trim),
             Self::Clean => keeping_jobs(world, wait_and_clean),
             Self::Overflow => keeping_jobs(world, space::overflow),
-            Self::DeleteTopic => delete_topic(world),
+            Self::DeleteTopic => deletion::delete(world),
             Self::LimitTopics => keeping_jobs(world, topics::limit),
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
@@ -131,7 +131,7 @@ impl Operation {
             Self::LoseDisk => loss::lose_and_restore(world),
             Self::Verify => maintenance::verify_while_busy(world),
             Self::Repair => maintenance::stop_and_repair(world),
-            Self::Reopen => world.close().and_then(|_| world.open()),
+            Self::Reopen => space::reopen(world),
             Self::Clients => maintenance::change_clients(world),
         }
     }
@@ -201,7 +201,8 @@ fn append_to_new_queue(world: &mut World) -> Checked {
     append_to(world, queue, false)
 }
 
-fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
+/// Appends a message or a batch to a queue of the model.
+pub fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let waited_ms = world.scheduler.waited_ms();
@@ -489,6 +490,11 @@ pub fn deliver(world: &mut World) -> Checked {
 
 fn trim(world: &mut World) -> Checked {
     let before = world.rng.u64(..=world.model.end.min(world.owner().watermarks()?.appended.get()));
+    trim_before(world, before)
+}
+
+/// Trims the log. Requires: the model has seen the records before that position.
+pub fn trim_before(world: &mut World, before: u64) -> Checked {
     world.note(format!("  before {before}"));
     for message in &mut world.model.messages {
         message.may_expire |= message.place(0).is_some_and(|place| place.end <= before);
@@ -513,35 +519,6 @@ fn wait_and_clean(world: &mut World) -> Checked {
     world.owner().run(Task::Probe)?;
     for _ in 0..world.rng.usize(1..5) {
         world.owner().run(Task::Clean)?;
-    }
-    Ok(())
-}
-
-fn delete_topic(world: &mut World) -> Checked {
-    let topic = world.rng.choice(world.model.topics()).expect("the model has a queue");
-    world.note(format!("  {topic}"));
-    if topic == JOBS {
-        jobs::close_cursors(world)?;
-    }
-    let may_fail = world.may_fail();
-    let may_be_unlogged = may_fail || world.has(Fault::FilledByOthers);
-    for message in world.model.of_topic(topic) {
-        message.may_return_in_backup |= may_be_unlogged;
-        // After a failed flush, a message may have been published without being in a file.
-        if message.state() != State::Parked || may_fail {
-            message.allow(State::Absent);
-        }
-        message.ack = message.ack.min(Ack::Maybe);
-        message.id_ms = None;
-        message.is_moved = false;
-    }
-    world.snapshot = None;
-    world.model.deleted_topics += 1;
-    world.any_store().delete_topic(topic, false)?;
-    for message in world.model.of_topic(topic) {
-        if matches!(message.state(), State::Stored(_)) {
-            message.settle(State::Absent);
-        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use spanlog::state::StateUpdate;
 use spanlog::{ErrorKind, Message, Options};
 
 use super::Guarantee::{FullDisk, Liveness, Space};
+use super::deletion::{FILLER, check_names_are_forgotten, fill_segment};
 use super::faults::open_all;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{DEAD_LETTERS, STATE_KEYS};
@@ -27,9 +28,6 @@ const APPENDS: usize = 12;
 
 /// Forced deletions in a short log stop after this many have freed nothing.
 const USELESS_DELETIONS: usize = 3;
-
-/// The topic whose messages complete the last segment of a run.
-const FILLER: &str = "filler";
 
 /// Gives the store a capacity that it is about to reach, and appends while no time passes and no
 /// task runs. Then removes the capacity, after which the next append must succeed.
@@ -71,9 +69,42 @@ fn append_or_be_refused(world: &mut World) -> Checked {
     if has_waited { Ok(()) } else { check_few_jobs_keep_nothing(world) }
 }
 
+/// Closes the store, checks that it has kept the blocks for moving its parked messages, and opens
+/// it again.
+pub fn reopen(world: &mut World) -> Checked {
+    let is_needed = needs_reserve(world)?;
+    world.close()?;
+    if is_needed {
+        world.note("  a reserve is needed");
+        let bytes = reserved_bytes(world)?;
+        ensure!(Space, bytes >= world.options.segment_size, "{bytes} bytes are reserved for moves");
+    }
+    world.open()
+}
+
+/// Returns true if a finished segment has a parked message, and nothing prevents a reserve. Only
+/// the disk of the root has one.
+fn needs_reserve(world: &World) -> Checked<bool> {
+    let is_sound = world.past_faults.is_empty() && !world.may_be_full();
+    if !is_sound || world.has_many_disks || world.is_sparse {
+        return Ok(false);
+    }
+    let store = world.owner();
+    let Some(last) = store.segments()?.pop() else { return Ok(false) };
+    let mut parked = store.delayed(None, usize::MAX)?;
+    parked.extend(store.transactions(Duration::ZERO, usize::MAX)?);
+    Ok(parked.iter().any(|message| message.position < last.base))
+}
+
+fn reserved_bytes(world: &World) -> Checked<u64> {
+    let file = world.mem.stat(&world.root.join(".spanlog/reserve-segment"))?;
+    Ok(file.map_or(0, |file| file.len))
+}
+
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     delete_everything(world)?;
+    check_names_are_forgotten(world)?;
     if world.rng.u32(..4) == 0 {
         check_useless_deletions_stop(world)?;
     }
@@ -98,6 +129,7 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     // It was the last file at the time of the deletion.
     ensure!(Space, expired.len() <= 1, "files of the key index are left: {expired:?}");
     check_journal_length(world)?;
+    ensure!(Space, reserved_bytes(world)? == 0, "a segment is reserved without any work");
     for (topic, queue) in world.model.queues.clone() {
         let left = files(world.mem.as_ref(), &root.join(format!("consumequeue/{topic}/{queue}")));
         ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
@@ -179,8 +211,7 @@ fn delete_everything(world: &mut World) -> Checked {
     // The last segment is always kept, so it has to be a new one. A file of the key index that was
     // still in use during the first deletion goes with the second.
     for _ in 0..2 {
-        let end = store.watermarks()?.appended.get().next_multiple_of(world.options.segment_size);
-        while store.append(&Message::new(FILLER, 0, &[0; 3000]))?.position.get() < end {}
+        fill_segment(world)?;
         while store.run(Task::Index)? == Next::Again {}
         store.trim(store.watermarks()?.appended)?;
     }

@@ -1,13 +1,16 @@
 //! The limits of topics. Any topic of the model may get a retention. Only a further one has a
-//! quota, so a refusal of any other topic is a violation.
+//! quota, so a refusal of any other topic is a violation. The jobs get one in copies of the store.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use spanlog::jobs::JobState;
 use spanlog::{CursorOptions, ErrorKind, Message, Store};
 
 use super::Guarantee::{Deletion, FullDisk};
 use super::guarantees::{Checked, ensure};
-use super::model::{Ack, JOBS, Model};
+use super::model::{Ack, CURSOR, JOBS, Model};
+use super::moved::number;
 use super::view::visit;
 use super::world::{HOUR_MS, World};
 
@@ -22,8 +25,15 @@ const RETENTION: Duration = Duration::from_millis(HOUR_MS.unsigned_abs());
 /// More than a record has besides its body.
 const MAX_HEADER_BYTES: u64 = 250;
 
+/// Less than any record has.
+const MIN_HEADER_BYTES: u64 = 91;
+
+/// More than a dead letter or a parked message has.
+const MAX_JOB_HEADER_BYTES: u64 = 500;
+
 /// Sets limits, and checks their effect.
 pub fn limit(world: &mut World) -> Checked {
+    FullDisk.require("limit the jobs", check_quota_of_jobs(world))?;
     if world.rng.bool() { fill_quota(world) } else { expire_topic(world) }
 }
 
@@ -107,6 +117,42 @@ fn fill_quota(world: &mut World) -> Checked {
             }
         }
     }
+    Ok(())
+}
+
+/// Checks that a quota with a retention of 0 counts exactly the unfinished work: jobs, moved or
+/// not, parked messages and dead letters.
+fn check_quota_of_jobs(world: &mut World) -> Checked {
+    if !world.model.are_jobs_held || !knows_ages(world) || world.may_be_full() {
+        return Ok(());
+    }
+    let Some(copy) = world.restart_on_copy(world.options.clone())? else { return Ok(()) };
+    // A dead job whose letter is not written is in two lists.
+    let mut records = BTreeSet::new();
+    for state in JobState::ALL {
+        let jobs = copy.jobs(JOBS, CURSOR, state, usize::MAX)?;
+        records.extend(jobs.iter().map(|job| (job.position, number(job))));
+    }
+    for prepared in copy.transactions(Duration::ZERO, usize::MAX)? {
+        if prepared.topic == JOBS {
+            records.insert((prepared.position, prepared.id.parse().expect("its id is its number")));
+        }
+    }
+    let mut bodies = 0;
+    for &(_, number) in &records {
+        bodies += world.model.messages[number].body.len() as u64;
+    }
+    // With the new job, which has an empty body.
+    let count = records.len() as u64 + 1;
+    world.note(format!("  the quota counts {} jobs with {bodies} bytes", records.len()));
+    let append_within = |quota| {
+        copy.set_topic_limits(JOBS, Some(Duration::ZERO), quota)?;
+        copy.append(&Message::new(JOBS, 0, b""))
+    };
+    let least = bodies + count * MIN_HEADER_BYTES;
+    let is_refused = append_within(least).is_err_and(|error| error.limit() == Some(least));
+    ensure!(FullDisk, is_refused, "{count} jobs with {bodies} bytes fit into a quota of {least}");
+    append_within(bodies + count * MAX_JOB_HEADER_BYTES)?;
     Ok(())
 }
 

@@ -85,6 +85,8 @@ pub struct World {
     pub cursor_options: CursorOptions,
     /// True while the store has a capacity that it reaches.
     pub has_capacity: bool,
+    /// True while another program fills a disk that can have segments.
+    pub has_filled_directory: bool,
     /// The owner, then the clients. Empty while the store is closed.
     pub processes: Vec<Process>,
     /// The faults that are in effect.
@@ -153,6 +155,7 @@ impl World {
             first_options: None,
             cursor_options,
             has_capacity: false,
+            has_filled_directory: false,
             processes: Vec::new(),
             faults: BTreeSet::new(),
             past_faults: BTreeSet::new(),
@@ -554,6 +557,10 @@ fn random_limits(rng: &mut Rng) -> Limits {
     }
     if rng.bool() {
         limits.throttle_weight = 1 << rng.u32(8..13);
+    }
+    let mut later = rng.clone().fork();
+    if later.u32(..3) == 0 {
+        limits.deleted_queues = later.usize(..3);
     }
     limits
 }

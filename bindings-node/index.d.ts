@@ -1072,8 +1072,8 @@ export class Store {
    *
    * This frees no space and erases nothing. The records stay in the log until their segments are
    * deleted, and {@link Store.get} and RocketMQ can still read them. Then the queues lose their
-   * files. Once there are more than 1,024 such queues, this call forgets them, and their names
-   * begin at offset 0 again.
+   * files. Once there are more than 1,024 such queues, or one for each 64 KiB of a capacity, this
+   * call forgets them, and their names begin at offset 0 again.
    *
    * @param topic The topic.
    * @param options.force Whether to delete a topic that is in use. Its delayed messages are

@@ -2537,8 +2537,8 @@ SPANLOG_API spanlog_status spanlog_store_trim(
  *
  * This frees no space and erases nothing. The records stay in the log until their segments are
  * deleted, and spanlog_store_get() and RocketMQ can still read them. Then the queues lose their
- * files. Once there are more than 1,024 such queues, this call forgets them, and their names begin
- * at offset 0 again.
+ * files. Once there are more than 1,024 such queues, or one for each 64 KiB of a capacity, this
+ * call forgets them, and their names begin at offset 0 again.
  *
  * Arguments:
  * - `topic`: the topic.

@@ -648,8 +648,8 @@ impl Store {
     ///
     /// This frees no space and erases nothing. The records stay in the log until their segments are
     /// deleted, and get and RocketMQ can still read them. Then the queues lose their files. Once
-    /// there are more than 1,024 such queues, this call forgets them, and their names begin at
-    /// offset 0 again.
+    /// there are more than 1,024 such queues, or one for each 64 KiB of a capacity, this call
+    /// forgets them, and their names begin at offset 0 again.
     ///
     /// Args:
     ///     topic: The topic.

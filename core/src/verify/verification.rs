@@ -71,6 +71,8 @@ pub struct Verification {
     start: Position,
     scan: Scan,
     queues: QueueAudit,
+    /// The saved length of their files when the verification began.
+    queue_file_len: Option<u64>,
     keys: KeyAudit,
     report: Report,
     /// Number of rows of the table of files that were checked, the last part.
@@ -154,6 +156,7 @@ impl Verification {
         report.result.was_closed = survey.clean;
         let mut scan = Scan::new(survey.snapshot.clone(), start);
         scan.set_limit(limit.unwrap_or(Published::all()));
+        let queue_file_len = survey.read_queue_file_len();
         let queues = QueueAudit::begin(&survey.queues, &mut report)?;
         let keys = KeyAudit::begin(&survey, &mut report)?;
         // Retention saves the start before it deletes an index file. So this one explains each file
@@ -164,6 +167,7 @@ impl Verification {
         let mut verification = Self {
             scan,
             queues,
+            queue_file_len,
             keys,
             report,
             checked_files: 0,
@@ -182,9 +186,9 @@ impl Verification {
     /// done.
     ///
     /// # Errors
-    /// `Locked` if damage was found, but the store was opened in the meantime: the findings are
-    /// unreliable then. Other errors mean that a directory cannot be read or that the process lacks
-    /// resources. Start a new verification after any error.
+    /// `Locked` if damage was found, but the store was opened or has rewritten its queues in the
+    /// meantime: the findings are unreliable then. Other errors mean that a directory cannot be
+    /// read or that the process lacks resources. Start a new verification after any error.
     pub fn step(&mut self) -> Result<Option<Progress>> {
         if self.is_complete() {
             return Ok(None);
@@ -212,7 +216,7 @@ impl Verification {
             self.report.add(finding);
         }
         self.checked_files += 1;
-        if self.is_complete() { self.check_not_opened() } else { Ok(()) }
+        if self.is_complete() { self.check_not_changed() } else { Ok(()) }
     }
 
     fn is_complete(&self) -> bool {
@@ -464,8 +468,16 @@ impl Verification {
         Ok(segment.end() <= watermarks.start)
     }
 
-    /// Fails if damage was found in a closed store that was opened during the verification.
-    fn check_not_opened(&self) -> Result<()> {
+    /// Fails if damage was found in a closed store that was opened during the verification, or in
+    /// an open one that has rewritten its queues.
+    fn check_not_changed(&self) -> Result<()> {
+        if !self.is_sound()
+            && let Some(before) = self.queue_file_len
+            && self.survey.read_queue_file_len().is_some_and(|len| len != before)
+        {
+            let text = "the queues were rewritten during the verification: verify the store again";
+            return Err(Error::new(ErrorKind::Locked, text).at(&self.survey.root));
+        }
         let is_open = self.survey.disk.stat(&self.survey.abort_path())?.is_some();
         if self.survey.clean && is_open && !self.is_sound() {
             let text = "the store was opened during the verification: verify it again";

@@ -464,7 +464,14 @@ fn verify_beside(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let options = world.options.clone();
     let clock = Arc::clone(&world.clock);
     let work = || verify(&disk, &clock, &root, Some(&options));
-    let verification = overlap::interrupting(world, Path::new("/"), other, work)??;
+    let may_shorten = other.is_some() && world.mem.limits().queue_weight > 1;
+    let verification = match overlap::interrupting(world, Path::new("/"), other, work)? {
+        // The error asks for this.
+        Err(Stop::Failed(error)) if may_shorten && error.kind() == ErrorKind::Locked => {
+            return verify_while_open(world);
+        }
+        outcome => outcome?,
+    };
     let faults = [
         Fault::FailingCall,
         Fault::FailingDisk,

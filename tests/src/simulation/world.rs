@@ -562,6 +562,9 @@ fn random_limits(rng: &mut Rng) -> Limits {
     if later.u32(..3) == 0 {
         limits.deleted_queues = later.usize(..3);
     }
+    if later.u32(..3) == 0 {
+        limits.queue_weight = 1 << later.u32(14..19);
+    }
     limits
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::repair::StoreCopy;
+use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
@@ -644,4 +644,26 @@ fn appends_race_with_forgetting() {
         assert_eq!(count_from(&store, "reply", offset), 1);
         assert_eq!(put(&store, "reply"), offset + 1);
     }
+}
+
+#[test]
+fn a_verification_does_not_call_shortened_queue_files_damaged() {
+    let disk = Arc::new(MemDisk::with_limits(Limits { queue_weight: 1 << 16, ..LIMITS }));
+    let store = open(&disk, bare_options()).unwrap();
+    for _ in 0..5 {
+        put(&store, "reply");
+    }
+    pass_log(&store);
+    put(&store, "reply");
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let begin = || Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
+    let mut overtaken = begin();
+    store.configure(&Options::new().capacity(4 << 20)).unwrap();
+    store.clean(None).unwrap();
+    assert_eq!(overtaken.run().unwrap_err().kind(), ErrorKind::Locked);
+    let mut again = begin();
+    again.run().unwrap();
+    assert!(again.is_sound(), "{:?}", again.findings());
 }

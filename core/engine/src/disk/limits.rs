@@ -22,6 +22,8 @@ pub struct Limits {
     pub step_bytes: u64,
     /// The throttle counts each byte this many times.
     pub throttle_weight: u64,
+    /// Fitting the files of the queues to a capacity counts each of their bytes this many times.
+    pub queue_weight: u64,
 }
 
 impl Limits {
@@ -42,5 +44,6 @@ impl Limits {
         recent_ids: 250_000,
         step_bytes: 8 << 20,
         throttle_weight: 1,
+        queue_weight: 1,
     };
 }

@@ -177,6 +177,13 @@ fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
 }
 
 impl Survey {
+    /// Returns the length of the queue files that is saved now, if it can be read.
+    #[must_use]
+    pub fn read_queue_file_len(&self) -> Option<u64> {
+        let registry = read_registry(self.disk.as_ref(), &self.root).ok()??;
+        Some(registry.queue_file_len)
+    }
+
     /// Finds the directories of the store at `root` and the segments in them, and reads the saved
     /// state.
     pub(crate) fn new(

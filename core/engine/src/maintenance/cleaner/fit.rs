@@ -4,7 +4,7 @@
 use crate::directory::{Reserve, queue_file_len_for};
 use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
-use crate::index::consume_queue::{release, shorten};
+use crate::index::consume_queue::{INDEX_ENTRY_BYTES, release, shorten};
 use crate::log::{LogState, Purpose};
 use crate::maintenance::cleaner::Cleaner;
 
@@ -87,12 +87,13 @@ impl Cleaner {
         let engine = &self.engine;
         let queues = &engine.queues;
         let capacity = engine.policy().capacity;
-        let len = queue_file_len_for(capacity);
+        let weight = engine.disk.limits().queue_weight;
+        let len = queue_file_len_for(capacity).div_ceil(weight).next_multiple_of(INDEX_ENTRY_BYTES);
         if capacity == 0 || len > shorten::file_len(queues) / MIN_SHORTENING {
             return Ok(false);
         }
         let live_bytes = shorten::live_bytes(queues);
-        if queues.file_bytes().saturating_sub(live_bytes) < capacity / EXPIRED_SHARE
+        if queues.file_bytes().saturating_sub(live_bytes) < capacity / EXPIRED_SHARE / weight
             || live_bytes > capacity.min(MAX_REWRITTEN_BYTES)
         {
             return Ok(false);

@@ -81,6 +81,15 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
         // The listing may lack some.
         allow_any_purge(world);
     }
+    if purged == JobState::Dead {
+        // This finishes the jobs that stand for their letters, even if the call then fails.
+        for job in jobs {
+            let message = &mut world.model.messages[number(job)];
+            if message.place(0).is_some_and(|place| place.position == job.position.get()) {
+                message.ack = message.ack.max(Ack::Maybe);
+            }
+        }
+    }
     let count = world.any_store().purge(JOBS, CURSOR, purged)?;
     if !is_exact(world) {
         return Ok(());

@@ -429,6 +429,7 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
     }
     if path.ends_with("journal") {
         world.model.doubt_acks();
+        world.may_lack_ids |= world.model.start > 0;
     }
     if path.ends_with("floors") {
         world.model.lose_floors();

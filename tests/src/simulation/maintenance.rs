@@ -219,7 +219,9 @@ pub fn back_up_while_busy(world: &mut World) -> Checked {
     for (number, state) in before.messages.iter().enumerate() {
         let copy = copied.messages[number];
         let is_kept = matches!(state, State::Stored(_)) && *state == after.messages[number];
-        let is_copied = matches!(copy, State::Stored(_)) || after.hidden.contains(&number);
+        // The owner may have hidden it, and ended before it could save that.
+        let has_expired = world.model.messages[number].may_be_hidden;
+        let is_copied = matches!(copy, State::Stored(_)) || has_expired;
         ensure!(Guarantee::Backup, is_copied || !is_kept, "the backup lacks message {number}");
     }
     let is_moment = states.contains(&copied.state);

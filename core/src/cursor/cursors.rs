@@ -24,7 +24,7 @@ use crate::cursor::moved::Moved;
 use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::options::CursorOptions;
 use crate::cursor::outlook::Outlook;
-use crate::cursor::room::{Schedule, reserve_for_backlog, with_claimed_room, with_less_detail};
+use crate::cursor::room::{Schedule, reserve_for_backlog, with_less_detail};
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
@@ -313,15 +313,6 @@ impl Cursors {
     #[cold]
     pub(super) fn save_beside_others(&self, entry: &Entry) -> Result<()> {
         with_less_detail(&self.all()?, &mut || entry.save(&mut entry.state()))
-    }
-
-    /// See [`with_claimed_room`].
-    pub fn with_claimed_room(&self, write: &mut dyn FnMut() -> Result<()>) -> Result<()> {
-        let entries = self.all().unwrap_or_default();
-        if entries.is_empty() {
-            return write();
-        }
-        with_claimed_room(&self.engine, &self.journal, &entries, write)
     }
 
     /// Truncates the cursors to the ends of their queues, once the missing end of the log was

@@ -18,7 +18,7 @@ use crate::journal::values::Values;
 const MIN_REMEMBERED_KEYS: usize = 1024;
 
 /// If more keys have changed, the log gets the whole map. So many take about 20 MB of memory.
-pub(super) const MAX_REMEMBERED_KEYS: usize = 250_000;
+const MAX_REMEMBERED_KEYS: usize = 250_000;
 
 /// A log that ends after every frame.
 pub(super) const ENDLESS: Moment = Moment { position: Position::new(u64::MAX), next: u64::MAX };

@@ -20,7 +20,7 @@ use crate::journal::format::{Change, MAX_HALF_BYTES, Moment, header, put_change,
 use crate::journal::image::Image;
 use crate::journal::reading::{digest, older_digest};
 use crate::journal::short::Previous;
-use crate::journal::sizing::{Claim, Sizing, ample_spare};
+use crate::journal::sizing::Sizing;
 use crate::journal::source::Source;
 use crate::journal::successor::Successor;
 
@@ -233,22 +233,6 @@ impl JournalFile {
             }
             outcome => outcome,
         }
-    }
-
-    /// Like [`JournalFile::replace`], for a map to which cleaning is about to add `bytes`. A file
-    /// without room for later deletions is better than none.
-    pub fn grow(&mut self, content: &Content, bytes: usize, flush_log: FlushLog<'_>) -> Result<()> {
-        let claims = self.sizing.claims;
-        let added = bytes + ample_spare(bytes);
-        self.sizing.claims[Claim::Ids as usize] += added;
-        let mut outcome = self.replace(content, flush_log);
-        if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full) {
-            self.sizing.claims[Claim::Ids as usize] = added;
-            self.sizing.claims[Claim::Moves as usize] = 0;
-            outcome = self.replace(content, flush_log);
-        }
-        self.sizing.claims = claims;
-        outcome
     }
 
     /// Returns true if the map should get a longer file. It still has room when this becomes true.

@@ -220,6 +220,11 @@ impl Journal {
         self.state.lock().is_ok()
     }
 
+    /// Returns true if the log has only the first parts of a group of changes.
+    pub fn is_partly_logged(&self) -> bool {
+        self.state.lock().as_ref().is_ok_and(|state| state.outgoing.is_begun())
+    }
+
     /// Returns true if another process or node makes the changes.
     pub fn is_followed(&self) -> bool {
         self.engine.options().read_only || self.check_leading().is_err()
@@ -351,15 +356,20 @@ impl Journal {
             let before = state.content.bytes();
             let after = bytes_after(&state.content, changes);
             let image_bytes = state.content.least_image_bytes() - before + after;
-            if after > before
-                && let Some((file, content)) = state.file_and_map()
-                && !file.sizing.has_room_for_cleaning(file.half_bytes(), image_bytes)
-            {
-                // First, because the log would get each change that was undone, again and again.
-                file.grow(content, after - before, &|end| try_flush_log(&self.engine, end))?;
-                self.engine.notifiers().probe.notify_always();
+            let file = state.file();
+            let has_room = after <= before
+                || file.sizing.has_room_for_cleaning(file.half_bytes(), image_bytes);
+            let outcome = state.write(&self.engine, changes, has_room);
+            if has_room || !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full) {
+                return outcome;
             }
-            state.write(&self.engine, changes, true)
+            // The disk may have space for a file without room for later deletions.
+            let claims = state.file().sizing.claims;
+            state.file().sizing.claims[Claim::Ids as usize] = 0;
+            state.file().sizing.claims[Claim::Moves as usize] = 0;
+            let outcome = state.write(&self.engine, changes, false);
+            state.file().sizing.claims = claims;
+            outcome
         })
     }
 

@@ -3,7 +3,6 @@
 //! Changes that are written together form a *group*, which is applied as a whole or not at all. It
 //! is cut into parts that fit into a record. The body of each is a byte with flags and the part.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use spanlog_engine::Engine;
@@ -14,8 +13,8 @@ use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
-use crate::journal::content::{Content, MAX_REMEMBERED_KEYS};
-use crate::journal::format::{Change, EVERYTHING, decode_changes, put_change};
+use crate::journal::content::Content;
+use crate::journal::format::{Change, decode_changes, put_change};
 
 /// The key of an entry that marks a map which lacks changes. The next copy of a whole map removes
 /// it.
@@ -46,116 +45,42 @@ pub(super) fn next_offset(engine: &Engine) -> u64 {
 pub(super) struct Outgoing {
     /// A byte for the flags, and the encoded changes that come next.
     bytes: Vec<u8>,
-    /// The offset after the last part that the log has, or 0 if it has none.
-    next: u64,
-    interrupted: Option<Interrupted>,
-}
-
-/// Where a group continues after an error. Starting it again whenever the map changes would use up
-/// the room that cleaning makes for it.
-#[derive(Debug)]
-struct Interrupted {
-    /// Whether it has the whole map.
-    is_whole: bool,
-    /// The last key that was encoded, or `None` if all were.
-    last_key: Option<String>,
-    /// The keys up to that one that have changed since. The group gets them again.
-    changed: BTreeSet<String>,
-}
-
-impl Interrupted {
-    fn has_passed(&self, key: &str) -> bool {
-        self.last_key.as_deref().is_none_or(|last| key <= last)
-    }
+    /// Length of the parts that the log has.
+    written: usize,
 }
 
 impl Outgoing {
     /// Writes the changes of `content` that the log lacks, and returns the offset after their last
     /// part. After an error, for example while cleaning makes room, the next call continues.
-    /// Requires: [`Outgoing::note`] or [`Outgoing::clear`] was called if `content` has changed.
+    /// Requires: [`Outgoing::clear`] was called if `content` has changed since.
     pub fn write(&mut self, engine: &Engine, content: &Content, purpose: Purpose) -> Result<u64> {
         // Takes a lock, which most groups are too short to need.
         let mut part_bytes = None;
-        if self.interrupted.is_some() {
-            self.resume(engine, content, purpose)?;
-        }
-        if self.interrupted.is_none() {
-            self.bytes.clear();
-            self.bytes.push(0);
-        }
+        let mut skipped = self.written;
+        self.bytes.clear();
+        self.bytes.push(0);
         content.visit_unlogged(|key, value| {
-            if self.interrupted.as_ref().is_some_and(|earlier| earlier.has_passed(key)) {
-                return Ok(());
-            }
             put_change(&mut self.bytes, key, value);
-            if self.bytes.len() - 1 <= MIN_PART_BYTES {
+            let len = self.bytes.len() - 1;
+            if skipped == 0 && len <= MIN_PART_BYTES {
                 return Ok(());
             }
             let part_bytes = *part_bytes.get_or_insert_with(|| max_part_bytes(engine));
-            self.write_full_parts(engine, part_bytes, purpose)
-                .inspect_err(|_| self.interrupt(content, Some(key)))
+            let mut done = skipped.min(len);
+            skipped -= done;
+            while len - done > part_bytes {
+                self.write_part(engine, done..done + part_bytes, 0, purpose)?;
+                done += part_bytes;
+            }
+            self.bytes.drain(..done);
+            Ok(())
         })?;
-        if let Err(error) = self.write_part(engine, 0..self.bytes.len() - 1, LAST, purpose) {
-            self.interrupt(content, None);
-            return Err(error);
-        }
-        let next = self.next;
+        let next = self.write_part(engine, 0..self.bytes.len() - 1, LAST, purpose)?;
         self.clear();
         Ok(next)
     }
 
-    /// Records that the changes up to `last_key` were encoded when a part could not be written.
-    #[cold]
-    fn interrupt(&mut self, content: &Content, last_key: Option<&str>) {
-        if self.next == 0 {
-            return self.clear();
-        }
-        self.interrupted = Some(Interrupted {
-            is_whole: content.is_all_unlogged(),
-            last_key: last_key.map(str::to_owned),
-            changed: BTreeSet::new(),
-        });
-    }
-
-    /// Adds the keys that have changed since the group was interrupted, or forgets the group if it
-    /// cannot continue.
-    #[cold]
-    fn resume(&mut self, engine: &Engine, content: &Content, purpose: Purpose) -> Result<()> {
-        let is_whole = self.interrupted.as_ref().is_some_and(|earlier| earlier.is_whole);
-        if is_whole != content.is_all_unlogged() || self.next != next_offset(engine) {
-            self.clear();
-            return Ok(());
-        }
-        let part_bytes = max_part_bytes(engine);
-        loop {
-            self.write_full_parts(engine, part_bytes, purpose)?;
-            let key = self.interrupted.as_mut().and_then(|earlier| earlier.changed.pop_first());
-            let Some(key) = key else { return Ok(()) };
-            put_change(&mut self.bytes, &key, content.values().get(&key));
-        }
-    }
-
-    /// Writes the encoded changes, except for at most one part.
-    fn write_full_parts(
-        &mut self,
-        engine: &Engine,
-        part_bytes: usize,
-        purpose: Purpose,
-    ) -> Result<()> {
-        let mut done = 0;
-        let mut outcome = Ok(());
-        while self.bytes.len() - 1 - done > part_bytes {
-            outcome = self.write_part(engine, done..done + part_bytes, 0, purpose);
-            if outcome.is_err() {
-                break;
-            }
-            done += part_bytes;
-        }
-        self.bytes.drain(..done);
-        outcome
-    }
-
-    /// Writes a range of the encoded changes.
+    /// Writes a range of the encoded changes, and returns the offset after its record.
     #[inline]
     fn write_part(
         &mut self,
@@ -163,41 +88,24 @@ impl Outgoing {
         part: Range<usize>,
         flags: u8,
         purpose: Purpose,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         // The flags replace the last byte of the previous part, so that nothing is copied.
-        self.bytes[part.start] = if self.next == 0 { flags | FIRST } else { flags };
+        self.bytes[part.start] = if self.written == 0 { flags | FIRST } else { flags };
         let receipt = write_changes(engine, &self.bytes[part.start..=part.end], purpose)?;
-        self.next = receipt.queue_offset.get() + 1;
-        Ok(())
+        self.written += part.len();
+        Ok(receipt.queue_offset.get() + 1)
     }
 
-    /// Called with each change of the map that the log lacks.
-    #[inline]
-    pub fn note(&mut self, changes: &[Change]) {
-        if self.interrupted.is_some() {
-            self.add_changed(changes);
-        }
-    }
-
-    #[cold]
-    fn add_changed(&mut self, changes: &[Change]) {
-        let Some(earlier) = &mut self.interrupted else { return };
-        for (key, _) in changes {
-            if key == EVERYTHING || earlier.changed.len() > MAX_REMEMBERED_KEYS {
-                return self.clear();
-            }
-            if earlier.has_passed(key) {
-                earlier.changed.insert(key.clone());
-            }
-        }
+    /// Returns true if the log has some parts of the group, and lacks others.
+    pub fn is_begun(&self) -> bool {
+        self.written > 0
     }
 
     /// Forgets the group. Readers ignore its parts, unless the last one was written.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(MAX_PART_BYTES as usize);
-        self.next = 0;
-        self.interrupted = None;
+        self.written = 0;
     }
 }
 

@@ -106,9 +106,9 @@ impl Sizing {
     }
 
     /// Returns true if what cleaning saves may grow to this image. It leaves the workers the room
-    /// for their backlog, and does not make the file cramped.
+    /// for their backlog, and at least some for their leases.
     pub fn has_room_for_cleaning(self, half: usize, image: usize) -> bool {
-        image + self.backlog <= half && !self.is_cramped(half, image)
+        image + self.backlog.max(self.min_half / 32) <= half
     }
 
     /// Returns true if the cursors have used up so much of the rest that a change should wait for a
@@ -132,7 +132,7 @@ impl Sizing {
 }
 
 /// With this much, the image can shrink by a twelfth before the file is too long.
-pub(super) fn ample_spare(image: usize) -> usize {
+fn ample_spare(image: usize) -> usize {
     image / 8 * 3
 }
 

@@ -120,6 +120,7 @@ impl State {
         let is_saved = has_room && self.file().append(moment, changes, 0)?;
         let Self { content, file, outgoing, needs_flush, .. } = self;
         content.moment = moment;
+        outgoing.clear();
         changes.iter_mut().for_each(|change| content.apply_unlogged(change));
         let file = file.as_mut().expect("a store opened read-only changes nothing");
         if !is_saved {
@@ -137,17 +138,12 @@ impl State {
             }
             if let Err(error) = outcome {
                 changes.iter_mut().rev().for_each(|change| content.apply_unlogged(change));
-                // Cleaning repeats what has found no room, and must not keep a group from ending.
-                if error.kind() != ErrorKind::Full {
-                    outgoing.note(changes);
-                }
                 return Err(error);
             }
             if file.half_bytes() != half_bytes {
                 engine.notifiers().probe.notify_always();
             }
         }
-        outgoing.note(changes);
         if !is_saved || file.wants_to_grow(content) {
             // The step does what a later change would otherwise have to wait for.
             engine.notifiers().flush.notify_always();

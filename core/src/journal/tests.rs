@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::crc::crc;
 use spanlog_engine::disk::{Clock, Disk, Limits, MemDisk};
-use spanlog_engine::engine::changes::Changes;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::log::Purpose;
 use spanlog_engine::record::Message;
 
 use super::content::ENDLESS;
@@ -16,7 +14,6 @@ use super::format::{HEADER_BYTES, Moment, put_frame};
 use super::image::Image;
 use super::reading::load_file;
 use super::source::Source;
-use super::state::State;
 use super::{Values, read_file, salvage};
 use crate::options::Options;
 use crate::store::LocalStore;
@@ -380,43 +377,4 @@ fn short_frames_are_salvaged_after_a_frame_without_changes() {
     disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
     assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
-}
-
-/// The log takes one segment at a time, as it does while cleaning makes room.
-#[test]
-fn an_interrupted_group_continues_although_the_map_changes() {
-    for is_whole in [false, true] {
-        let disk = Arc::new(MemDisk::new());
-        let store = open(&disk);
-        for key in 0..100 {
-            set(&store, &format!("{key:03}"), &[1; 3000]).unwrap();
-        }
-        if is_whole {
-            let set_whole = |state: &mut State| {
-                state.restart(state.content.moment);
-                Ok(())
-            };
-            store.journal.with(set_whole).unwrap();
-        }
-        let root = Path::new("/");
-        let mut attempts = 0;
-        loop {
-            disk.set_capacity(root, disk.space(root).unwrap().used + (80 << 10));
-            if store.journal.log(Purpose::FreesOldest).is_ok() {
-                break;
-            }
-            attempts += 1;
-            assert!(attempts < 8, "the group starts again and again");
-            for key in ["000", "050", "099", "new"] {
-                set(&store, key, &[attempts]).unwrap();
-            }
-            store.journal.write(&mut [(format!("#00{attempts}"), None)]).unwrap();
-        }
-        assert!(attempts > 1);
-        disk.set_capacity(root, 1 << 30);
-        let expected = values(&store);
-        store.close().unwrap();
-        disk.remove(Path::new(PATH)).unwrap();
-        assert!(values(&open(&disk)) == expected);
-    }
 }

@@ -27,7 +27,6 @@ use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::millis;
 use spanlog_engine::read::position_before;
 
-use crate::cursor::Cursors;
 use crate::encoding::{decode, encode};
 use crate::journal::{Claim, IDS, Journal, Values};
 use crate::store::id_records::{Entry, Key, Written, is_deleted, key, read_ids};
@@ -84,8 +83,6 @@ struct RecentIds {
 pub struct DeletedIds {
     engine: Arc<Engine>,
     journal: Arc<Journal>,
-    /// They share the room in the journal.
-    cursors: Arc<Cursors>,
     /// No message after this position has an id, so a store that uses none reads no segments.
     ids_end: AtomicU64,
     /// `None` until the journal was read.
@@ -101,11 +98,10 @@ pub struct DeletedIds {
 
 impl DeletedIds {
     /// Creates the state without reading anything.
-    pub fn new(engine: &Arc<Engine>, journal: &Arc<Journal>, cursors: &Arc<Cursors>) -> Self {
+    pub fn new(engine: &Arc<Engine>, journal: &Arc<Journal>) -> Self {
         Self {
             engine: Arc::clone(engine),
             journal: Arc::clone(journal),
-            cursors: Arc::clone(cursors),
             ids_end: AtomicU64::new(engine.log().appended().get()),
             blocks: Mutex::default(),
             collecting: Mutex::default(),
@@ -246,18 +242,6 @@ impl DeletedIds {
         })
     }
 
-    /// Returns true if a segment has to stay after `error` of a save, because a lack of space has
-    /// left its ids only in memory. A disk has the same limit on their number as a capacity, or one
-    /// that is too small for them would refuse appends in each window.
-    fn must_wait(&self, error: &Error) -> bool {
-        if error.kind() != ErrorKind::Full {
-            return false;
-        }
-        let most =
-            self.engine.directories().root_disk_bytes().unwrap_or(u64::MAX) / CAPACITY_PER_ID;
-        self.with(|blocks| blocks.has_unsaved() && blocks.len as u64 <= most)
-    }
-
     /// What frees space never waits for space. The next deletion or round tries again.
     fn excuse_lack_of_room(&self, saved: Result<()>) -> Result<()> {
         let Err(error) = saved else { return Ok(()) };
@@ -377,19 +361,7 @@ impl Hold for DeletedIds {
         if !self.is_writer() {
             return Ok(());
         }
-        let mut saved = self.cursors.with_claimed_room(&mut || self.save(end));
-        if saved.as_ref().is_err_and(|error| self.must_wait(error)) {
-            // A copy-on-write file system needs new blocks even for reserved room.
-            saved = self.engine.directories().write_with_reserve(|| self.save(end));
-        }
-        match saved {
-            // They leave the window in time, so this does not last.
-            Err(error) if self.must_wait(&error) => Err(error.with_advice(
-                "the oldest segment stays until its ids are saved: free space on the disk of the \
-                 root, or shorten the option id_window",
-            )),
-            saved => self.excuse_lack_of_room(saved),
-        }
+        self.excuse_lack_of_room(self.save(end))
     }
 }
 
@@ -541,15 +513,13 @@ impl Blocks {
         self.changed.insert(number);
     }
 
-    /// Returns true if a crash may lose some of the ids.
-    fn has_unsaved(&self) -> bool {
-        let is_unwritten = self.changed.iter().any(|number| self.all.contains_key(number));
-        is_unwritten || self.needs_flush && !self.all.is_empty()
-    }
-
     fn write(&mut self, journal: &Journal) -> Result<()> {
         if self.changed.is_empty() {
             return Ok(());
+        }
+        if journal.is_partly_logged() {
+            // A change would start that copy again, and so use up the room that cleaning makes.
+            return Err(Error::new(ErrorKind::Full, "earlier changes wait for room in the log"));
         }
         let mut changes = Vec::new();
         for number in &self.changed {

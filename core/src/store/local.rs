@@ -139,10 +139,10 @@ impl LocalStore {
     fn new(opened: Opened<(Arc<Journal>, SavedCursors)>, options: &Options) -> Self {
         let Opened { engine, loaded: (journal, saved_cursors), recovery, lock } = opened;
         let parking = Arc::new(Parking::new(&engine, options.deliver));
+        let deleted_ids = Arc::new(DeletedIds::new(&engine, &journal));
         let grants = Arc::new(Grants::new(&engine));
         let mut cursors = None;
         let mut limited = None;
-        let mut deleted_ids = None;
         // Dead letters need the cleaner, which needs the cursors.
         let cleaner = Arc::new_cyclic(|cleaner| {
             let append = append_dead_letter(&engine, cleaner);
@@ -151,8 +151,6 @@ impl LocalStore {
             let new = Cursors::new(&engine, saved_cursors, append, count_delayed, options.deliver);
             let cursors = cursors.insert(Arc::new(new));
             let limited = limited.insert(Arc::new(LimitedTopics::new(&engine, &journal, cursors)));
-            let new = DeletedIds::new(&engine, &journal, cursors);
-            let deleted_ids = deleted_ids.insert(Arc::new(new));
             // In this order, a message that is delivered in between is held by one of the two.
             let holds: Vec<Arc<dyn Hold>> = vec![
                 parking.clone(),
@@ -166,7 +164,6 @@ impl LocalStore {
         });
         let cursors = cursors.expect("created with the cleaner");
         let limited = limited.expect("created with the cleaner");
-        let deleted_ids = deleted_ids.expect("created with the cleaner");
         deleted_ids.keep_room();
         let ids = Arc::new(Ids::new(&engine, deleted_ids));
         let set_fenced = set_fenced(&parking, &cursors, &ids, &limited);

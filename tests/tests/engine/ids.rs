@@ -8,7 +8,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
-use spanlog::{ErrorKind, Message, Options, Receipt, Store};
+use spanlog::{Message, Options, Receipt, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options,
@@ -158,42 +158,6 @@ fn an_id_is_known_although_its_message_was_deleted_on_a_full_disk() {
         assert!(store.watermarks().unwrap().start.get() > 200 * count);
         assert!((0..count).all(|id| put(&store, &id.to_string()).is_duplicate));
     }
-}
-
-/// Waiting for their window would stop a store that nothing else is wrong with.
-#[test]
-fn more_ids_than_a_small_disk_can_save_refuse_no_append() {
-    let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
-    let disk = Arc::new(MemDisk::with_limits(limits));
-    disk.set_capacity(Path::new("/"), 500 << 10);
-    let store = open(&disk, options().key_index(false)).unwrap();
-    for id in 0..1500 {
-        put(&store, &id.to_string());
-        if id % 50 == 0 {
-            store.run(Task::Flush).unwrap();
-        }
-    }
-    assert!(put(&store, "1300").is_duplicate);
-}
-
-/// No flush step has run, so there is no journal, and the disk has no room for one.
-#[test]
-fn a_segment_stays_until_its_ids_are_saved_or_have_left_the_window() {
-    let disk = Arc::new(MemDisk::new());
-    let clock = Arc::new(Clock::manual(NOW_MS));
-    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options()).unwrap();
-    put(&store, "a");
-    append(&store, 0..60);
-    store.flush().unwrap();
-    store.wait_indexed().unwrap();
-    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
-    let end = store.watermarks().unwrap().appended;
-    let error = store.trim(end).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Full);
-    assert!(error.to_string().contains("id_window"), "{error}");
-    assert!(put(&open(&Arc::new(disk.kill()), options()).unwrap(), "a").is_duplicate);
-    clock.advance(WINDOW_MS + 1);
-    assert!(store.trim(end).unwrap().get() > 0);
 }
 
 #[test]

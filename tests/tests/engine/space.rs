@@ -285,7 +285,7 @@ fn retention_deletes_the_files_of_a_key_index_that_is_switched_off() {
     let count = || files(disk.as_ref(), &Path::new(ROOT).join("index")).len();
     assert!(count() > 5);
     let store = open(&disk, options.clone()).unwrap();
-    store.append(&Message::new("orders", 0, &[7; 3900]).keys(&["key"])).unwrap();
+    store.append(&Message::new("orders", 0, &[7; 3700]).keys(&["key"])).unwrap();
     store.trim(store.watermarks().unwrap().appended).unwrap();
     assert_eq!(count(), 1);
     store.configure(&Options::new().key_index(true)).unwrap();

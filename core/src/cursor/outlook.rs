@@ -27,6 +27,10 @@ const SAMPLE_LEN: u64 = 64;
 /// The length of the place of a moved job in the journal, apart from the names in its key.
 const PLACE_BYTES: u64 = 44;
 
+/// The number of places that the journal reserves for the jobs or the letters of a cursor, at most.
+/// A backlog needs few of them, and room for all its jobs would make the file many times longer.
+const MAX_PLACES: u64 = 16_384;
+
 /// No record is shorter.
 const MIN_RECORD_BYTES: u64 = 92;
 
@@ -131,7 +135,7 @@ impl<'a> Outlook<'a> {
     /// Returns the bytes that the journal needs for the places of those in one segment. Each may
     /// need an entry of its own, once the jobs between them are finished.
     pub fn journal_bytes(&self) -> u64 {
-        let most = MAX_MOVED.min(self.engine.directories().segment_limit() / MIN_RECORD_BYTES);
+        let most = MAX_PLACES.min(self.engine.directories().segment_limit() / MIN_RECORD_BYTES);
         self.loads.iter().map(|load| load.count().min(most) * load.place_bytes).sum()
     }
 

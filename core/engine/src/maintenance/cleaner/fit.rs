@@ -68,7 +68,7 @@ impl Cleaner {
             .inspect_err(|_| release::set_emptied(queues))
     }
 
-    /// Returns true if a reserve of more than one segment is released, because the capacity has no
+    /// Returns true if a reserve of more than one segment is reduced, because the capacity has no
     /// room for it.
     fn fit_reserve(&self) -> Result<bool> {
         let directories = &self.engine.directories;
@@ -79,7 +79,14 @@ impl Cleaner {
             return Ok(false);
         }
         directories.probe();
-        Ok(self.needs_force() && reserve.release_segment()?)
+        if !self.needs_force() || !reserve.release_segment()? {
+            return Ok(false);
+        }
+        // By the next round, appends may have taken the room.
+        if let Err(error) = directories.reserve_segments(directories.segment_limit()) {
+            log::debug!("cannot reserve space for moving messages: {error}");
+        }
+        Ok(true)
     }
 
     /// Returns true if the consume queues get shorter files.

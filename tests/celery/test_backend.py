@@ -174,19 +174,19 @@ def test_other_traffic_does_not_displace_the_parts_of_a_chord(tmp_path, length):
         assert callbacks(app) == [["x" * length, 1]]
 
 
-def test_unfinished_chords_refuse_new_tasks_and_can_be_finished(tmp_path):
+def test_unfinished_chords_shorten_the_backlog_but_do_not_stop_tasks(tmp_path):
     text = "x" * 200_000
     with tasks.create_app(f"spanlog://{tmp_path}/store?capacity=16MiB") as app:
         assert callbacks(app) == []
         for number in range(25):
             app.backend.set_chord_size(f"group-{number}", 2)
             finish_part(app, 0, group=f"group-{number}", result=text)
-        with pytest.raises(OperationalError):
-            tasks.echo.delay(1)
+        # Without the chords, the store takes more than twice as many.
+        assert 5 < len(fill_with_tasks("x" * 100_000)) < 20
+        app.control.purge()
         for number in range(25):
             finish_part(app, 1, group=f"group-{number}")
             assert callbacks(app) == [[text, 1]]
-        tasks.echo.delay(1)
 
 
 def test_new_chords_are_refused_before_the_table_is_full(store, app, monkeypatch):

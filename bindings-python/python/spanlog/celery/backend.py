@@ -228,7 +228,6 @@ class Backend(KeyValueStoreBackend):
         size: int | None = None,
         added: int = 0,
         part: tuple[str, bytes] | None = None,
-        is_ended: bool = False,
     ) -> Any:
         """Changes the entry of a chord atomically, and returns it."""
         key = self.get_key_for_chord(group_id)
@@ -238,7 +237,6 @@ class Backend(KeyValueStoreBackend):
             chord = json.loads(expected[key] or json.dumps(new))
             chord["size"] = chord["size"] if size is None else size
             chord["added"] += added
-            chord["ended"] |= is_ended
             changes: dict[str, bytes | None] = {}
             if part is not None:
                 # With the id, a chord that is applied again does not find the parts of its past.
@@ -318,11 +316,22 @@ class Backend(KeyValueStoreBackend):
     def _release_parts(self, group_id: str, holder: str) -> None:
         try:
             # A part that runs again must continue this, and not miss the results.
-            self._update_chord(group_id, is_ended=True)
+            self._mark_as_ended(group_id, holder)
             with self._use_results() as results:
                 results.release(holder)
         except (errors.SpanlogError, BackendStoreError) as error:
             logger.warning("the parts of chord %s stay until they expire: %s", group_id, error)
+
+    def _mark_as_ended(self, group_id: str, chord_id: str) -> None:
+        """Changes nothing if another run of a part has deleted the chord."""
+        key = self.get_key_for_chord(group_id)
+        while (entry := self._entry(key)) is not None:
+            chord = json.loads(entry)
+            if chord["id"] != chord_id:
+                return
+            ended = json.dumps({**chord, "ended": True}).encode()
+            if self._write_entries({key: ended}, **{key: entry}):
+                return
 
     def _delete_entries(self, keys: Iterable[str]) -> None:
         for key in keys:

@@ -134,22 +134,26 @@ def _bytes_below_force(store: Store, report: Inspection) -> float:
     return sum(disks.values()) if disks else math.inf
 
 
-def _unfinished_bytes(store: Store) -> int:
-    """Returns the space that copies of all jobs, delayed tasks and held values would take."""
+def _unfinished_bytes(store: Store) -> tuple[int, int]:
+    """Returns the space that copies would take: of jobs and delayed tasks, and of held values."""
     by_topic: dict[str, int] = {}
     for cursor in store.cursors():
         # The others release their segments by themselves.
         if cursor.hold_age is None and cursor.hold_bytes is None:
             size = cursor.lag.bytes + cursor.lag.messages * _COPY_BYTES
             by_topic[cursor.topic] = max(size, by_topic.get(cursor.topic, 0))
-    return sum(by_topic.values()) + sum(topic.parked_bytes for topic in store.topic_usage())
+    parked = {usage.topic: usage.parked_bytes for usage in store.topic_usage()}
+    held = parked.pop(_HELD_TOPIC, 0)
+    return sum(by_topic.values()) + sum(parked.values()), held
 
 
 def _is_backlogged(store: Store, segment_bytes: int) -> bool:
     """Returns True if unfinished work takes all the space that results can spare."""
-    unfinished = _unfinished_bytes(store)
-    if unfinished <= segment_bytes:
+    tasks, held = _unfinished_bytes(store)
+    # Held values alone refuse nothing: their chords may need further tasks, or be abandoned.
+    if tasks <= segment_bytes:
         return False
+    unfinished = tasks + held
     report = store.inspect()
     room = report.files.log_bytes + _bytes_below_force(store, report)
     if store.bounds(TOPIC) is None:

@@ -12,7 +12,6 @@ use spanlog::jobs::{JobState, Seek};
 use spanlog::{
     Cursor, CursorOptions, Delivery, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store,
 };
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -329,7 +328,8 @@ fn moved_jobs_and_retries_do_not_take_the_room_of_each_other() {
 #[test]
 fn jobs_stay_rather_than_take_the_room_of_the_workers() {
     let world = with_scattered_jobs();
-    let busy = with_backlog(&world, 2100);
+    // Its claim is just below a power of two, so the journal has no room beyond it.
+    let busy = with_backlog(&world, 1900);
     world.store.run(Task::Flush).unwrap();
     world.store.flush().unwrap();
     world.store.wait_indexed().unwrap();
@@ -404,12 +404,12 @@ fn ids_outlive_their_segment_although_retries_have_filled_the_journal() {
     work_with_retries(&world.cursor);
     holder.seek(Seek::End).unwrap();
     // The room of the reserve suffices to delete a segment.
-    world.disk.set_capacity(Path::new("/"), world.disk.space(Path::new("/")).unwrap().used);
+    world.take_free_space();
     assert_eq!(world.store.trim(end).unwrap(), end);
     world.free_disk();
     let world = world.after_kill();
     let receipt = world.store.append(&Message::new("paid", 0, b"").id(&ids[49])).unwrap();
-    known_fault("full-journal-forgets-ids", receipt.is_duplicate);
+    assert!(receipt.is_duplicate);
 }
 
 /// Like a letter, it is not affected by a seek, and does not belong to a copy of the cursor.

@@ -10,6 +10,7 @@ use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Options, Receipt, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options,
 };
@@ -158,6 +159,22 @@ fn an_id_is_known_although_its_message_was_deleted_on_a_full_disk() {
         assert!(store.watermarks().unwrap().start.get() > 200 * count);
         assert!((0..count).all(|id| put(&store, &id.to_string()).is_duplicate));
     }
+}
+
+/// No flush step has run, so there is no journal, and the disk has no room for one.
+#[test]
+fn ids_outlive_their_segment_although_the_journal_has_no_room() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    put(&store, "a");
+    append(&store, 0..60);
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap().get() > 0);
+    disk.set_capacity(Path::new("/"), 1 << 40);
+    let store = open(&Arc::new(disk.kill()), options()).unwrap();
+    known_fault("full-journal-forgets-ids", put(&store, "a").is_duplicate);
 }
 
 #[test]

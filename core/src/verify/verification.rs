@@ -148,6 +148,11 @@ impl Verification {
             first_gaps = Some(survey.snapshot.gaps());
             survey = Survey::read_only(&disk, &clock, root, &options.for_engine())?;
         }
+        let queue_file_len = survey.read_queue_file_len();
+        if queue_file_len.is_some_and(|len| len != survey.directories.registry().queue_file_len) {
+            // The writer has rewritten its queues since the survey began.
+            survey = Survey::read_only(&disk, &clock, root, &options.for_engine())?;
+        }
         // Loaded after the saved watermarks were read, so that they cannot be ahead of it.
         let limit = limit();
         let is_closed = survey.clean && limit.is_none() && !survey.has_unacknowledged();
@@ -156,7 +161,6 @@ impl Verification {
         report.result.was_closed = survey.clean;
         let mut scan = Scan::new(survey.snapshot.clone(), start);
         scan.set_limit(limit.unwrap_or(Published::all()));
-        let queue_file_len = survey.read_queue_file_len();
         let queues = QueueAudit::begin(&survey.queues, &mut report)?;
         let keys = KeyAudit::begin(&survey, &mut report)?;
         // Retention saves the start before it deletes an index file. So this one explains each file

@@ -220,9 +220,17 @@ impl Journal {
         self.state.lock().is_ok()
     }
 
-    /// Returns true if the log has only the first parts of a group of changes.
-    pub fn is_partly_logged(&self) -> bool {
-        self.state.lock().as_ref().is_ok_and(|state| state.outgoing.is_begun())
+    /// Returns the length of a group of changes of which the log has only the first parts.
+    pub fn partly_logged_bytes(&self) -> Option<u64> {
+        let guard = self.state.lock();
+        let state = guard.as_ref().ok().filter(|state| state.outgoing.is_begun())?;
+        let mut bytes = 0;
+        let counted = state.content.visit_unlogged(|key, value| {
+            bytes += change_bytes(key, value.unwrap_or_default());
+            Ok(())
+        });
+        counted.expect("counting cannot fail");
+        Some(bytes as u64)
     }
 
     /// Returns true if another process or node makes the changes.

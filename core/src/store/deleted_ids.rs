@@ -2,7 +2,8 @@
 //!
 //! Before a segment is deleted, its recent ids become a few entries of the journal, called blocks.
 //! So they survive restarts, and reach backups and followers (decision 74). The journal reserves
-//! room for them in advance, because the disk may be full by then (decision 100).
+//! room for them in advance, because the disk may be full by then (decision 100). If there was no
+//! space even for that, the segment stays until its ids are saved or have left the window.
 //!
 //! The offsets of a deleted topic tell which ids were deleted with it. Where they cannot, the topic
 //! gets a *tombstone* among the ids, which ends those before it and is removed after them.
@@ -20,7 +21,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::disk::{Clock, is_out_of_resources};
 use spanlog_engine::engine::append::Receipt;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::last_deleted_position;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::Hold;
@@ -242,7 +243,16 @@ impl DeletedIds {
         })
     }
 
-    /// What frees space never waits for space. The next deletion or round tries again.
+    /// Returns true if a crash would forget ids that the store has promised to keep. A disk limits
+    /// their number as a capacity does, or one that is too small would refuse appends in each window.
+    fn would_forget(&self) -> bool {
+        let disk_bytes = self.engine.directories().root_disk_bytes().unwrap_or(u64::MAX);
+        self.with(|blocks| {
+            blocks.has_unsaved() && blocks.len as u64 <= disk_bytes / CAPACITY_PER_ID
+        })
+    }
+
+    /// Ignores an error that only a deletion can end. The next deletion or round tries again.
     fn excuse_lack_of_room(&self, saved: Result<()>) -> Result<()> {
         let Err(error) = saved else { return Ok(()) };
         let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
@@ -325,6 +335,14 @@ impl DeletedIds {
     fn save(&self, end: Position) -> Result<()> {
         let collecting = self.collecting.lock();
         self.collect(end)?;
+        if let Some(group_bytes) = self.journal.partly_logged_bytes() {
+            // Each change starts that group again, and wastes the room that cleaning has made for
+            // it. So one change saves the ids of all the segments that it will take.
+            if !self.with(|blocks| blocks.has_unsaved()) {
+                return Ok(());
+            }
+            self.collect(end_of_room(&self.engine, end, 2 * group_bytes))?;
+        }
         let start_ms = self.start_ms();
         let window_ms = millis(self.engine.policy().id_window);
         let steady_start_ms = self.engine.clock().steady_ms().saturating_sub_unsigned(window_ms);
@@ -361,8 +379,30 @@ impl Hold for DeletedIds {
         if !self.is_writer() {
             return Ok(());
         }
-        self.excuse_lack_of_room(self.save(end))
+        match self.save(end) {
+            Err(error) if error.kind() == ErrorKind::Full && self.would_forget() => Err(error
+                .with_advice(
+                    "the oldest segment stays until its ids are saved: free space on the disk of \
+                     the root, or shorten the option id_window",
+                )),
+            saved => self.excuse_lack_of_room(saved),
+        }
     }
+}
+
+/// Returns the end of the segments from `start` on that take `bytes`, as far as no crash and no
+/// failover can lose their records.
+fn end_of_room(engine: &Engine, start: Position, bytes: u64) -> Position {
+    let log = engine.log();
+    let mut end = start;
+    let mut room = 0;
+    for segment in log.snapshot().segments() {
+        if segment.base() >= start && room < bytes {
+            room += segment.allocated_bytes();
+            end = segment.end();
+        }
+    }
+    end.min(log.flushed()).min(log.acknowledged_end())
 }
 
 /// The ids in memory.
@@ -513,13 +553,15 @@ impl Blocks {
         self.changed.insert(number);
     }
 
+    /// Returns true if a crash may lose some of the ids.
+    fn has_unsaved(&self) -> bool {
+        let is_unwritten = self.changed.iter().any(|number| self.all.contains_key(number));
+        is_unwritten || self.needs_flush && !self.all.is_empty()
+    }
+
     fn write(&mut self, journal: &Journal) -> Result<()> {
         if self.changed.is_empty() {
             return Ok(());
-        }
-        if journal.is_partly_logged() {
-            // A change would start that copy again, and so use up the room that cleaning makes.
-            return Err(Error::new(ErrorKind::Full, "earlier changes wait for room in the log"));
         }
         let mut changes = Vec::new();
         for number in &self.changed {

@@ -1,6 +1,5 @@
 //! The guarantees of `docs/reference/guarantees.md`, and the checks that run after every step.
 
-use spanlog::internal::disk::Disk;
 use spanlog::read::KeyQuery;
 use spanlog::{Error, ErrorKind, Position, Store};
 
@@ -123,13 +122,10 @@ impl World {
         self.check_options(&reader)?;
         self.model.check(&view)?;
         let may_hang = self.past_faults.contains(&Fault::FrozenDisk);
-        // A journal that exists has room for the ids.
-        let has_journal = self.has_journal;
-        let is_harmless = |fault: Fault| fault == Fault::FullDisk && has_journal;
+        // A segment stays while there is no room for its ids.
+        let is_harmless = |fault: Fault| fault == Fault::FullDisk;
         let may_fail = self.past_faults.iter().any(|&one| one.fails_calls() && !is_harmless(one));
         let has_fault = may_fail || may_hang || self.skew_ms != 0;
-        self.has_journal =
-            matches!(self.mem.stat(&self.root.join(".spanlog/journal")), Ok(Some(_)));
         self.may_lack_ids |= view.start > self.model.start && has_fault;
         for name in self.model.learn(&view, self.skew_ms) {
             self.excuse(name);

@@ -67,8 +67,6 @@ pub struct World {
     pub ahead_ms: Option<i64>,
     /// True once a segment was deleted while its ids could not be read or saved.
     pub may_lack_ids: bool,
-    /// True if the store had a journal at the last check.
-    pub has_journal: bool,
     /// The disks and files that have had a fault since the store was opened.
     pub victims: Vec<(Fault, PathBuf)>,
     pub root: PathBuf,
@@ -147,7 +145,6 @@ impl World {
             has_had_wrong_clock: false,
             ahead_ms: None,
             may_lack_ids: false,
-            has_journal: false,
             victims: Vec::new(),
             root,
             dirs: (0..rng.usize(1..=4)).map(dir_path).collect(),

@@ -8,9 +8,8 @@ use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
-use spanlog::{Message, Options, Receipt, Store};
+use spanlog::{ErrorKind, Message, Options, Receipt, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options,
 };
@@ -19,6 +18,12 @@ const WINDOW_MS: i64 = 600_000;
 
 fn put(store: &Store, id: &str) -> Receipt {
     store.append(&Message::new(TOPIC, 0, &[7; 200]).id(id)).unwrap()
+}
+
+fn is_known_after_a_kill(disk: &MemDisk, options: Options, id: &str) -> bool {
+    let killed = Arc::new(disk.kill());
+    killed.set_capacity(Path::new("/"), 1 << 40);
+    put(&open(&killed, options).unwrap(), id).is_duplicate
 }
 
 /// Returns a directory that does not have the active segment.
@@ -163,18 +168,73 @@ fn an_id_is_known_although_its_message_was_deleted_on_a_full_disk() {
 
 /// No flush step has run, so there is no journal, and the disk has no room for one.
 #[test]
-fn ids_outlive_their_segment_although_the_journal_has_no_room() {
+fn a_segment_stays_until_its_ids_are_saved_or_have_left_the_window() {
+    for frees_space in [false, true] {
+        let disk = Arc::new(MemDisk::new());
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options()).unwrap();
+        put(&store, "a");
+        append(&store, 0..60);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
+        let end = store.watermarks().unwrap().appended;
+        let error = store.trim(end).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Full);
+        assert!(error.to_string().contains("id_window"), "{error}");
+        assert!(is_known_after_a_kill(&disk, options(), "a"));
+        if frees_space {
+            disk.set_capacity(Path::new("/"), 1 << 40);
+        } else {
+            clock.advance(WINDOW_MS + 1);
+        }
+        assert!(store.trim(end).unwrap().get() > 0);
+        assert_eq!(is_known_after_a_kill(&disk, options(), "a"), frees_space);
+    }
+}
+
+/// Waiting for their window would stop a store that nothing else is wrong with.
+#[test]
+fn more_ids_than_a_small_disk_can_save_refuse_no_append() {
+    let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+    let disk = Arc::new(MemDisk::with_limits(limits));
+    disk.set_capacity(Path::new("/"), 500 << 10);
+    let store = open(&disk, options().key_index(false)).unwrap();
+    for id in 0..1500 {
+        put(&store, &id.to_string());
+        if id % 50 == 0 {
+            store.run(Task::Flush).unwrap();
+        }
+    }
+    assert!(put(&store, "1300").is_duplicate);
+}
+
+/// The append first has to copy the state to the log, and cleaning makes room for one part after
+/// the other.
+#[test]
+fn ids_outlive_the_segments_that_make_room_for_a_long_group_of_changes() {
     let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    put(&store, "a");
-    append(&store, 0..60);
-    store.flush().unwrap();
-    store.wait_indexed().unwrap();
-    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
-    assert!(store.trim(store.watermarks().unwrap().appended).unwrap().get() > 0);
-    disk.set_capacity(Path::new("/"), 1 << 40);
-    let store = open(&Arc::new(disk.kill()), options()).unwrap();
-    known_fault("full-journal-forgets-ids", put(&store, "a").is_duplicate);
+    let options = Options::new()
+        .capacity(16 << 20)
+        .segment_size(256 << 10)
+        .key_index(false)
+        .background(false);
+    let store = open(&disk, options.clone()).unwrap();
+    let first_offset = || store.bounds(TOPIC, 0).unwrap().unwrap().min.get();
+    for number in 0..5000 {
+        let id = number.to_string();
+        store.append(&Message::new(TOPIC, 0, &[7; 4000]).id(&id)).unwrap();
+    }
+    for number in 0..500 {
+        store.set_state(&number.to_string(), Some(&[1; 4000])).unwrap();
+    }
+    let before = first_offset();
+    let end = store.watermarks().unwrap().appended;
+    put(&store, "last");
+    assert!(first_offset() > before + 300, "several segments were deleted");
+    let written = store.watermarks().unwrap().appended.since(end);
+    assert!(written < 2 * 500 * 4000, "the group was started again and again: {written} bytes");
+    assert!(is_known_after_a_kill(&disk, options, &(first_offset() - 1).to_string()));
 }
 
 #[test]

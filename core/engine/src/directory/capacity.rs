@@ -50,6 +50,13 @@ impl Directories {
         meter.deletable_index_bytes(root.device)
     }
 
+    /// Returns the size of the disk of the root in bytes, if the last probe has measured it.
+    #[must_use]
+    pub fn root_disk_bytes(&self) -> Option<u64> {
+        let usage = self.all().pop()?.usage?;
+        Some(u64::try_from(usage.total()).unwrap_or(u64::MAX))
+    }
+
     /// Returns the free bytes of all disks that have segments, as of the last probe.
     pub(crate) fn available_bytes(&self) -> u64 {
         available_by_disk(&self.registry().directories).fold(0, u64::saturating_add)

@@ -209,9 +209,8 @@ pub fn file_space(engine: &Engine) -> FileSpace {
 pub(crate) fn are_too_many_queues(engine: &Engine, count: u64) -> bool {
     let mut bytes = engine.policy().capacity;
     if bytes == 0 {
-        let Some(root) = engine.directories.all().pop() else { return false };
-        let Some(usage) = root.usage else { return false };
-        bytes = u64::try_from(usage.total()).unwrap_or(u64::MAX);
+        let Some(disk_bytes) = engine.directories.root_disk_bytes() else { return false };
+        bytes = disk_bytes;
     }
     count >= MIN_SEGMENT_QUEUES.max(bytes / QUEUES_SHARE / QUEUE_BYTES)
 }

@@ -199,6 +199,14 @@ def test_new_chords_are_refused_before_the_table_is_full(store, app, monkeypatch
     assert callbacks(app) == [[0]]
 
 
+def test_abandoned_chords_take_only_a_part_of_a_small_store(tmp_path):
+    with small_app(tmp_path) as (app, store):
+        store.set_state("other chords", bytes(1 << 20))
+        with pytest.raises(BackendStoreError):
+            chord([tasks.echo.s(1)], tasks.collect.s()).delay()
+        tasks.echo.delay(1)
+
+
 def test_long_parts_of_an_abandoned_chord_expire(store, app):
     app.conf.result_expires = 0.2
     finish_part(app, 0, result="x" * 1000)

@@ -38,6 +38,8 @@ _HELD = b">"
 # The length of the journal, at most, while the table is half full. The chords that were accepted
 # and the broker need the other half.
 _MAX_JOURNAL_BYTES = 3 * (128 << 20)
+# The limit is lower in a small store, whose capacity they need. An empty journal is below this.
+_MIN_JOURNAL_BYTES = 3 << 19
 
 _OnMessage = Callable[[Any], object]
 
@@ -204,12 +206,13 @@ class Backend(KeyValueStoreBackend):
             self._write_entries({self._header_key(group_id): ensure_bytes(value)})
 
     def _check_table(self) -> None:
-        """Refuses a new chord if the table is half full. Asks the store about once a second."""
+        """Refuses a new chord if the table is too large. Asks the store about once a second."""
         if time.monotonic() < self._next_table_check:
             return
-        with self._use() as store:
-            if store.metrics().files.journal_bytes > _MAX_JOURNAL_BYTES:
-                raise BackendStoreError("cannot start a chord: the table of the store is half full")
+        with self._use_results() as results:
+            limit = max(results.share_of_capacity(4, _MAX_JOURNAL_BYTES), _MIN_JOURNAL_BYTES)
+            if results.store.metrics().files.journal_bytes > limit:
+                raise BackendStoreError("cannot start a chord: the table of the store is too large")
         self._next_table_check = time.monotonic() + 1.0
 
     def _header_key(self, group_id: str) -> str:

@@ -289,7 +289,7 @@ class Results:
     def _set(self, key: str, body: bytes, ttl: float) -> None:
         if len(body) > self._part_bytes:
             # A value that is nearly as large as the store would displace its own parts.
-            limit = self._share_of_capacity(8, _MAX_VALUE_BYTES)
+            limit = self.share_of_capacity(8, _MAX_VALUE_BYTES)
             if len(body) > limit:
                 raise TooLargeError(f"the value has {len(body)} bytes, expected at most {limit}")
         end = self._write(key, _Value(body, time.time() + ttl))
@@ -362,7 +362,7 @@ class Results:
         if len(entry) > _MAX_ENTRY_BYTES:
             return False
         # The journal takes up to three times its content, which has to fit above `refuse`.
-        limit = self._share_of_capacity(32, _MAX_WAITING_BYTES)
+        limit = self.share_of_capacity(32, _MAX_WAITING_BYTES)
         while True:
             old = self.store.state(key)
             if self._replace_waiting(key, old, entry, limit):
@@ -385,7 +385,8 @@ class Results:
             if self.store.state(key) != old:
                 return False
 
-    def _share_of_capacity(self, divisor: int, most: int) -> int:
+    def share_of_capacity(self, divisor: int, most: int) -> int:
+        """Returns that part of the store's capacity in bytes, or `most` if that is less."""
         capacity = _size(self.store.options()["capacity"])
         return min(capacity // divisor, most) if capacity else most
 

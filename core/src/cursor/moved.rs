@@ -82,7 +82,7 @@ impl Moved {
     }
 
     /// Returns the offset after the last message with a copy, or 0. In a backup, the queue may end
-    /// earlier, because it has none of the originals.
+    /// earlier, because it lacks the originals.
     #[inline]
     pub fn end(&self) -> u64 {
         self.runs.last_key_value().map_or(0, |(&end, _)| end)
@@ -90,7 +90,8 @@ impl Moved {
 
     /// Returns the offset below which only copies are left of a queue with these bounds.
     pub fn originals_from(&self, bounds: Bounds) -> u64 {
-        if bounds.max.get() < self.end() { self.end() } else { bounds.min.get() }
+        let min = bounds.min.get();
+        if bounds.min == bounds.max { min.max(self.end()) } else { min }
     }
 
     /// Returns the first run that ends after `offset`, with its end.

@@ -268,6 +268,15 @@ impl Progress {
         self.moved.copied_below(min, &|at| self.unfinished_from(at))
     }
 
+    /// Returns the messages from `min` on that have copies, and were never delivered.
+    #[must_use]
+    pub fn moved_ahead(&self, min: u64) -> Vec<Piece> {
+        let mut pieces =
+            self.moved.pieces(min.max(self.next)..self.moved.end(), &|at| at..u64::MAX);
+        pieces.retain(|piece| piece.copy.is_some());
+        pieces
+    }
+
     /// Counts the messages at these offsets. Requires: they are unfinished.
     pub fn add_counts(&self, counts: &mut JobCounts, offsets: Range<u64>) {
         counts.ready += offsets.end.saturating_sub(offsets.start.max(self.next));

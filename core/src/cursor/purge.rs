@@ -15,13 +15,12 @@ use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
 use crate::cursor::letters::{end_of_own_letters, read_letters, send_back, source_queue};
 use crate::cursor::member::Member;
-use crate::cursor::moved::Piece;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::Sum;
 use crate::cursor::unwritten::{remove_unwritten, send_back_unwritten};
-use crate::cursor::view::sum_of_restored;
+use crate::cursor::view::{sum_of_only_copied, sum_of_restored};
 
 /// Where the jobs go that are sent back.
 pub trait Appender {
@@ -122,11 +121,8 @@ impl Cursors {
             if purged == JobState::Ready {
                 let end = bounds.max.get().max(progress.moved.end());
                 let new = progress.next()..end.max(progress.next());
-                for Piece { offsets, .. } in
-                    progress.moved_below(progress.moved.originals_from(bounds))
-                {
-                    count += offsets.end.saturating_sub(offsets.start.max(new.start));
-                }
+                let ahead = progress.moved_ahead(0);
+                count += sum_of_only_copied(&self.engine, &queue, &ahead)?.messages;
                 count += Sum::of(&queue, new.start.max(bounds.min.get())..new.end)?.messages;
                 count += sum_of_restored(&self.engine, &queue, &progress.lost.offsets)?.messages;
                 progress.skip(new);

@@ -84,10 +84,8 @@ fn progress_at(offset: QueueOffset, bounds: Bounds, old: Option<&Progress>) -> P
     let Some(old) = old else { return Progress::new(next) };
     let originals_from = old.moved.originals_from(bounds);
     let moved = old.moved_below(originals_from);
-    if moved.is_empty() {
-        return Progress::new(next);
-    }
-    let mut progress = Progress::new(next.max(originals_from));
+    let mut progress =
+        Progress::new(if moved.is_empty() { next } else { next.max(originals_from) });
     progress.moved = old.moved.clone();
     for offset in moved.into_iter().flat_map(|piece| piece.offsets) {
         progress.requeue(offset);
@@ -167,7 +165,8 @@ fn offsets(
         Seek::End => {
             for queue in queues {
                 engine.index_queue(queue, u64::MAX)?;
-                targets.push((queue.id(), queue.bounds().max.get()));
+                let end = queue.bounds().max.get().max(view.end_of_moved(queue.id()));
+                targets.push((queue.id(), end));
             }
         }
         Seek::Time { time_ms } => {

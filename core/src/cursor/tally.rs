@@ -35,7 +35,7 @@ impl Sum {
         Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
     }
 
-    fn minus(self, other: Self) -> Self {
+    pub fn minus(self, other: Self) -> Self {
         let messages = self.messages.saturating_sub(other.messages);
         Self { messages, bytes: self.bytes.saturating_sub(other.bytes) }
     }

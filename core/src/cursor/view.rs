@@ -55,6 +55,8 @@ struct Excerpt {
     moved: Vec<Piece>,
     /// Their states, including the dead ones.
     moved_counts: JobCounts,
+    /// See [`Progress::moved_ahead`].
+    ahead: Vec<Piece>,
 }
 
 impl Excerpt {
@@ -73,6 +75,7 @@ impl Excerpt {
             pending,
             moved,
             moved_counts,
+            ahead: progress.moved_ahead(min),
             sample,
             lost: progress.lost.offsets.clone(),
         }
@@ -196,7 +199,8 @@ impl CursorView<'_> {
         let mut lag = Lag::default();
         if let Some(queue) = queue {
             let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
-            let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored);
+            let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
+            let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored).plus(copied);
             let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(queue)?);
             let first = excerpt.sample.first().copied().unwrap_or(excerpt.next.max(min));
             lag = Lag { messages, bytes, age_ms: None };
@@ -306,6 +310,11 @@ impl CursorView<'_> {
             let min = progress.moved.originals_from(bounds);
             (min, progress.moved_below(min))
         })
+    }
+
+    /// Returns the offset after the last message of a queue that has a copy, or 0.
+    pub(super) fn end_of_moved(&self, id: u32) -> u64 {
+        self.with_progress(id, |progress, _| progress.moved.end())
     }
 
     /// Makes sure that the latest jobs in a state are indexed.
@@ -427,6 +436,20 @@ impl CursorView<'_> {
         jobs.truncate(max);
         Ok(jobs)
     }
+}
+
+/// Returns those of the moved messages whose originals the queue lacks. In a backup, these were
+/// appended and moved between two updates.
+pub fn sum_of_only_copied(engine: &Engine, queue: &ConsumeQueue, moved: &[Piece]) -> Result<Sum> {
+    let mut sum = Sum::default();
+    for piece in moved {
+        let Some((copies, offsets)) = copies(engine).zip(piece.copies()) else { continue };
+        let mut copied = Sum::of(&copies, offsets)?;
+        copied.bytes = copied.bytes.saturating_sub(copied.messages * copy_overhead(engine));
+        let first = queue.bounds().min.get().clamp(piece.offsets.start, piece.offsets.end);
+        sum = sum.plus(copied.minus(Sum::of(queue, first..piece.offsets.end)?));
+    }
+    Ok(sum)
 }
 
 /// Returns the skipped messages that were restored. The next poll makes them pending.

@@ -216,6 +216,40 @@ fn a_backup_has_the_moved_jobs() {
     check_reopened(&restored);
 }
 
+/// The backup has the original of the first job, and only a copy of the second one.
+#[test]
+fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {
+    let (_, store) = new_store(options());
+    workers(&store).close().unwrap();
+    let (disk, backup) = new_store(options().deliver(false));
+    for job in ["a", "b"] {
+        put(&store, &[job]);
+        if job == "b" {
+            pass(&store);
+        }
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    }
+    backup.close().unwrap();
+    let restore = || open(&Arc::new(disk.kill()), options()).unwrap();
+    let restored = restore();
+    assert_eq!(listed(&restored, JobState::Ready), ["a", "b"]);
+    put(&restored, &["c"]);
+    assert_eq!(listed(&restored, JobState::Ready), ["a", "b", "c"]);
+    assert_eq!(workers(&restore()).purge(JobState::Ready).unwrap(), 2);
+    for (seek, jobs) in [(Seek::Start, &["a1", "b1"][..]), (Seek::End, &[])] {
+        let restored = restore();
+        let cursor = workers(&restored);
+        cursor.seek(seek).unwrap();
+        assert_eq!(take(&cursor).0, jobs);
+    }
+    let restored = restore();
+    let offsets = [(0, QueueOffset::new(1))].into();
+    let imported = CursorOffsets { topic: TOPIC.into(), name: "workers".into(), offsets };
+    restored.set_cursors(&[imported]).unwrap();
+    assert_eq!(take(&workers(&restored)).0, ["b1"]);
+}
+
 #[test]
 fn seeking_keeps_the_moved_jobs_from_its_target_on() {
     let (_, store) = new_store(options());

@@ -379,6 +379,28 @@ fn a_wrong_clock_neither_causes_nor_stops_expiry() {
     assert_eq!(first(&store, "brief"), 3);
 }
 
+/// Cleaning does not run while the clock is wrong, so it sees no step.
+#[test]
+fn a_message_that_was_stored_with_a_slow_clock_keeps_its_age() {
+    for (wrong_ms, idle_ms) in [(NOW_MS - 3_600_000, 0), (1000, 0), (1000, 3_600_000)] {
+        let (_, clock, store) = new_store(bare_options());
+        store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
+        clock.advance(120_000);
+        put(&store, "other").unwrap();
+        clock.advance(idle_ms);
+        let now_ms = clock.now_ms();
+        clock.set(wrong_ms);
+        put(&store, "brief").unwrap();
+        clock.set(now_ms);
+        for is_expired in [false, false, true] {
+            store.clean(None).unwrap();
+            assert_eq!(first(&store, "brief"), u64::from(is_expired), "stored at {wrong_ms}");
+            put(&store, "other").unwrap();
+            clock.advance(40_000);
+        }
+    }
+}
+
 #[test]
 fn messages_after_a_truncation_have_not_expired() {
     let (disk, _, store) = new_store(bare_options());

@@ -1,10 +1,12 @@
 //! Finds the messages of a queue that have reached an age. As for segments, a wrong clock may delay
 //! that, but does not cause it.
 
+use crate::base::offsets::Position;
 use crate::directory::retention::JUMP_MS;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::ConsumeQueue;
+use crate::log::Scan;
 use crate::read::seek_time::{Boundary, offset_at};
 use crate::record::{STORE_TIME_PREFIX_BYTES, store_ms_of};
 
@@ -47,9 +49,16 @@ impl Cutoff {
         }
         let seek = |time_ms, side| offset_at(engine, queue.topic(), queue.id(), time_ms, side);
         let mut end = seek(self.time_ms.saturating_add(1), Boundary::Lower)?.get().clamp(min, max);
-        let mut young_ms = store_ms_from(engine, queue, end)?.unwrap_or(self.now_ms);
+        let mut young_ms = match message_from(engine, queue, end)? {
+            Some((_, store_ms)) => store_ms,
+            None => self.now_ms,
+        };
         let old_ms = |offset| -> Result<Option<i64>> {
-            Ok(store_ms_from(engine, queue, offset)?.filter(|&time_ms| time_ms <= self.time_ms))
+            let Some((position, store_ms)) = message_from(engine, queue, offset)? else {
+                return Ok(None);
+            };
+            let time_ms = self.date(engine, position, store_ms)?;
+            Ok(Some(time_ms).filter(|&time_ms| time_ms <= self.time_ms))
         };
         let mut last_ms = if end > min { old_ms(end - 1)? } else { None };
         // A message from before the clock was set back, or a lost one, is dated by a later one.
@@ -64,11 +73,34 @@ impl Cutoff {
         }
         Ok((end, young_ms))
     }
+
+    /// Returns the time from which the age of a record counts. Even if the clock was set back, it
+    /// is not older than the records before it. After a jump back, it may be much younger than they
+    /// are, and the first record after the correction of the clock dates it.
+    fn date(&self, engine: &Engine, position: Position, store_ms: i64) -> Result<i64> {
+        let run = engine.queues.times().run_at(position).copied();
+        let Some(run) = run.filter(|run| run.high_ms <= self.now_ms) else { return Ok(store_ms) };
+        if run.high_ms.abs_diff(store_ms) <= JUMP_MS {
+            return Ok(store_ms.max(run.high_ms));
+        }
+        let mut later_ms = None;
+        let mut scan = Scan::new(engine.log.snapshot(), run.end);
+        scan.set_limit(engine.log.visible());
+        scan.step(1, &mut |view| {
+            later_ms.get_or_insert(view.store_ms());
+            Ok(())
+        })?;
+        Ok(later_ms.unwrap_or(self.now_ms).max(run.high_ms))
+    }
 }
 
-/// Returns the store time of the first message at or after `offset`, unless there is none or it is
-/// lost.
-fn store_ms_from(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> Result<Option<i64>> {
+/// Returns the position and the store time of the first message at or after `offset`, unless there
+/// is none or it is lost.
+fn message_from(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    offset: u64,
+) -> Result<Option<(Position, i64)>> {
     let found = queue.next_entry(offset, queue.bounds().max.get())?;
     let Some((_, entry)) = found else { return Ok(None) };
     let mut reader = engine.log.reader();
@@ -80,5 +112,5 @@ fn store_ms_from(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> Result<O
         let error = Error::new(ErrorKind::Corrupt, "the record has no valid store time");
         return Err(error.with_offset(entry.position.get()));
     };
-    Ok(Some(store_ms))
+    Ok(Some((entry.position, store_ms)))
 }

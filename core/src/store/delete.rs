@@ -112,8 +112,10 @@ impl LocalStore {
     fn delete_messages(&self, topic: &str) -> Result<()> {
         self.engine.flush_and_index_to(self.engine.log().appended())?;
         let queues = self.engine.queues().of_topic(topic);
-        let end =
-            |queue: &Arc<ConsumeQueue>| ((topic.to_owned(), queue.id()), queue.bounds().max.get());
+        // With the offsets of destroyed messages, or the topic could never be forgotten.
+        let end = |queue: &Arc<ConsumeQueue>| {
+            ((topic.to_owned(), queue.id()), queue.reserved_end().get())
+        };
         self.journal.delete_messages(queues.iter().map(end).collect())
     }
 

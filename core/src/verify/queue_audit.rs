@@ -185,7 +185,9 @@ impl QueueScan {
         // Retention deletes files while the store is open.
         if error.kind() != ErrorKind::Offline || report.is_closed {
             let path = error.path().unwrap_or(&self.dir);
-            report.add(Finding::new(FindingKind::QueueFile, path, error.message()));
+            let finding = Finding::new(FindingKind::QueueFile, path, error.message());
+            // Without a valid checkpoint, the files are being rewritten or will be rebuilt.
+            report.add(finding.damage_if(report.is_closed || report.indexed > Position::ZERO));
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::repair::{StoreCopy, Verification};
+use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
@@ -618,6 +618,29 @@ fn a_backup_that_has_missed_the_deletion_of_an_expired_topic_gets_its_new_messag
     assert_eq!(count_from(&backup, "reply", 0), 3);
 }
 
+/// The offset of the destroyed message stays reserved, beyond the end of the queue.
+#[test]
+fn a_topic_is_forgotten_although_its_last_message_was_destroyed() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    put(&store, "reply");
+    let last = store.append(&Message::new("reply", 0, &[1; 200])).unwrap();
+    let segment = store.segments().unwrap().remove(0).path;
+    store.close().unwrap();
+    let mut bytes = disk.read(&segment).unwrap().unwrap();
+    bytes[last.position.get() as usize + 100] ^= 1;
+    disk.replace(&segment, &bytes).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    store.delete_topic("reply", false).unwrap();
+    assert_eq!(put(&open(&Arc::new(disk.kill()), bare_options()).unwrap(), "reply"), 2);
+    forget_deleted(&store);
+    assert_eq!(put(&store, "reply"), 0);
+}
+
 #[test]
 fn a_program_that_opens_the_store_for_each_command_forgets_topics() {
     let disk = new_disk();
@@ -646,10 +669,9 @@ fn appends_race_with_forgetting() {
     }
 }
 
-#[test]
-fn a_verification_does_not_call_shortened_queue_files_damaged() {
-    let disk = Arc::new(MemDisk::with_limits(Limits { queue_weight: 1 << 16, ..LIMITS }));
-    let store = open(&disk, bare_options()).unwrap();
+/// Returns a store whose queues get shorter files once it has a capacity.
+fn with_expired_entries(disk: Arc<dyn Disk>) -> Store {
+    let store = Store::open_on(disk, fixed_clock(), ROOT, bare_options()).unwrap();
     for _ in 0..5 {
         put(&store, "reply");
     }
@@ -658,6 +680,33 @@ fn a_verification_does_not_call_shortened_queue_files_damaged() {
     store.flush().unwrap();
     store.wait_indexed().unwrap();
     store.run(Task::Checkpoint).unwrap();
+    store
+}
+
+/// Each failure leaves the files as a verification would find them at that point of the rewrite.
+#[test]
+fn a_verification_finds_no_damage_during_a_rewrite_of_the_queues() {
+    for calls in 1.. {
+        let mem = Arc::new(MemDisk::with_limits(Limits { queue_weight: 1 << 16, ..LIMITS }));
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let store = with_expired_entries(disk.clone());
+        store.configure(&Options::new().capacity(4 << 20)).unwrap();
+        disk.fail_from(calls);
+        drop(store.clean(None));
+        let mut verification = Verification::on(mem, fixed_clock(), ROOT, &Options::new()).unwrap();
+        verification.run().unwrap();
+        assert!(verification.is_sound(), "after {calls} calls: {:?}", verification.findings());
+        if disk.fired().is_empty() {
+            assert!(calls > 10, "the queues were rewritten");
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_verification_does_not_call_shortened_queue_files_damaged() {
+    let disk = Arc::new(MemDisk::with_limits(Limits { queue_weight: 1 << 16, ..LIMITS }));
+    let store = with_expired_entries(disk.clone());
     let begin = || Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
     let mut overtaken = begin();
     store.configure(&Options::new().capacity(4 << 20)).unwrap();

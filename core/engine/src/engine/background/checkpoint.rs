@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::base::sync::MutexGuard;
+use crate::directory::ChangeGuard;
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
@@ -31,6 +32,18 @@ pub struct Checkpointer<'a> {
     floors: MutexGuard<'a, Option<Floors>>,
 }
 
+/// What follows a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Occasion {
+    /// The store continues.
+    Running,
+    /// The store is closed cleanly.
+    Closing,
+    /// The files of the queues are replaced. Until the next checkpoint, neither an opening nor a
+    /// verification may rely on them.
+    Rewriting,
+}
+
 impl<'a> Checkpointer<'a> {
     /// Takes the checkpoint lock.
     #[must_use]
@@ -43,7 +56,7 @@ impl<'a> Checkpointer<'a> {
     /// # Errors
     /// The previous checkpoint remains valid after an error.
     pub fn write(mut self, clean: bool) -> Result<()> {
-        self.save(clean)
+        self.save(if clean { Occasion::Closing } else { Occasion::Running })
     }
 
     /// Deletes the files of queues that no longer need any. Returns true if there were some.
@@ -55,16 +68,18 @@ impl<'a> Checkpointer<'a> {
         if unused.is_empty() {
             return Ok(false);
         }
-        self.save(false)?;
+        self.save(Occasion::Running)?;
         release::delete_files(&engine.queues, &unused).map(|()| true)
     }
 
     /// Rewrites the consume queues in files of `len` bytes, and writes a checkpoint. Requires: all
-    /// queues are open, and the registry has that length.
-    pub(crate) fn shorten_queue_files(mut self, len: u64) -> Result<()> {
+    /// queues are open.
+    pub(crate) fn shorten_queue_files(mut self, change: &ChangeGuard<'_>, len: u64) -> Result<()> {
+        self.save(Occasion::Rewriting)?;
+        change.save_registry(|registry| registry.queue_file_len = len)?;
         let engine = self.engine;
         let outcome = shorten::shorten_files(&engine.queues, len, engine.entry_limit());
-        outcome.and(self.save(false))
+        outcome.and(self.save(Occasion::Running))
     }
 
     /// Writes a checkpoint after which the offset table and the floors lack exactly the queues that
@@ -73,14 +88,15 @@ impl<'a> Checkpointer<'a> {
         // After the final checkpoint, the files belong to the next process that opens the store.
         self.engine.check_open()?;
         self.floors.iter_mut().for_each(Floors::set_stale);
-        self.save(false)?;
+        self.save(Occasion::Running)?;
         if self.floors.as_ref().is_some_and(Floors::is_kept) {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Io, "cannot replace the offset floors").at(&self.engine.root))
     }
 
-    fn save(&mut self, clean: bool) -> Result<()> {
+    fn save(&mut self, occasion: Occasion) -> Result<()> {
+        let clean = occasion == Occasion::Closing;
         let engine = self.engine;
         let checkpoints = &engine.checkpoints;
         // Segments that were deleted on a full disk may not be indexed yet. The offset table must
@@ -106,7 +122,9 @@ impl<'a> Checkpointer<'a> {
         debug_assert!(position <= engine.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log that has any, so the next open
         // rebuilds the queues. See `Checkpoints::built_with_gaps`.
-        let needs_rebuild = checkpoints.built_with_gaps() || engine.queues.has_lost_file();
+        let needs_rebuild = occasion == Occasion::Rewriting
+            || checkpoints.built_with_gaps()
+            || engine.queues.has_lost_file();
         let known = if needs_rebuild { None } else { last };
         let table = OffsetTable { position, start, last: known, queues, times };
         let offset_table = table.encode();

@@ -112,8 +112,7 @@ impl Cleaner {
         }
         log::info!("rewriting the consume queues in files that fit the capacity");
         queues.all().iter().try_for_each(|queue| queue.open())?;
-        change.save_registry(|registry| registry.queue_file_len = len)?;
-        Checkpointer::new(engine).shorten_queue_files(len)?;
+        Checkpointer::new(engine).shorten_queue_files(&change, len)?;
         Ok(true)
     }
 

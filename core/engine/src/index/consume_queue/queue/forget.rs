@@ -12,7 +12,7 @@ use crate::index::consume_queue::{ConsumeQueue, Queues};
 /// Returns true if the queue was deleted, and has neither records nor a directory.
 fn is_only_a_name(queue: &ConsumeQueue) -> bool {
     let Some(end) = end_if_empty(queue) else { return !queue.had_messages() };
-    queue.is_deleted() && queue.next() == end && is_released(queue, end)
+    queue.next() == queue.deleted_below() && is_released(queue, end)
 }
 
 fn may_be_removed(queue: &ConsumeQueue) -> bool {
@@ -45,7 +45,7 @@ pub(crate) fn begin_forgetting(queues: &Queues, topics: &BTreeSet<String>) -> Re
         queues.storage.disk.sync_dir(&queues.dir)?;
     }
     for queue in topics.iter().flat_map(|topic| queues.of_topic(topic)) {
-        let end = queue.entry_bounds().max.get();
+        let end = queue.deleted_below();
         if is_only_a_name(&queue) {
             queue.forgotten_end.store(end, Ordering::Release);
         }

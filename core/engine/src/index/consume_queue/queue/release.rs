@@ -24,7 +24,7 @@ pub(super) fn end_if_empty(queue: &ConsumeQueue) -> Option<u64> {
 /// Returns the position of the last message that was deleted with the topic, if it is known.
 #[must_use]
 pub fn last_deleted_position(queue: &ConsumeQueue) -> Option<Position> {
-    let end = queue.deleted_below();
+    let end = queue.deleted_below().min(queue.entry_bounds().max.get());
     if let Ok(Some((_, last))) = queue.next_entry(end.checked_sub(1)?, end) {
         return Some(last.position);
     }

@@ -293,6 +293,10 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("forgotten-topic-stops-an-interrupted-backup"));
         }
+        Err(error) if error.kind() == ErrorKind::Invalid && world.model.has_reused_name() => {
+            world.note(format!("  {error}"));
+            return Err(Stop::KnownFault("reused-name-stops-a-backup"));
+        }
         outcome => outcome?,
     }
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
@@ -334,6 +338,10 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
             (State::Absent, State::Stored(_)) => message.may_expire,
             // The model does not know its place in the copy.
             (_, State::Absent) if original.hidden.contains(&number) => true,
+            // The journal has hidden it, and the file for read-only stores could not be written.
+            (State::Stored(stored), State::Absent) if message.may_be_hidden && world.may_fail() => {
+                stored.offset < copied.bounds[message.queue].min.get()
+            }
             (state, copy) => state == copy,
         };
         let is_right = is_same || message.is_abandoned;

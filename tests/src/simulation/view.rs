@@ -72,7 +72,10 @@ impl View {
 
     fn add_hidden(&mut self, model: &Model) {
         for (number, sent) in model.messages.iter().enumerate() {
+            // Nothing shows whether such a message is only hidden.
+            let may_be_destroyed = sent.has_met_loss && sent.allowed.contains(&State::Absent);
             if sent.may_be_hidden
+                && !may_be_destroyed
                 && self.messages[number] == State::Absent
                 && let Some(place) = sent.place(self.start)
                 && place.end <= self.end

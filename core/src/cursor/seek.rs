@@ -173,7 +173,7 @@ fn offsets(
             engine.clock().check_unit("the time", time_ms)?;
             for queue in queues {
                 let offset = offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower)?;
-                targets.push((queue.id(), offset.get()));
+                targets.push((queue.id(), skip_earlier_copies(view, queue, offset, time_ms)?));
             }
         }
         Seek::Offset { queue, offset } => {
@@ -188,13 +188,34 @@ fn offsets(
             engine.index_queue(&found, offset.get())?;
             let (originals_from, moved) = view.moved_jobs(queue);
             let first = moved.first().map_or(u64::MAX, |piece| piece.offsets.start);
-            if !(first..=originals_from).contains(&offset.get()) {
+            let is_copy = (first..=originals_from).contains(&offset.get())
+                || (found.bounds().max.get()..=view.end_of_moved(queue)).contains(&offset.get());
+            if !is_copy {
                 check_within(&found, offset)?;
             }
             targets.push((queue, offset.get()));
         }
     }
     Ok(targets)
+}
+
+/// Returns `offset`, or if that ends the queue, the offset after the later messages that only exist
+/// as copies and were stored before `time_ms`.
+fn skip_earlier_copies(
+    view: &CursorView<'_>,
+    queue: &ConsumeQueue,
+    offset: QueueOffset,
+    time_ms: i64,
+) -> Result<u64> {
+    let bounds = queue.bounds();
+    let mut at = offset.get();
+    if bounds.min < bounds.max && offset == bounds.max {
+        let end = view.end_of_moved(queue.id());
+        while at < end && view.store_ms(queue.id(), at)? < Some(time_ms) {
+            at += 1;
+        }
+    }
+    Ok(at)
 }
 
 fn check_within(queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {

@@ -140,7 +140,9 @@ impl<'a> Unfinished<'a> {
         let mut jobs = UnfinishedJobs { from: end, pending: BTreeSet::new(), copies: Vec::new() };
         for (_, state) in &self.cursors {
             if let Some(progress) = state.queues.get(&queue.id()) {
-                let moved = progress.moved_below(progress.moved.originals_from(queue.bounds()));
+                let bounds = queue.bounds();
+                let mut moved = progress.moved_below(progress.moved.originals_from(bounds));
+                moved.extend(progress.moved_ahead(bounds.max.get()));
                 jobs.copies.extend(moved.iter().filter_map(Piece::copies));
                 jobs.from = jobs.from.min(progress.next());
                 jobs.pending.extend(progress.pending().range(..end).map(|(offset, _)| offset));

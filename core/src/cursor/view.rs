@@ -210,6 +210,8 @@ impl CursorView<'_> {
                 lag.age_ms = self.age_ms(id, offset);
                 let earliest: &mut Position = report.position.get_or_insert(oldest.position);
                 *earliest = oldest.position.min(*earliest);
+            } else if let Some(piece) = excerpt.ahead.first() {
+                lag.age_ms = self.age_ms(id, piece.offsets.start);
             }
             report.counts.ready += waiting.messages + excerpt.pending.ready;
             report.counts.running += excerpt.pending.running;

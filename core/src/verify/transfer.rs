@@ -390,6 +390,9 @@ fn forgotten_by_source(
             Some(_) => false,
         };
         if is_gone {
+            // As in a deletion, with the offsets that are only reserved.
+            let found = local.engine.queues().find(&queue.topic, queue.queue);
+            let end = found.map_or(end, |found| found.reserved_end());
             forgotten.insert((queue.topic, queue.queue), end.get());
         }
     }

@@ -14,7 +14,7 @@ use spanlog::{
     Cursor, CursorOptions, ErrorKind, Lease, Message, Options, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, fixed_clock, open};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SEGMENT_BYTES: u64 = 1 << 16;
@@ -237,7 +237,15 @@ fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {
     put(&restored, &["c"]);
     assert_eq!(listed(&restored, JobState::Ready), ["a", "b", "c"]);
     assert_eq!(workers(&restore()).purge(JobState::Ready).unwrap(), 2);
-    for (seek, jobs) in [(Seek::Start, &["a1", "b1"][..]), (Seek::End, &[])] {
+    let at = |offset| Seek::Offset { queue: 0, offset: QueueOffset::new(offset) };
+    for (seek, jobs) in [
+        (Seek::Start, &["a1", "b1"][..]),
+        (Seek::Time { time_ms: NOW_MS }, &["a1", "b1"]),
+        (at(1), &["b1"]),
+        (at(2), &[]),
+        (Seek::Time { time_ms: NOW_MS + 1 }, &[]),
+        (Seek::End, &[]),
+    ] {
         let restored = restore();
         let cursor = workers(&restored);
         cursor.seek(seek).unwrap();

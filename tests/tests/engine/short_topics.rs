@@ -618,12 +618,8 @@ fn a_backup_that_has_missed_the_deletion_of_an_expired_topic_gets_its_new_messag
     assert_eq!(count_from(&backup, "reply", 0), 3);
 }
 
-/// The offset of the destroyed message stays reserved, beyond the end of the queue.
-#[test]
-fn a_topic_is_forgotten_although_its_last_message_was_destroyed() {
-    let disk = new_disk();
-    let store = open(&disk, bare_options()).unwrap();
-    put(&store, "reply");
+/// Appends a message to `reply` and destroys it. Its offset stays reserved.
+fn destroy_last_message(disk: &Arc<MemDisk>, store: &Store) -> Store {
     let last = store.append(&Message::new("reply", 0, &[1; 200])).unwrap();
     let segment = store.segments().unwrap().remove(0).path;
     store.close().unwrap();
@@ -634,11 +630,43 @@ fn a_topic_is_forgotten_although_its_last_message_was_destroyed() {
         Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
     verification.run().unwrap();
     RepairPlan::of(&verification).unwrap().apply().unwrap();
+    open(disk, bare_options().test_clock(true)).unwrap()
+}
+
+#[test]
+fn a_topic_is_forgotten_although_its_last_message_was_destroyed() {
+    let disk = new_disk();
     let store = open(&disk, bare_options()).unwrap();
+    put(&store, "reply");
+    let store = destroy_last_message(&disk, &store);
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&store, &backup).unwrap();
     store.delete_topic("reply", false).unwrap();
     assert_eq!(put(&open(&Arc::new(disk.kill()), bare_options()).unwrap(), "reply"), 2);
     forget_deleted(&store);
+    fill_segment(&store);
+    copy(&store, &backup).unwrap();
+    backup.trim(backup.watermarks().unwrap().appended).unwrap();
     assert_eq!(put(&store, "reply"), 0);
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 0), 1);
+}
+
+#[test]
+fn the_id_of_a_delayed_message_is_free_although_a_later_message_was_destroyed() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options().test_clock(true)).unwrap();
+    let message = Message::new("reply", 0, b"").id("a");
+    store.append(&message.clone().delay(MINUTE)).unwrap();
+    store.advance_clock(MINUTE).unwrap();
+    store.run(Task::Deliver).unwrap();
+    let store = destroy_last_message(&disk, &store);
+    store.advance_clock(MINUTE).unwrap();
+    assert!(store.append(&message).unwrap().is_duplicate);
+    store.delete_topic("reply", false).unwrap();
+    assert_eq!(put(&store, "reply"), 2);
+    store.wait_indexed().unwrap();
+    assert!(!store.append(&message).unwrap().is_duplicate);
 }
 
 #[test]

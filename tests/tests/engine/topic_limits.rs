@@ -395,7 +395,8 @@ fn a_message_that_was_stored_with_a_slow_clock_keeps_its_age() {
         for is_expired in [false, false, true] {
             store.clean(None).unwrap();
             assert_eq!(first(&store, "brief"), u64::from(is_expired), "stored at {wrong_ms}");
-            put(&store, "other").unwrap();
+            // It begins a segment, so a padding follows the message.
+            store.append(&Message::new("other", 0, &[0; 3700])).unwrap();
             clock.advance(40_000);
         }
     }

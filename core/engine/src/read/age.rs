@@ -86,10 +86,16 @@ impl Cutoff {
         let mut later_ms = None;
         let mut scan = Scan::new(engine.log.snapshot(), run.end);
         scan.set_limit(engine.log.visible());
-        scan.step(1, &mut |view| {
-            later_ms.get_or_insert(view.store_ms());
-            Ok(())
-        })?;
+        // A padding may come first.
+        while later_ms.is_none() {
+            let stop = scan.step(1, &mut |view| {
+                later_ms = Some(view.store_ms());
+                Ok(())
+            })?;
+            if stop.is_some() {
+                break;
+            }
+        }
         Ok(later_ms.unwrap_or(self.now_ms).max(run.high_ms))
     }
 }

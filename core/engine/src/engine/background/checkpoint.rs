@@ -76,9 +76,11 @@ impl<'a> Checkpointer<'a> {
     /// queues are open.
     pub(crate) fn shorten_queue_files(mut self, change: &ChangeGuard<'_>, len: u64) -> Result<()> {
         self.save(Occasion::Rewriting)?;
-        change.save_registry(|registry| registry.queue_file_len = len)?;
         let engine = self.engine;
-        let outcome = shorten::shorten_files(&engine.queues, len, engine.entry_limit());
+        let mut outcome = change.save_registry(|registry| registry.queue_file_len = len).map(drop);
+        if outcome.is_ok() {
+            outcome = shorten::shorten_files(&engine.queues, len, engine.entry_limit());
+        }
         outcome.and(self.save(Occasion::Running))
     }
 

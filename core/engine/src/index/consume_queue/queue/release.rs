@@ -24,12 +24,27 @@ pub(super) fn end_if_empty(queue: &ConsumeQueue) -> Option<u64> {
 /// Returns the position of the last message that was deleted with the topic, if it is known.
 #[must_use]
 pub fn last_deleted_position(queue: &ConsumeQueue) -> Option<Position> {
-    let end = queue.deleted_below().min(queue.entry_bounds().max.get());
-    if let Ok(Some((_, last))) = queue.next_entry(end.checked_sub(1)?, end) {
-        return Some(last.position);
+    let end = queue.deleted_below();
+    if let Some(position) = position_before(queue, end) {
+        return Some(position);
     }
     let state = queue.state.0.lock();
-    if state.released_at == Some(end) { state.released_position } else { None }
+    let is_deleted = state.released_at.is_some_and(|released_at| released_at <= end);
+    if is_deleted { state.released_position } else { None }
+}
+
+/// Returns the position of the last message below `end`, if its entry can be read. Fillers for
+/// destroyed messages may follow it.
+fn position_before(queue: &ConsumeQueue, end: u64) -> Option<Position> {
+    let bounds = queue.entry_bounds();
+    // The files keep the entry of the last expired message.
+    let offsets = bounds.min.get().saturating_sub(1)..end.min(bounds.max.get());
+    for offset in offsets.rev() {
+        if let Some((_, entry)) = queue.next_entry(offset, offset + 1).ok()? {
+            return Some(entry.position);
+        }
+    }
+    None
 }
 
 /// Returns true if the queue, which ends at `end`, is known to have no directory.

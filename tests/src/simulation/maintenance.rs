@@ -338,9 +338,12 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
             (State::Absent, State::Stored(_)) => message.may_expire,
             // The model does not know its place in the copy.
             (_, State::Absent) if original.hidden.contains(&number) => true,
-            // The journal has hidden it, and the file for read-only stores could not be written.
-            (State::Stored(stored), State::Absent) if message.may_be_hidden && world.may_fail() => {
-                stored.offset < copied.bounds[message.queue].min.get()
+            // A read-only store learns of expiry from a file, which a fault can keep back.
+            (State::Stored(stored), State::Absent) if message.may_be_hidden => {
+                let (topic, queue) = world.model.queues[message.queue];
+                let owner = world.processes.first();
+                let bounds = owner.and_then(|owner| owner.store.bounds(topic, queue).ok()?);
+                bounds.is_some_and(|bounds| stored.offset < bounds.min.get())
             }
             (state, copy) => state == copy,
         };

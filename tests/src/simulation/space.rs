@@ -29,6 +29,12 @@ const APPENDS: usize = 12;
 /// Forced deletions in a short log stop after this many have freed nothing.
 const USELESS_DELETIONS: usize = 3;
 
+/// The free space at which a root reaches `refuse`. The indexes of a run take less than half of it.
+const REFUSE_FREE_BYTES: u64 = 8 << 20;
+
+/// A log of short messages with so many segments has several index files.
+const HISTORY_SEGMENTS: usize = 6;
+
 /// Gives the store a capacity that it is about to reach, and appends while no time passes and no
 /// task runs. Then removes the capacity, after which the next append must succeed.
 pub fn overflow(world: &mut World) -> Checked {
@@ -103,10 +109,14 @@ fn reserved_bytes(world: &World) -> Checked<u64> {
 
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.
 pub fn check_space_comes_back(world: &mut World) -> Checked {
+    check_all_files_are_charged(world)?;
     delete_everything(world)?;
     check_names_are_forgotten(world)?;
     if world.rng.u32(..4) == 0 {
         check_useless_deletions_stop(world)?;
+    }
+    if world.has_many_disks && world.rng.u32(..4) == 0 {
+        check_indexes_free_the_root(world)?;
     }
     let start = world.owner().watermarks()?.start.get();
     world.close()?;
@@ -135,6 +145,47 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
         ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
     }
     Ok(())
+}
+
+/// Checks that the store counts at least the space that its disks have given to it.
+fn check_all_files_are_charged(world: &World) -> Checked {
+    let mut used = 0;
+    for mount in world.mounts() {
+        used += world.mem.space(&mount)?.used;
+    }
+    let charged = world.owner().metrics()?.store_bytes;
+    ensure!(Space, used <= charged, "the disks have {used} bytes, and the store counts {charged}");
+    Ok(())
+}
+
+/// Checks that a root above `refuse` has segments deleted exactly if their indexes get it below.
+fn check_indexes_free_the_root(world: &mut World) -> Checked {
+    let store = world.owner().clone();
+    let thresholds = Thresholds::new()
+        .clean_free_bytes(2 * REFUSE_FREE_BYTES)
+        .force_free_bytes(2 * REFUSE_FREE_BYTES)
+        .refuse_free_bytes(REFUSE_FREE_BYTES)
+        .hysteresis(0.0);
+    let retention = Duration::from_secs(3600);
+    store.configure(&Options::new().thresholds(thresholds).forced_clean(true).retention(retention))?;
+    while store.segments()?.len() < HISTORY_SEGMENTS {
+        store.append_many(&vec![Message::new(FILLER, 0, b""); 10])?;
+    }
+    while store.run(Task::Index)? == Next::Again {}
+    store.run(Task::Checkpoint)?;
+    for (lacking_bytes, helps) in [(REFUSE_FREE_BYTES / 2, false), (1, true)] {
+        let used = world.mem.space(&world.root)?.used;
+        world.mem.set_capacity(&world.root, used + REFUSE_FREE_BYTES - lacking_bytes);
+        store.run(Task::Probe)?;
+        let deleted = store.clean(None)?.len();
+        world.note(format!("  {deleted} segments are deleted for {lacking_bytes} bytes of the root"));
+        let expected = if helps { 1..HISTORY_SEGMENTS - 1 } else { 0..1 };
+        let is_right = expected.contains(&deleted);
+        ensure!(Space, is_right, "{deleted} segments were deleted for {lacking_bytes} bytes");
+    }
+    Liveness.require("append", store.append(&Message::new(FILLER, 0, b"")))?;
+    world.heal(&world.mem);
+    delete_everything(world)
 }
 
 /// Checks that a store beside a snapshot keeps its history, although each opening finds its disks

@@ -379,6 +379,26 @@ fn a_wrong_clock_neither_causes_nor_stops_expiry() {
     assert_eq!(first(&store, "brief"), 3);
 }
 
+/// The file for read-only stores loses the entry of one topic, and has no room to be replaced.
+#[test]
+fn expired_messages_do_not_return_on_a_full_disk() {
+    let (disk, clock, store) = new_store(bare_options());
+    for topic in ["early", "late"] {
+        store.set_topic_limits(topic, Some(Duration::ZERO), 0).unwrap();
+    }
+    put(&store, "early").unwrap();
+    for _ in 0..2 {
+        store.append(&Message::new("other", 0, &[0; 3000])).unwrap();
+    }
+    let late = put(&store, "late").unwrap();
+    store.clean(None).unwrap();
+    assert!(store.trim(late.position).unwrap().get() > 0);
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
+    clock.advance(60_000);
+    store.run(Task::Clean).unwrap();
+    assert_eq!(first(&open(&disk, bare_options().read_only(true)).unwrap(), "late"), 1);
+}
+
 /// Cleaning does not run while the clock is wrong, so it sees no step.
 #[test]
 fn a_message_that_was_stored_with_a_slow_clock_keeps_its_age() {

@@ -35,10 +35,14 @@ pub fn save_expirations(engine: &Engine, ends: &NextOffsets) -> Result<()> {
         return Ok(());
     }
     let table = OffsetTable::of_ends(engine.log.appended(), ends);
-    let outcome = rebuilding_bad_files(disk, &engine.root, || disk.replace(&path, &table.encode()));
-    // Even if there is no room for the new file, the old one must not hide later messages.
+    let write =
+        || rebuilding_bad_files(disk, &engine.root, || disk.replace(&path, &table.encode()));
+    let outcome = write();
+    // Even if there is no room for the new file, the old one must not hide later messages. Its
+    // space may then suffice.
     if outcome.is_err() && saved.is_ok_and(|saved| !table.covers(&saved)) {
         disk.remove(&path)?;
+        return write();
     }
     outcome
 }

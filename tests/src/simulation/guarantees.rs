@@ -158,6 +158,8 @@ impl World {
         let lacks_space =
             self.has_capacity || self.has(Fault::FullDisk) || self.has_filled_directory;
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
+        let may_be_dead = self.model.has_unwritten_letters;
+        let max_attempts = self.cursor_options.max_attempts.unwrap_or(u32::MAX);
         for message in &mut self.model.messages {
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
             message.was_late |= message.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms);
@@ -169,6 +171,10 @@ impl World {
             let age_ms = true_ms - message.stored_ms + self.drift_ms;
             message.may_expire |=
                 message.place(0).is_some() && (is_forced || age_ms >= retention_ms);
+            // A dead job without a letter expires as its letter would.
+            if may_be_dead && message.attempts >= max_attempts && age_ms >= retention_ms {
+                message.ack = message.ack.max(Ack::Maybe);
+            }
         }
         topics::note_expiry(&mut self.model, &self.cursor_options, true_ms + self.drift_ms);
     }
@@ -217,6 +223,8 @@ impl World {
         self.model.are_jobs_held =
             cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none());
         let cursor = cursors.iter().find(|cursor| cursor.name == CURSOR);
+        self.model.has_unwritten_letters =
+            cursor.is_some_and(|cursor| cursor.counts.dead.min(cursor.counts.delayed) > 0);
         let moved = cursor.map_or(Ok(0), |cursor| check_moved(self, cursor))?;
         let model = &self.model;
         let is_job =

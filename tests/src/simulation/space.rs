@@ -167,7 +167,9 @@ fn check_indexes_free_the_root(world: &mut World) -> Checked {
         .refuse_free_bytes(REFUSE_FREE_BYTES)
         .hysteresis(0.0);
     let retention = Duration::from_secs(3600);
-    store.configure(&Options::new().thresholds(thresholds).forced_clean(true).retention(retention))?;
+    store.configure(
+        &Options::new().thresholds(thresholds).forced_clean(true).retention(retention),
+    )?;
     while store.segments()?.len() < HISTORY_SEGMENTS {
         store.append_many(&vec![Message::new(FILLER, 0, b""); 10])?;
     }
@@ -178,7 +180,9 @@ fn check_indexes_free_the_root(world: &mut World) -> Checked {
         world.mem.set_capacity(&world.root, used + REFUSE_FREE_BYTES - lacking_bytes);
         store.run(Task::Probe)?;
         let deleted = store.clean(None)?.len();
-        world.note(format!("  {deleted} segments are deleted for {lacking_bytes} bytes of the root"));
+        world.note(format!(
+            "  {deleted} segments are deleted for {lacking_bytes} bytes of the root"
+        ));
         let expected = if helps { 1..HISTORY_SEGMENTS - 1 } else { 0..1 };
         let is_right = expected.contains(&deleted);
         ensure!(Space, is_right, "{deleted} segments were deleted for {lacking_bytes} bytes");

@@ -153,6 +153,12 @@ fn check_all_files_are_charged(world: &World) -> Checked {
     for mount in world.mounts() {
         used += world.mem.space(&mount)?.used;
     }
+    // Indexes count with their length. The rest of a block matters only in files as short as these.
+    for folder in ["consumequeue", "index"] {
+        for (_, len) in files(world.mem.as_ref(), &world.root.join(folder)) {
+            used = used.saturating_sub(len.next_multiple_of(4096) - len);
+        }
+    }
     let charged = world.owner().metrics()?.store_bytes;
     ensure!(Space, used <= charged, "the disks have {used} bytes, and the store counts {charged}");
     Ok(())

@@ -10,7 +10,7 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::{Bounds, QueueRef};
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadStatus, end_batch, read_copy};
 use spanlog_engine::record::MessageView;
 
@@ -73,6 +73,24 @@ pub enum Place {
 /// Returns the queue that has the copies of all cursors.
 pub fn copies(engine: &Engine) -> Option<QueueRef<'_>> {
     engine.queues().find(MOVED_TOPIC, 0)
+}
+
+/// Returns for each offset whether the queue has a record that was neither lost nor destroyed.
+pub fn records_exist(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    offsets: Range<u64>,
+) -> Result<Vec<bool>> {
+    let reader = engine.log().reader();
+    let mut exists = vec![false; (offsets.end - offsets.start) as usize];
+    let start = QueueOffset::new(offsets.start);
+    queue.visit(start, QueueOffset::new(offsets.end), &mut |at, entry| {
+        if let Some(entry) = entry {
+            let is_lost = entry.is_filler() || reader.lost_range(entry.position).is_some();
+            exists[(at - start) as usize] = !is_lost;
+        }
+    })?;
+    Ok(exists)
 }
 
 impl Moved {
@@ -171,6 +189,13 @@ impl Moved {
             if run.start < offsets.start {
                 self.set(offsets.start, Some(run));
             }
+        }
+    }
+
+    /// Forgets the copy of a message, unless it has got a later one.
+    pub fn remove_copy(&mut self, offset: u64, copy: u64) {
+        if self.place(offset) == Place::Copy(copy) {
+            self.remove(offset..offset + 1);
         }
     }
 

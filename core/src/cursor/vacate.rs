@@ -20,7 +20,7 @@ use spanlog_engine::record::Message;
 
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::{Held, letter_age_ms};
-use crate::cursor::moved::{Moved, Piece, copies};
+use crate::cursor::moved::{Moved, Piece, copies, records_exist};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::room::with_claimed_room;
@@ -439,6 +439,39 @@ pub fn expire_moved_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -
         return Ok(());
     }
     entry.set_dead_from(&mut state, end)
+}
+
+/// Forgets the copies that were lost or destroyed while their originals are still in the log. The
+/// cursor then holds those, and moves them again.
+pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
+    let state = entry.state();
+    let queues = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
+    let mut lanes: Vec<_> = queues.map(|(&id, _)| Lane::Queue(id)).collect();
+    if !state.moved_letters.is_empty() {
+        lanes.push(Lane::Letters);
+    }
+    drop(state);
+    for lane in lanes {
+        let (topic, id) = lane.queue(entry);
+        let Some(originals) = engine.queues().find(&topic, id) else { continue };
+        let bounds = originals.bounds();
+        let within = bounds.min.get()..bounds.max.get();
+        let pieces = lane.moved(&mut entry.state()).pieces(within, &|at| at..u64::MAX);
+        for piece in pieces {
+            let Some(offsets) = piece.copies() else { continue };
+            let has_copy = match copies(engine) {
+                Some(copies) => records_exist(engine, &copies, offsets.clone())?,
+                None => vec![false; offsets.clone().count()],
+            };
+            let has_original = records_exist(engine, &originals, piece.offsets.clone())?;
+            for (at, (offset, copy)) in piece.offsets.zip(offsets).enumerate() {
+                if has_original[at] && !has_copy[at] {
+                    lane.moved(&mut entry.state()).remove_copy(offset, copy);
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Calls `visit` with the messages of some pieces of a lane that are before `limit`.

@@ -17,7 +17,7 @@ use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
     ATTEMPTS, Letters, REASON, is_fault_of_job, is_for_another, read_letters, source_queue,
 };
-use crate::cursor::moved::{Piece, Place, copies, read_unlocked};
+use crate::cursor::moved::{Piece, Place, copies, read_unlocked, records_exist};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
@@ -266,15 +266,7 @@ impl CursorView<'_> {
         copies: &ConsumeQueue,
     ) -> Result<()> {
         let Some(offsets) = piece.copies() else { return Ok(()) };
-        let reader = self.engine.log().reader();
-        let mut exists = vec![false; (offsets.end - offsets.start) as usize];
-        let start = QueueOffset::new(offsets.start);
-        copies.visit(start, QueueOffset::new(offsets.end), &mut |at, entry| {
-            if let Some(entry) = entry {
-                let is_lost = entry.is_filler() || reader.lost_range(entry.position).is_some();
-                exists[(at - start) as usize] = !is_lost;
-            }
-        })?;
+        let exists = records_exist(self.engine, copies, offsets)?;
         let mut lost = JobCounts::default();
         self.with_progress(id, |progress, _| {
             for (offset, exists) in piece.offsets.clone().zip(exists) {

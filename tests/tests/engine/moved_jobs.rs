@@ -9,7 +9,7 @@ use spanlog::internal::MOVED_TOPIC;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::{CursorOffsets, JobState, Seek};
 use spanlog::read::{KeyQuery, TagFilter};
-use spanlog::repair::{StoreCopy, Verification};
+use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Lease, Message, Options, QueueOffset, ReadLimits, Store,
 };
@@ -256,6 +256,36 @@ fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {
     let imported = CursorOffsets { topic: TOPIC.into(), name: "workers".into(), offsets };
     restored.set_cursors(&[imported]).unwrap();
     assert_eq!(take(&workers(&restored)).0, ["b1"]);
+}
+
+/// A backup has both, as does a store that has not deleted the original yet.
+#[test]
+fn the_original_of_a_job_is_held_again_if_its_copy_is_destroyed() {
+    let (_, store) = new_store(options());
+    workers(&store).close().unwrap();
+    put(&store, &["a", "b", "c"]);
+    let (disk, backup) = new_store(options().deliver(false));
+    for _ in 0..2 {
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+        pass(&store);
+    }
+    let batch = backup.read(MOVED_TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    let position = batch.get(1).unwrap().position().get();
+    let segment = backup.segments().unwrap().into_iter().rfind(|one| one.base.get() <= position);
+    let segment = segment.unwrap().path;
+    drop(batch);
+    backup.close().unwrap();
+    let mut bytes = disk.read(&segment).unwrap().unwrap();
+    bytes[(position % SEGMENT_BYTES) as usize + 100] ^= 1;
+    disk.replace(&segment, &bytes).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+    let restored = open(&disk, options()).unwrap();
+    pass(&restored);
+    assert_eq!(take(&workers(&restored)).0, ["a1", "b1", "c1"]);
 }
 
 #[test]

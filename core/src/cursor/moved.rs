@@ -75,22 +75,21 @@ pub fn copies(engine: &Engine) -> Option<QueueRef<'_>> {
     engine.queues().find(MOVED_TOPIC, 0)
 }
 
-/// Returns for each offset whether the queue has a record that was neither lost nor destroyed.
-pub fn records_exist(
+/// Returns those of the indexed offsets whose records were lost or destroyed.
+pub fn missing_records(
     engine: &Engine,
     queue: &ConsumeQueue,
     offsets: Range<u64>,
-) -> Result<Vec<bool>> {
+) -> Result<Vec<u64>> {
     let reader = engine.log().reader();
-    let mut exists = vec![false; (offsets.end - offsets.start) as usize];
+    let mut missing = Vec::new();
     let start = QueueOffset::new(offsets.start);
     queue.visit(start, QueueOffset::new(offsets.end), &mut |at, entry| {
-        if let Some(entry) = entry {
-            let is_lost = entry.is_filler() || reader.lost_range(entry.position).is_some();
-            exists[(at - start) as usize] = !is_lost;
+        if entry.is_none_or(|one| one.is_filler() || reader.lost_range(one.position).is_some()) {
+            missing.push(at.get());
         }
     })?;
-    Ok(exists)
+    Ok(missing)
 }
 
 impl Moved {
@@ -163,6 +162,13 @@ impl Moved {
     /// Returns the unfinished messages below `end` that have copies.
     pub fn copied_below(&self, end: u64, unfinished: Unfinished<'_>) -> Vec<Piece> {
         let mut pieces = self.pieces(0..end.min(self.end()), unfinished);
+        pieces.retain(|piece| piece.copy.is_some());
+        pieces
+    }
+
+    /// Returns the messages from `start` on that have copies, finished or not.
+    pub fn copied_from(&self, start: u64) -> Vec<Piece> {
+        let mut pieces = self.pieces(start..self.end(), &|at| at..u64::MAX);
         pieces.retain(|piece| piece.copy.is_some());
         pieces
     }

@@ -271,10 +271,7 @@ impl Progress {
     /// Returns the messages from `min` on that have copies, and were never delivered.
     #[must_use]
     pub fn moved_ahead(&self, min: u64) -> Vec<Piece> {
-        let mut pieces =
-            self.moved.pieces(min.max(self.next)..self.moved.end(), &|at| at..u64::MAX);
-        pieces.retain(|piece| piece.copy.is_some());
-        pieces
+        self.moved.copied_from(min.max(self.next))
     }
 
     /// Counts the messages at these offsets. Requires: they are unfinished.

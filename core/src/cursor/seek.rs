@@ -208,14 +208,17 @@ fn skip_earlier_copies(
     time_ms: i64,
 ) -> Result<u64> {
     let bounds = queue.bounds();
-    let mut at = offset.get();
-    if bounds.min < bounds.max && offset == bounds.max {
-        let end = view.end_of_moved(queue.id());
-        while at < end && view.store_ms(queue.id(), at)? < Some(time_ms) {
-            at += 1;
-        }
+    let mut target = offset.get();
+    if bounds.min == bounds.max || offset < bounds.max {
+        return Ok(target);
     }
-    Ok(at)
+    for at in view.copied_from(queue.id(), target).into_iter().flat_map(|piece| piece.offsets) {
+        if view.store_ms(queue.id(), at)?.is_none_or(|store_ms| store_ms >= time_ms) {
+            break;
+        }
+        target = at + 1;
+    }
+    Ok(target)
 }
 
 fn check_within(queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {

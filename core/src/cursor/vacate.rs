@@ -20,7 +20,7 @@ use spanlog_engine::record::Message;
 
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::{Held, letter_age_ms};
-use crate::cursor::moved::{Moved, Piece, copies, records_exist};
+use crate::cursor::moved::{Moved, Piece, copies, missing_records};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::room::with_claimed_room;
@@ -441,9 +441,10 @@ pub fn expire_moved_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -
     entry.set_dead_from(&mut state, end)
 }
 
-/// Forgets the copies that were lost or destroyed while their originals are still in the log. The
-/// cursor then holds those, and moves them again.
+/// Forgets the copies that were destroyed, and the lost ones whose originals are still in the log.
+/// The cursor then holds those and moves them again, or reports the jobs as missed.
 pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
+    let Some(copies) = copies(engine) else { return Ok(()) };
     let state = entry.state();
     let queues = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
     let mut lanes: Vec<_> = queues.map(|(&id, _)| Lane::Queue(id)).collect();
@@ -451,21 +452,24 @@ pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
         lanes.push(Lane::Letters);
     }
     drop(state);
+    let log = engine.log();
+    let may_be_restored = !log.snapshot().gaps_in(log.start()..log.appended()).is_empty();
     for lane in lanes {
         let (topic, id) = lane.queue(entry);
-        let Some(originals) = engine.queues().find(&topic, id) else { continue };
-        let bounds = originals.bounds();
-        let within = bounds.min.get()..bounds.max.get();
-        let pieces = lane.moved(&mut entry.state()).pieces(within, &|at| at..u64::MAX);
+        let originals = engine.queues().find(&topic, id);
+        let pieces = lane.moved(&mut entry.state()).copied_from(0);
         for piece in pieces {
             let Some(offsets) = piece.copies() else { continue };
-            let has_copy = match copies(engine) {
-                Some(copies) => records_exist(engine, &copies, offsets.clone())?,
-                None => vec![false; offsets.clone().count()],
-            };
-            let has_original = records_exist(engine, &originals, piece.offsets.clone())?;
-            for (at, (offset, copy)) in piece.offsets.zip(offsets).enumerate() {
-                if has_original[at] && !has_copy[at] {
+            for copy in missing_records(engine, &copies, offsets.clone())? {
+                let offset = piece.offsets.start + (copy - offsets.start);
+                let has_original = match &originals {
+                    Some(queue) if queue.bounds().min.get() <= offset => {
+                        missing_records(engine, queue, offset..offset + 1)?.is_empty()
+                            && offset < queue.bounds().max.get()
+                    }
+                    _ => false,
+                };
+                if has_original || !may_be_restored {
                     lane.moved(&mut entry.state()).remove_copy(offset, copy);
                 }
             }

@@ -17,7 +17,7 @@ use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
     ATTEMPTS, Letters, REASON, is_fault_of_job, is_for_another, read_letters, source_queue,
 };
-use crate::cursor::moved::{Piece, Place, copies, read_unlocked, records_exist};
+use crate::cursor::moved::{Piece, Place, copies, missing_records, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
@@ -266,14 +266,17 @@ impl CursorView<'_> {
         copies: &ConsumeQueue,
     ) -> Result<()> {
         let Some(offsets) = piece.copies() else { return Ok(()) };
-        let exists = records_exist(self.engine, copies, offsets)?;
+        let missing = missing_records(self.engine, copies, offsets.clone())?;
         let mut lost = JobCounts::default();
         self.with_progress(id, |progress, _| {
-            for (offset, exists) in piece.offsets.clone().zip(exists) {
-                if !exists {
-                    progress.add_counts(&mut lost, offset..offset + 1);
-                }
+            for copy in missing {
+                let offset = piece.offsets.start + (copy - offsets.start);
+                progress.add_counts(&mut lost, offset..offset + 1);
             }
+            // Those after the end of the queue of copies.
+            let indexed = copies.bounds().max.get().saturating_sub(offsets.start);
+            let first = piece.offsets.end.min(piece.offsets.start.saturating_add(indexed));
+            progress.add_counts(&mut lost, first..piece.offsets.end);
         });
         counts.ready = counts.ready.saturating_sub(lost.ready);
         counts.running = counts.running.saturating_sub(lost.running);
@@ -309,6 +312,11 @@ impl CursorView<'_> {
     /// Returns the offset after the last message of a queue that has a copy, or 0.
     pub(super) fn end_of_moved(&self, id: u32) -> u64 {
         self.with_progress(id, |progress, _| progress.moved.end())
+    }
+
+    /// See [`Moved::copied_from`](crate::cursor::moved::Moved::copied_from).
+    pub(super) fn copied_from(&self, id: u32, start: u64) -> Vec<Piece> {
+        self.with_progress(id, |progress, _| progress.moved.copied_from(start))
     }
 
     /// Makes sure that the latest jobs in a state are indexed.

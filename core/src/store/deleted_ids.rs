@@ -244,7 +244,7 @@ impl DeletedIds {
     }
 
     /// Returns true if a crash would forget ids that the store has promised to keep. A disk limits
-    /// their number as a capacity does, or one that is too small would refuse appends in each window.
+    /// their number as a capacity does, or a small one would refuse appends in each window.
     fn would_forget(&self) -> bool {
         let disk_bytes = self.engine.directories().root_disk_bytes().unwrap_or(u64::MAX);
         self.with(|blocks| {

@@ -153,6 +153,14 @@ fn check_all_files_are_charged(world: &World) -> Checked {
     for mount in world.mounts() {
         used += world.mem.space(&mount)?.used;
     }
+    // What a repair has set aside belongs to the operator.
+    for mount in world.mounts() {
+        for (path, len) in files(world.mem.as_ref(), &mount) {
+            if path.iter().any(|name| name.to_string_lossy().ends_with("aside")) {
+                used = used.saturating_sub(len.next_multiple_of(4096));
+            }
+        }
+    }
     // Indexes count with their length. The rest of a block matters only in files as short as these.
     for folder in ["consumequeue", "index"] {
         for (_, len) in files(world.mem.as_ref(), &world.root.join(folder)) {

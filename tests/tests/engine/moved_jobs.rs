@@ -258,6 +258,41 @@ fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {
     assert_eq!(take(&workers(&restored)).0, ["b1"]);
 }
 
+/// Closes the store, corrupts the copy of a job, and repairs the store.
+fn destroy_copy(disk: &Arc<MemDisk>, store: &Store, copy: u64) {
+    let batch = store.read(MOVED_TOPIC, 0, QueueOffset::new(copy), ReadLimits::new()).unwrap();
+    let position = batch.get(0).unwrap().position().get();
+    drop(batch);
+    let segment = store.segments().unwrap().into_iter().rfind(|one| one.base.get() <= position);
+    let segment = segment.unwrap().path;
+    store.close().unwrap();
+    let mut bytes = disk.read(&segment).unwrap().unwrap();
+    bytes[(position % SEGMENT_BYTES) as usize + 100] ^= 1;
+    disk.replace(&segment, &bytes).unwrap();
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+}
+
+#[test]
+fn a_job_whose_only_copy_is_destroyed_keeps_no_segment() {
+    let (disk, store) = new_store(options());
+    workers(&store).close().unwrap();
+    put(&store, &["a", "b", "c"]);
+    pass(&store);
+    destroy_copy(&disk, &store, copies(&store) - 2);
+    let store = open(&disk, options()).unwrap();
+    pass(&store);
+    let cursor = workers(&store);
+    let deliveries = [(); 3].map(|()| cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap());
+    let jobs = deliveries.iter().flatten().map(|job| job.queue_offset().get());
+    assert_eq!(Vec::from_iter(jobs), [0, 2]);
+    let missed = deliveries.iter().flat_map(|delivery| delivery.missed());
+    let missed = missed.map(|range| (range.offsets.start.get(), range.offsets.end.get()));
+    assert_eq!(Vec::from_iter(missed), [(1, 2)]);
+}
+
 /// A backup has both, as does a store that has not deleted the original yet.
 #[test]
 fn the_original_of_a_job_is_held_again_if_its_copy_is_destroyed() {
@@ -270,19 +305,7 @@ fn the_original_of_a_job_is_held_again_if_its_copy_is_destroyed() {
         while copy.step().unwrap().is_some() {}
         pass(&store);
     }
-    let batch = backup.read(MOVED_TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
-    let position = batch.get(1).unwrap().position().get();
-    let segment = backup.segments().unwrap().into_iter().rfind(|one| one.base.get() <= position);
-    let segment = segment.unwrap().path;
-    drop(batch);
-    backup.close().unwrap();
-    let mut bytes = disk.read(&segment).unwrap().unwrap();
-    bytes[(position % SEGMENT_BYTES) as usize + 100] ^= 1;
-    disk.replace(&segment, &bytes).unwrap();
-    let mut verification =
-        Verification::on(disk.clone(), fixed_clock(), ROOT, &Options::new()).unwrap();
-    verification.run().unwrap();
-    RepairPlan::of(&verification).unwrap().apply().unwrap();
+    destroy_copy(&disk, &backup, 1);
     let restored = open(&disk, options()).unwrap();
     pass(&restored);
     assert_eq!(take(&workers(&restored)).0, ["a1", "b1", "c1"]);

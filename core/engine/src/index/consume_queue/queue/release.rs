@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{has_files, takes_space};
-use crate::base::offsets::Position;
+use crate::base::offsets::{Position, QueueOffset};
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 
@@ -38,13 +38,23 @@ pub fn last_deleted_position(queue: &ConsumeQueue) -> Option<Position> {
 fn position_before(queue: &ConsumeQueue, end: u64) -> Option<Position> {
     let bounds = queue.entry_bounds();
     // The files keep the entry of the last expired message.
-    let offsets = bounds.min.get().saturating_sub(1)..end.min(bounds.max.get());
-    for offset in offsets.rev() {
-        if let Some((_, entry)) = queue.next_entry(offset, offset + 1).ok()? {
-            return Some(entry.position);
-        }
+    let first = bounds.min.get().saturating_sub(1);
+    let mut end = end.min(bounds.max.get());
+    let mut step = 1;
+    let mut last = None;
+    while first < end && last.is_none() {
+        let start = end.saturating_sub(step).max(first);
+        let visited =
+            queue.visit(QueueOffset::new(start), QueueOffset::new(end), &mut |_, entry| {
+                if let Some(entry) = entry.filter(|entry| !entry.is_filler()) {
+                    last = Some(entry.position);
+                }
+            });
+        visited.ok()?;
+        end = start;
+        step *= 2;
     }
-    None
+    last
 }
 
 /// Returns true if the queue, which ends at `end`, is known to have no directory.

@@ -153,10 +153,11 @@ fn check_all_files_are_charged(world: &World) -> Checked {
     for mount in world.mounts() {
         used += world.mem.space(&mount)?.used;
     }
-    // What a repair has set aside belongs to the operator.
+    // What a repair has saved or set aside belongs to the operator.
     for mount in world.mounts() {
         for (path, len) in files(world.mem.as_ref(), &mount) {
-            if path.iter().any(|name| name.to_string_lossy().ends_with("aside")) {
+            let is_aside = path.iter().any(|name| name.to_string_lossy().ends_with("aside"));
+            if is_aside || path.starts_with(world.root.join(".spanlog/saved")) {
                 used = used.saturating_sub(len.next_multiple_of(4096));
             }
         }

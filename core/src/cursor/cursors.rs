@@ -29,7 +29,7 @@ use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
 use crate::cursor::unwritten::{expire_unwritten, remove_unwritten};
-use crate::cursor::vacate::{FewJobs, LastMove, expire_moved_letters};
+use crate::cursor::vacate::{FewJobs, LastMove, expire_moved_letters, forget_lost_copies};
 use crate::cursor::view::DelayedCounts;
 use crate::journal::{Claim, Journal, Limits, source_of};
 
@@ -527,7 +527,11 @@ impl Hold for Cursors {
         {
             holders.push(Holder::new(Reason::KeptUnacknowledged, from));
         }
-        let all: Vec<_> = entries.iter().map(|entry| Needs::save(engine, entry)).collect();
+        let save = |entry: &Arc<Entry>| {
+            forget_lost_copies(engine, entry)?;
+            Needs::save(engine, entry)
+        };
+        let all: Vec<_> = entries.iter().map(save).collect();
         let is_durable = entries.is_empty() || self.journal.flush().is_ok();
         for (entry, saved) in entries.iter().zip(all) {
             let needs = match saved {

@@ -19,7 +19,6 @@ use crate::cursor::moved::{Moved, Unfinished, copies};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
-use crate::cursor::vacate::forget_lost_copies;
 
 /// A cursor has a holder for each of these, and cleaning may move one without the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +72,6 @@ impl Needs {
     /// Saves the cursor, without the copies that it no longer needs, and returns its needs. They
     /// apply once the journal is durable.
     pub fn save(engine: &Engine, entry: &Entry) -> Result<Self> {
-        forget_lost_copies(engine, entry)?;
         let mut state = entry.state();
         let moved = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
         for id in moved.map(|(&id, _)| id).collect::<Vec<_>>() {

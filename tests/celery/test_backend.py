@@ -200,7 +200,7 @@ def test_new_chords_are_refused_before_the_table_is_full(store, app, monkeypatch
 
 
 def test_abandoned_chords_take_only_a_part_of_a_small_store(tmp_path):
-    with small_app(tmp_path) as (app, store):
+    with small_app(tmp_path) as (_, store):
         store.set_state("other chords", bytes(1 << 20))
         with pytest.raises(BackendStoreError):
             chord([tasks.echo.s(1)], tasks.collect.s()).delay()

@@ -158,7 +158,7 @@ impl World {
         let lacks_space =
             self.has_capacity || self.has(Fault::FullDisk) || self.has_filled_directory;
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
-        let may_be_dead = self.model.has_unwritten_letters;
+        let may_be_dead = self.model.has_unwritten_letters || self.model.has_unsaved_jobs;
         let max_attempts = self.cursor_options.max_attempts.unwrap_or(u32::MAX);
         for message in &mut self.model.messages {
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
@@ -361,6 +361,7 @@ impl Model {
             expected.sort_unstable_by(|a, b| b.cmp(a));
             let query = KeyQuery::new().max_messages(1_000_000);
             let found = store.query(topic, key, &query)?;
+            found.iter().try_for_each(|stored| stored.decode_verified().map(drop))?;
             let found: Vec<_> = found.iter().map(|stored| stored.position().get()).collect();
             ensure!(Answers, found == expected, "{topic}#{key}: {found:?}, expected {expected:?}");
         }

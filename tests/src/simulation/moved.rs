@@ -123,7 +123,13 @@ pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> 
         let age_ms = world.clock.now_ms() - world.skew_ms - job.stored_ms + world.drift_ms;
         let is_needed =
             is_saved && matches!(job.state(), State::Stored(_)) && age_ms < retention_ms;
-        let exists = after.letters.iter().any(|other| is_same(letter, other));
+        // A dead job that stands for its letter may have got one.
+        let is_unwritten =
+            job.place(0).is_some_and(|place| place.position == letter.position.get());
+        let exists = after
+            .letters
+            .iter()
+            .any(|other| is_same(letter, other) || is_unwritten && number(other) == number(letter));
         ensure!(Jobs, exists || !is_needed, "the dead letter is deleted: {letter:?}");
     }
     outcome

@@ -153,11 +153,13 @@ fn check_all_files_are_charged(world: &World) -> Checked {
     for mount in world.mounts() {
         used += world.mem.space(&mount)?.used;
     }
-    // What a repair has saved or set aside belongs to the operator.
+    // What a repair has saved or set aside belongs to the operator, as does a removed directory.
     for mount in world.mounts() {
         for (path, len) in files(world.mem.as_ref(), &mount) {
             let is_aside = path.iter().any(|name| name.to_string_lossy().ends_with("aside"));
-            if is_aside || path.starts_with(world.root.join(".spanlog/saved")) {
+            let is_saved = path.starts_with(world.root.join(".spanlog/saved"));
+            let is_own = world.dirs.iter().chain([&world.root]).any(|dir| path.starts_with(dir));
+            if is_aside || is_saved || !is_own {
                 used = used.saturating_sub(len.next_multiple_of(4096));
             }
         }

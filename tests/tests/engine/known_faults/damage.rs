@@ -306,3 +306,29 @@ fn a_message_that_was_lost_earlier_displaces_none_after_a_rebuild() {
     let is_complete = left.iter().all(|number| restored.contains(number));
     known_fault("restore-displaces-messages", is_complete);
 }
+
+/// The rebuilt queue has no message before the lost one, as if retention had deleted that.
+#[test]
+fn the_first_message_of_a_queue_is_reported_as_lost_after_a_rebuild() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let begin_segment = || store.append(&Message::new("filler", 0, &[0; 3000])).unwrap().position;
+    begin_segment();
+    let start = begin_segment();
+    assert_eq!(store.trim(start).unwrap(), start);
+    begin_segment();
+    store.append(&Message::new("rare", 0, b"lost")).unwrap();
+    let lost = store.segments().unwrap().pop().unwrap().path.parent().unwrap().to_owned();
+    begin_segment();
+    store.append(&Message::new("rare", 0, b"kept")).unwrap();
+    store.close().unwrap();
+    disk.lose(&lost);
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    let losses = store.losses().unwrap();
+    let topics: Vec<_> =
+        losses.iter().flat_map(|loss| &loss.queues).map(|row| &row.topic).collect();
+    assert!(topics.iter().any(|topic| *topic == "filler"), "{losses:?}");
+    known_fault("rebuild-hides-first-losses", topics.iter().any(|topic| *topic == "rare"));
+}

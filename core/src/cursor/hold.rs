@@ -27,29 +27,49 @@ pub enum Held {
     Letters,
 }
 
-/// The first offsets that a cursor needs in a queue, and among the copies of its messages.
-#[derive(Clone, Copy, Debug)]
+/// What a cursor needs first in a queue, and among the copies of its messages.
+#[derive(Clone, Debug)]
 pub struct First {
     pub original: Option<u64>,
-    pub copy: Option<u64>,
+    /// The offsets of all needed copies, in order.
+    pub copies: Vec<Range<u64>>,
 }
 
 impl First {
-    const ALL: Self = Self { original: Some(0), copy: Some(0) };
-    const NONE: Self = Self { original: None, copy: None };
+    const NONE: Self = Self { original: None, copies: Vec::new() };
+
+    fn all() -> Self {
+        Self { original: Some(0), copies: vec![Range { start: 0, end: u64::MAX }] }
+    }
 
     /// `min` is the start of the queue.
     pub fn of(moved: &Moved, min: u64, unfinished: Unfinished<'_>) -> Self {
         let later = unfinished(moved.end());
-        let mut first = Self { original: (!later.is_empty()).then_some(later.start), copy: None };
+        let mut first = Self { original: (!later.is_empty()).then_some(later.start), ..Self::NONE };
         for piece in moved.pieces(0..moved.end(), unfinished).iter().rev() {
-            match piece.copy {
-                Some(copy) => first.copy = Some(copy.min(first.copy.unwrap_or(copy))),
+            match piece.copies() {
+                Some(copies) => first.copies.push(copies),
                 None if piece.offsets.end > min => first.original = Some(piece.offsets.start),
                 None => {}
             }
         }
+        first.copies.sort_unstable_by_key(|copies| copies.start);
         first
+    }
+
+    /// Returns the offset of the first needed copy that may have a record. A destroyed one cannot
+    /// be moved, so it would keep the segment of the next copy for ever. May read files.
+    fn copy(&self, engine: &Engine) -> Option<u64> {
+        let queue = copies(engine)?;
+        let bounds = queue.bounds();
+        for offsets in &self.copies {
+            let start = offsets.start.max(bounds.min.get());
+            let is_indexed = offsets.end <= bounds.max.get();
+            if !is_indexed || !matches!(queue.next_entry(start, offsets.end), Ok(None)) {
+                return Some(start);
+            }
+        }
+        None
     }
 }
 
@@ -66,7 +86,7 @@ impl Needs {
     /// Returns the needs of a cursor whose progress is unknown.
     pub fn all(entry: &Entry) -> Self {
         let settings = CursorState { fixed_queues: false, ..entry.state().without_queues() };
-        Self { settings, queues: BTreeMap::from([(0, First::ALL)]), letters: First::ALL }
+        Self { settings, queues: BTreeMap::from([(0, First::all())]), letters: First::all() }
     }
 
     /// Saves the cursor, without the copies that it no longer needs, and returns its needs. They
@@ -122,11 +142,11 @@ impl Needs {
             };
             jobs.extend(position(Some(&queue), first));
         }
-        let first_copy = self.queues.values().filter_map(|first| first.copy).min();
+        let first_copy = self.queues.values().filter_map(|first| first.copy(engine)).min();
         jobs.extend(position(copies(engine).as_deref(), first_copy));
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
         let letters = position(queue.as_deref(), self.letters.original).into_iter();
-        let letters = letters.chain(position(copies(engine).as_deref(), self.letters.copy));
+        let letters = letters.chain(position(copies(engine).as_deref(), self.letters.copy(engine)));
         let holder = |held: Held, from: Option<Position>, max_age_ms| {
             let (topic, cursor) = entry.key();
             let reason = Reason::KeptForCursor { topic, cursor };

@@ -83,12 +83,19 @@ pub fn missing_records(
 ) -> Result<Vec<u64>> {
     let reader = engine.log().reader();
     let mut missing = Vec::new();
-    let start = QueueOffset::new(offsets.start);
-    queue.visit(start, QueueOffset::new(offsets.end), &mut |at, entry| {
+    let bounds = queue.bounds();
+    let start = QueueOffset::new(offsets.start).max(bounds.min);
+    let end = QueueOffset::new(offsets.end).min(bounds.max);
+    let mut next = start.get();
+    queue.visit(start, end, &mut |at, entry| {
+        // A rebuilt queue has no file for lost messages at its start.
+        missing.extend(next..at.get());
+        next = at.get() + 1;
         if entry.is_none_or(|one| one.is_filler() || reader.lost_range(one.position).is_some()) {
             missing.push(at.get());
         }
     })?;
+    missing.extend(next..end.get());
     Ok(missing)
 }
 

@@ -44,10 +44,11 @@ struct Needed {
 }
 
 impl Needed {
-    fn new(engine: &Engine, queue: &Arc<ConsumeQueue>, first: First, count: u64) -> Self {
+    fn new(engine: &Engine, queue: &Arc<ConsumeQueue>, first: &First, count: u64) -> Self {
         let copies = copies(engine).map(|copies| Arc::clone(&copies));
         let original = first.original.map(|offset| (Arc::clone(queue), offset));
-        Self { count, original, copy: copies.zip(first.copy) }
+        let first_copy = first.copies.first().map(|offsets| offsets.start);
+        Self { count, original, copy: copies.zip(first_copy) }
     }
 
     /// Returns the estimated length of a new copy of each.
@@ -177,7 +178,7 @@ fn jobs(engine: &Engine, entry: &Entry) -> Vec<Needed> {
         let first = First::of(moved, queue.bounds().min.get(), &|at| progress.unfinished_from(at));
         let undelivered = count_from(&queue, progress.next(), moved.end());
         let count = undelivered.saturating_add(progress.pending().len() as u64);
-        all.push(Needed::new(engine, &queue, first, count));
+        all.push(Needed::new(engine, &queue, &first, count));
     }
     all
 }
@@ -188,5 +189,5 @@ fn letters(engine: &Engine, entry: &Entry) -> Option<Needed> {
     let state = entry.state();
     let moved = &state.moved_letters;
     let first = First::of(moved, queue.bounds().min.get(), &|at| at.max(state.dead_from)..u64::MAX);
-    Some(Needed::new(engine, &queue, first, count_from(&queue, state.dead_from, moved.end())))
+    Some(Needed::new(engine, &queue, &first, count_from(&queue, state.dead_from, moved.end())))
 }

@@ -213,7 +213,9 @@ fn skip_earlier_copies(
         return Ok(target);
     }
     for at in view.copied_from(queue.id(), target).into_iter().flat_map(|piece| piece.offsets) {
-        if view.store_ms(queue.id(), at)?.is_none_or(|store_ms| store_ms >= time_ms) {
+        // A lost copy is passed only if a later one is.
+        let Some(store_ms) = view.store_ms(queue.id(), at)? else { continue };
+        if store_ms >= time_ms {
             break;
         }
         target = at + 1;

@@ -441,8 +441,8 @@ pub fn expire_moved_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -
     entry.set_dead_from(&mut state, end)
 }
 
-/// Forgets the copies that were destroyed, and the lost ones whose originals are still in the log.
-/// The cursor then holds those and moves them again, or reports the jobs as missed.
+/// Forgets the copies that were lost or destroyed while their originals are still in the log. The
+/// cursor then holds those, and moves them again. A restore may bring back the other copies.
 pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
     let Some(copies) = copies(engine) else { return Ok(()) };
     let state = entry.state();
@@ -452,8 +452,6 @@ pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
         lanes.push(Lane::Letters);
     }
     drop(state);
-    let log = engine.log();
-    let may_be_restored = !log.snapshot().gaps_in(log.start()..log.appended()).is_empty();
     for lane in lanes {
         let (topic, id) = lane.queue(entry);
         let originals = engine.queues().find(&topic, id);
@@ -469,7 +467,7 @@ pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
                     }
                     _ => false,
                 };
-                if has_original || !may_be_restored {
+                if has_original {
                     lane.moved(&mut entry.state()).remove_copy(offset, copy);
                 }
             }

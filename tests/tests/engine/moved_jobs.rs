@@ -1,6 +1,6 @@
 //! Unfinished jobs and dead letters that cleaning moves out of old segments.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use spanlog::jobs::{CursorOffsets, JobState, Seek};
 use spanlog::read::{KeyQuery, TagFilter};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{
-    Cursor, CursorOptions, ErrorKind, Lease, Message, Options, QueueOffset, ReadLimits, Store,
+    Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, QueueOffset, ReadLimits,
+    Store,
 };
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options, fixed_clock, open};
@@ -309,6 +310,102 @@ fn the_original_of_a_job_is_held_again_if_its_copy_is_destroyed() {
     let restored = open(&disk, options()).unwrap();
     pass(&restored);
     assert_eq!(take(&workers(&restored)).0, ["a1", "b1", "c1"]);
+}
+
+/// Returns the directory of the segment that has a copy.
+fn directory_of_copy(store: &Store, copy: u64) -> PathBuf {
+    let batch = store.read(MOVED_TOPIC, 0, QueueOffset::new(copy), ReadLimits::new()).unwrap();
+    let position = batch.get(0).unwrap().position();
+    let segment = store.segments().unwrap().into_iter().rfind(|one| one.base <= position);
+    segment.unwrap().path.parent().unwrap().to_owned()
+}
+
+/// A segment that was restored in part leaves no gap in the log.
+#[test]
+fn a_lost_job_returns_with_the_second_of_two_restores() {
+    let (disk, store) = new_store(options().directory("/d0").directory("/d1"));
+    let back_up = |root: &str| {
+        let target = Store::open_on(disk.clone(), fixed_clock(), root, options().deliver(false));
+        let target = target.unwrap();
+        let mut copy = StoreCopy::new(&store, &target).unwrap();
+        while copy.step().unwrap().is_some() {}
+        target.close().unwrap();
+    };
+    workers(&store).close().unwrap();
+    put(&store, &["a"]);
+    traffic(&store, 3);
+    back_up("/old");
+    store.trim(Position::new(SEGMENT_BYTES)).unwrap();
+    let lost = directory_of_copy(&store, 0);
+    traffic(&store, 1);
+    back_up("/new");
+    store.close().unwrap();
+    disk.lose(&lost);
+
+    let store = open(&disk, options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    let first = store.restore("/old").unwrap();
+    assert_eq!((first.segments, first.missing.len()), (1, 1));
+    store.trim(Position::new(2 * SEGMENT_BYTES)).unwrap();
+    assert_eq!(store.restore("/new").unwrap().missing, []);
+    assert_eq!(take(&workers(&store)).0, ["a1"]);
+}
+
+/// The rebuilt queue of copies begins with the file of the second copy.
+#[test]
+fn the_original_of_a_job_is_held_again_if_its_lost_copy_has_no_index_file() {
+    let (_, store) = new_store(options());
+    let small_files = options().queue_file_size(20).deliver(false);
+    let dirs = ["/d0", "/d1", "/d2", "/d3", "/d4", "/d5", "/d6", "/d7"];
+    let (disk, backup) = new_store(dirs.into_iter().fold(small_files, Options::directory));
+    let back_up = || {
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    };
+    workers(&store).close().unwrap();
+    put(&store, &["a"]);
+    traffic(&store, 2);
+    put(&store, &["b"]);
+    traffic(&store, 1);
+    back_up();
+    for segments in [1, 2] {
+        store.trim(Position::new(segments * SEGMENT_BYTES)).unwrap();
+        traffic(&store, 2);
+    }
+    back_up();
+    let lost = directory_of_copy(&backup, 0);
+    assert_ne!(lost, directory_of_copy(&backup, 1));
+    backup.close().unwrap();
+    disk.lose(&lost);
+    let reopen = || open(&disk, Options::new().background(false).allow_offline(true)).unwrap();
+    let backup = reopen();
+    backup.remove_directory(&lost).unwrap();
+    backup.close().unwrap();
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+
+    let restored = reopen();
+    pass(&restored);
+    assert_eq!(take(&workers(&restored)).0, ["a1", "b1"]);
+}
+
+#[test]
+fn a_seek_by_time_passes_a_destroyed_copy_among_earlier_ones() {
+    let (_, store) = new_store(options());
+    workers(&store).close().unwrap();
+    let (disk, backup) = new_store(options().deliver(false));
+    for jobs in [&["a"][..], &["b", "c"]] {
+        put(&store, jobs);
+        if jobs.len() > 1 {
+            pass(&store);
+        }
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    }
+    destroy_copy(&disk, &backup, 1);
+    let restored = open(&disk, options()).unwrap();
+    let cursor = workers(&restored);
+    cursor.seek(Seek::Time { time_ms: NOW_MS + 1 }).unwrap();
+    assert!(take(&cursor).0.is_empty());
 }
 
 #[test]

@@ -446,3 +446,24 @@ fn a_flipped_bit_in_a_filler_hides_no_message() {
     assert_eq!(repair(&disk, "a corrupt filler").len(), 1);
     assert_eq!(numbers(&open(&disk, options()).unwrap(), 0).unwrap(), before);
 }
+
+/// Seed 9701051. A rebuild keeps the entries of deleted messages, and the fillers among them.
+#[test]
+fn a_corrupt_filler_before_deleted_messages_is_repaired() {
+    let disk = Arc::new(MemDisk::new());
+    let append_and_trim = |numbers| {
+        let store = open(&disk, options().queue_file_size(2000)).unwrap();
+        append(&store, numbers);
+        let end = store.watermarks().unwrap().appended;
+        store.trim(Position::new(end.get() - 4096)).unwrap();
+        store.close().unwrap();
+    };
+    append_and_trim(0..MESSAGES);
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    append_and_trim(MESSAGES..2 * MESSAGES);
+    let path = Path::new(ROOT).join("consumequeue/orders/0/00000000000000000000");
+    let mut bytes = disk.read(&path).unwrap().unwrap();
+    bytes[24] ^= 1;
+    disk.replace(&path, &bytes).unwrap();
+    assert_eq!(repair(&disk, "a corrupt filler").len(), 1);
+}

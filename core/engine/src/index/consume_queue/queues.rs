@@ -566,6 +566,7 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
     let mut written = first;
     let mut is_live = false;
     let mut is_past_end = false;
+    let mut is_past_start = false;
     files.visit(first, end, &mut |offset, entry: Option<IndexEntry>| {
         if is_past_end || is_live {
             return;
@@ -576,7 +577,9 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
         };
         is_live = !entry.is_filler() && entry.position >= start;
         written = offset + 1;
-        if !entry.is_filler() && !is_live {
+        // A filler that points into the log is corrupt if deleted messages follow it.
+        is_past_start |= entry.position >= start;
+        if !entry.is_filler() && !is_past_start {
             expired = written;
         }
     })?;

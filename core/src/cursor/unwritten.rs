@@ -6,10 +6,12 @@
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::directory::retention::is_jump;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
 use crate::cursor::entry::Entry;
+use crate::cursor::progress::Pending;
 use crate::cursor::state::CursorState;
 
 /// Removes the dead jobs that have failed by the time `end_ms`. Returns the number of those that
@@ -44,18 +46,43 @@ pub fn expire_unwritten(engine: &Engine, entry: &Entry, retention_ms: u64) {
         return;
     }
     let now_ms = state.time.update(engine.clock());
+    let has_jumped = date_after_jump(engine, &mut state, now_ms);
     let end_ms = now_ms.saturating_sub_unsigned(retention_ms);
     let count = remove_unwritten(engine, entry, &mut state, end_ms);
-    if count == 0 {
+    if count == 0 && !has_jumped {
         return;
     }
     let outcome = entry.save(&mut state);
     drop(state);
     let Entry { topic, name, .. } = entry;
-    log::warn!("{count} dead jobs of cursor {name} of topic {topic} have expired without letters");
+    if count > 0 {
+        log::warn!(
+            "{count} dead jobs of cursor {name} of topic {topic} have expired without letters"
+        );
+    }
     if let Err(error) = outcome {
         log::debug!("cannot save cursor {name} yet: {error}");
     }
+}
+
+/// Lets the dead jobs age from now on whose age is implausible, as retention does with segments:
+/// the clock was wrong at one of the openings since they failed. Returns true if there were any.
+fn date_after_jump(engine: &Engine, state: &mut CursorState, now_ms: i64) -> bool {
+    let policy = engine.policy();
+    let mut jumped = Vec::new();
+    for (&queue, progress) in state.queues.iter() {
+        for &offset in progress.dead() {
+            if is_jump(progress.pending()[&offset].due_ms, now_ms, &policy) {
+                jumped.push((queue, offset));
+            }
+        }
+    }
+    for &(queue, offset) in &jumped {
+        let progress = state.queues.entry(queue).or_default();
+        let pending = Pending { due_ms: now_ms, ..progress.pending()[&offset] };
+        progress.set(offset, pending, progress.reasons.text(offset));
+    }
+    !jumped.is_empty()
 }
 
 /// Makes up to `max` dead jobs ready again, with all their attempts and without a time to live.

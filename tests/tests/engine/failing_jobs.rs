@@ -214,6 +214,22 @@ fn dead_jobs_without_letters_expire() {
     }
 }
 
+/// Seed 9601024. The time of a cursor follows the wall clock while the store is closed.
+#[test]
+fn an_implausible_clock_only_delays_the_expiry_of_dead_jobs() {
+    let world = failed_on_a_full_disk(10);
+    let reasons = world.reasons();
+    world.clock.set(world.clock.now_ms() + 20 * 365 * 24 * HOUR_MS);
+    world.free_disk();
+    let world = world.after_kill();
+    world.disk.set_capacity(Path::new("/"), 0);
+    drop(world.store.run(Task::Clean));
+    assert_eq!((world.reasons(), world.letters()), (reasons, 0));
+    world.clock.advance(25 * HOUR_MS);
+    drop(world.store.run(Task::Clean));
+    assert_eq!(world.counts(), [0; 4]);
+}
+
 #[test]
 fn dead_jobs_do_not_expire_before_a_cursor_has_got_their_letters() {
     let world = World::new(HALF_BYTES, once());

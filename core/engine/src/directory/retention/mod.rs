@@ -27,7 +27,8 @@ mod usage;
 
 pub use crate::base::offsets::ClockJump;
 pub use capacity::Capacity;
-pub(crate) use dates::{JUMP_MS, dates, is_jump};
+pub use dates::is_jump;
+pub(crate) use dates::{JUMP_MS, dates};
 pub use decide::{Holder, Round};
 pub use directory::Directory;
 pub use evaluate::{Evaluation, describe_early_force, evaluate, probe_delay_ms};

@@ -6,6 +6,10 @@ use std::time::{Duration, Instant};
 use spanlog_tests::queue_world::simulate_queue;
 use spanlog_tests::simulation::{Run, Summary, TRACE, Violation, simulate};
 
+/// With the allocator of glibc, a quarter of the time is spent in allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "usage: cargo xtask simulate [--first SEED] [--seeds N | --minutes M]";
 
 /// When to stop.

@@ -408,8 +408,12 @@ impl SavedOptions {
 
     fn reload(&self) -> Result<()> {
         let mut file = self.file.lock();
-        let saved = Policy::read::<Options>(self.machine.disk.as_ref(), &self.machine.root)?;
-        let Some(policy) = saved else { return Ok(()) };
+        let Machine { disk, root, .. } = &*self.machine;
+        // Each probe comes here, and parsing the values is most of its work.
+        if Policy::read_unchecked(disk.as_ref(), root)? == file.current {
+            return Ok(());
+        }
+        let Some(policy) = Policy::read::<Options>(disk.as_ref(), root)? else { return Ok(()) };
         let options = self.in_force().with_settings(&policy.settings)?;
         file.current = policy;
         self.enact(&file, options.with_settings(&file.given)?);

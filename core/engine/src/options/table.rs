@@ -94,6 +94,7 @@ pub trait Table: Clone + Default {
         let mut settings = Vec::new();
         for &OptionInfo { name, kind, scope, .. } in Self::OPTIONS {
             if selected(scope)
+                && self.marks().of(name) != Some(false)
                 && let Some(text) = self.text(name)
                 && let Some(default) = defaults.text(name)
                 && let Some(given) = self.marks().filter(name, kind, &text, &default)

@@ -1,14 +1,15 @@
 //! The directory entries of an in-memory disk, and their changes.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::ops::Bound;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use super::inode::Inode;
 
-/// Directory entries by path.
-pub type Tree = BTreeMap<PathBuf, Arc<Inode>>;
+/// Directory entries by canonical path. Strings are compared much faster than paths.
+pub type Tree = BTreeMap<OsString, Arc<Inode>>;
 
 /// One change of a directory entry. A new entry has no `from`, a removal has no `to`, a rename has
 /// both and replaces its target.
@@ -53,31 +54,31 @@ impl Change {
     /// Applies the change. Does nothing if an earlier change that it depends on is missing.
     pub fn apply(&self, tree: &mut Tree) {
         if let Some(from) = &self.from {
-            let Some(found) = tree.get(from) else { return };
+            let Some(found) = tree.get(from.as_os_str()) else { return };
             let is_empty = below(tree, from).next().is_none();
             if found.number != self.inode.number || !is_empty {
                 return;
             }
-            tree.remove(from);
+            tree.remove(from.as_os_str());
         } else if let Some(to) = &self.to
-            && tree.contains_key(to)
+            && tree.contains_key(to.as_os_str())
         {
             // Only a rename replaces an entry.
             return;
         }
         if let Some(to) = &self.to {
-            tree.insert(to.clone(), Arc::clone(&self.inode));
+            tree.insert(to.into(), Arc::clone(&self.inode));
         }
     }
 }
 
-/// Returns everything below a directory.
-pub fn below<'a>(
-    tree: &'a Tree,
-    dir: &'a Path,
-) -> impl Iterator<Item = (&'a PathBuf, &'a Arc<Inode>)> {
-    let from = tree.range::<Path, _>((Bound::Included(dir), Bound::Unbounded));
-    from.take_while(move |(path, _)| path.starts_with(dir)).filter(move |(path, _)| *path != dir)
+/// Returns everything below a directory, with the bytes of its path from there.
+pub fn below<'a>(tree: &'a Tree, dir: &Path) -> impl Iterator<Item = (&'a [u8], &'a Arc<Inode>)> {
+    let prefix = dir.join("").into_os_string();
+    let later = tree.range::<OsString, _>((Bound::Excluded(&prefix), Bound::Unbounded));
+    later.map_while(move |(path, inode)| {
+        Some((path.as_encoded_bytes().strip_prefix(prefix.as_encoded_bytes())?, inode))
+    })
 }
 
 /// Removes all entries whose directory does not exist. Relies on the order of the tree: a directory
@@ -85,7 +86,7 @@ pub fn below<'a>(
 pub fn reachable(tree: Tree) -> Tree {
     let mut reached = Tree::new();
     for (path, inode) in tree {
-        if path.parent().is_none_or(|dir| reached.contains_key(dir)) {
+        if Path::new(&path).parent().is_none_or(|dir| reached.contains_key(dir.as_os_str())) {
             reached.insert(path, inode);
         }
     }
@@ -95,7 +96,8 @@ pub fn reachable(tree: Tree) -> Tree {
 /// Returns the absolute path without `.`, `..` and repeated separators. Relative paths start at the
 /// root.
 pub fn canonical(path: &Path) -> PathBuf {
-    let mut canonical = PathBuf::from("/");
+    let mut canonical = PathBuf::with_capacity(path.as_os_str().len() + 1);
+    canonical.push("/");
     for component in path.components() {
         match component {
             Component::ParentDir => drop(canonical.pop()),

@@ -38,7 +38,7 @@ impl DiskState {
     /// Creates a disk with only a root directory.
     pub fn new() -> Self {
         let mount = Mount { device: 1, capacity: CAPACITY_BYTES, read_only: false };
-        let root = Tree::from([(PathBuf::from("/"), Arc::new(Inode::directory(1)))]);
+        let root = Tree::from([("/".into(), Arc::new(Inode::directory(1)))]);
         Self {
             entries: root.clone(),
             durable: root,
@@ -160,8 +160,8 @@ impl DiskState {
         self.directory(dir)?;
         let mut entries = Vec::new();
         for (path, inode) in below(&self.entries, dir) {
-            if path.parent() == Some(dir) {
-                let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            if !path.contains(&b'/') {
+                let name = String::from_utf8_lossy(path).into_owned();
                 let len = inode.len();
                 let allocated = inode.size_bytes().min(len);
                 entries.push(Entry { name, kind: inode.kind, len, allocated });
@@ -270,7 +270,7 @@ impl DiskState {
     /// Returns the file or directory at `path`.
     pub fn get(&self, path: &Path) -> Option<&Arc<Inode>> {
         debug_assert!(path.is_absolute(), "paths are canonical");
-        self.entries.get(path)
+        self.entries.get(path.as_os_str())
     }
 
     /// Returns the file at `path`.
@@ -322,22 +322,24 @@ impl DiskState {
     /// Creates or replaces an entry durably.
     pub fn put(&mut self, path: &Path, inode: Arc<Inode>) {
         self.make_durable(|change| change.must_precede(path));
-        if let Some(old) = self.entries.get(path) {
+        if let Some(old) = self.get(path) {
             old.set_named(false);
         }
         inode.set_named(true);
-        self.durable.insert(path.to_owned(), Arc::clone(&inode));
-        self.entries.insert(path.to_owned(), inode);
+        self.durable.insert(path.into(), Arc::clone(&inode));
+        self.entries.insert(path.into(), inode);
     }
 
     /// Removes `path` and everything below it durably.
     pub fn lose(&mut self, path: &Path) {
         self.make_durable(|change| change.overlaps(path));
-        for (_, inode) in self.entries.iter().filter(|(entry, _)| entry.starts_with(path)) {
+        for (_, inode) in
+            self.entries.iter().filter(|(entry, _)| Path::new(entry).starts_with(path))
+        {
             inode.set_named(false);
         }
-        self.entries.retain(|entry, _| !entry.starts_with(path));
-        self.durable.retain(|entry, _| !entry.starts_with(path));
+        self.entries.retain(|entry, _| !Path::new(entry).starts_with(path));
+        self.durable.retain(|entry, _| !Path::new(entry).starts_with(path));
     }
 
     /// Makes the wanted changes durable, and the earlier changes on which they depend.

@@ -54,8 +54,10 @@ pub fn run(mut target: Target, output: &mut Output) -> Outcome<()> {
     let has_index = target.options.key_index;
     target.options = target.options.key_index(has_index);
     let store = target.open_existing(output)?;
-    let settings = check(&store, conf)?;
+    let (settings, conf) = check(&store, conf)?;
     let (topics, offsets) = write_files(&store)?;
+    // Not earlier, because the hand-over removes that of the reserve.
+    settings::warn_of_subdirectories(&store, &conf)?;
     store.close()?;
     verify(&store, output)?;
     if output.is_json() {
@@ -78,9 +80,9 @@ fn with_index_size(mut conf: Conf) -> Conf {
     conf
 }
 
-/// Returns the settings that a broker needs. Without `conf`, checks these, because the format
-/// cannot express every path.
-fn check(store: &Store, conf: Option<Conf>) -> Outcome<Vec<Setting>> {
+/// Returns the settings that a broker needs, and its configuration. Without `conf`, checks these
+/// settings, because the format cannot express every path.
+fn check(store: &Store, conf: Option<Conf>) -> Outcome<(Vec<Setting>, Conf)> {
     let directories = store.inspect()?.directories;
     let settings = settings::required(store, &directories)?;
     let printed = || Conf::parse(settings::to_text(&settings).as_bytes(), Path::new("broker.conf"));
@@ -90,7 +92,7 @@ fn check(store: &Store, conf: Option<Conf>) -> Outcome<Vec<Setting>> {
     reasons.extend(settings::refused_topics(store)?);
     reasons.extend(moved_jobs(store)?);
     if reasons.is_empty() {
-        return Ok(settings);
+        return Ok((settings, conf));
     }
     let text = format!("a broker cannot use the store: {}", reasons.join("; "));
     Err(Error::new(ErrorKind::Invalid, text).at(store.root()).into())

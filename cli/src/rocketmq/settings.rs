@@ -110,20 +110,25 @@ pub fn refused_files(store: &Store, conf: &Conf) -> Outcome<Vec<String>> {
     Ok(reasons)
 }
 
-/// Returns the files of a directory that a broker loads. Warns of subdirectories, which only
-/// RocketMQ 4.9 refuses.
+/// Returns the files of a directory that a broker loads.
 fn loaded_files(disk: &OsDisk, dir: &Path) -> Outcome<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for entry in disk.list(dir)? {
-        let path = dir.join(entry.name);
-        if path.is_dir() {
-            let shown = path.display();
-            log::warn!("only RocketMQ 5 can load the store, unless you move {shown} elsewhere");
-        } else {
-            files.push(path);
+    let paths = disk.list(dir)?.into_iter().map(|entry| dir.join(entry.name));
+    Ok(paths.filter(|path| !path.is_dir()).collect())
+}
+
+/// Warns of the subdirectories among those files, which only RocketMQ 4.9 refuses.
+pub fn warn_of_subdirectories(store: &Store, conf: &Conf) -> Outcome<()> {
+    let disk = OsDisk::for_store(store.root())?;
+    for dir in conf.searched.iter().filter(|dir| dir.is_dir()).chain(&store.queue_directories()?) {
+        for entry in disk.list(dir)? {
+            let path = dir.join(entry.name);
+            if path.is_dir() {
+                let shown = path.display();
+                log::warn!("only RocketMQ 5 can load the store, unless you move {shown} elsewhere");
+            }
         }
     }
-    Ok(files)
+    Ok(())
 }
 
 fn is_named_by_offset(path: &Path) -> bool {

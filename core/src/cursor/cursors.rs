@@ -570,6 +570,10 @@ impl Hold for Cursors {
         outlook.extra_bytes().unwrap_or(0)
     }
 
+    fn movable_bytes(&self, end: Position) -> Result<u64> {
+        Outlook::of(&self.engine, &self.all()?).before(end).bytes()
+    }
+
     fn expect_no_moves(&self) {
         if self.journal.reserved(Claim::Moves) > 0 {
             self.journal.reserve(Claim::Moves, 0);

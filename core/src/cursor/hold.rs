@@ -32,7 +32,7 @@ pub enum Held {
 pub struct First {
     pub original: Option<u64>,
     /// The offsets of all needed copies, in order.
-    pub copies: Vec<Range<u64>>,
+    copies: Vec<Range<u64>>,
 }
 
 impl First {
@@ -59,7 +59,7 @@ impl First {
 
     /// Returns the offset of the first needed copy that may have a record. A destroyed one cannot
     /// be moved, so it would keep the segment of the next copy for ever. May read files.
-    fn copy(&self, engine: &Engine) -> Option<u64> {
+    pub fn copy(&self, engine: &Engine) -> Option<u64> {
         let queue = copies(engine)?;
         let bounds = queue.bounds();
         for offsets in &self.copies {

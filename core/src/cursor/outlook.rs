@@ -47,8 +47,7 @@ impl Needed {
     fn new(engine: &Engine, queue: &Arc<ConsumeQueue>, first: &First, count: u64) -> Self {
         let copies = copies(engine).map(|copies| Arc::clone(&copies));
         let original = first.original.map(|offset| (Arc::clone(queue), offset));
-        let first_copy = first.copies.first().map(|offsets| offsets.start);
-        Self { count, original, copy: copies.zip(first_copy) }
+        Self { count, original, copy: copies.zip(first.copy(engine)) }
     }
 
     /// Returns the estimated length of a new copy of each.
@@ -76,6 +75,15 @@ struct Load {
 impl Load {
     fn count(&self) -> u64 {
         self.queues.iter().fold(0, |sum, needed| sum.saturating_add(needed.count))
+    }
+
+    /// Returns the estimated length of new copies of all.
+    fn copy_bytes(&self, engine: &Engine) -> Result<u64> {
+        let mut bytes = 0_u64;
+        for needed in &self.queues {
+            bytes = bytes.saturating_add(needed.count.saturating_mul(needed.copy_bytes(engine)?));
+        }
+        Ok(bytes)
     }
 
     fn oldest(&self) -> Result<Option<Position>> {
@@ -140,6 +148,16 @@ impl<'a> Outlook<'a> {
         self.loads.iter().map(|load| load.count().min(most) * load.place_bytes).sum()
     }
 
+    /// Returns the estimated bytes that the log gets if all are moved.
+    pub fn bytes(&self) -> Result<u64> {
+        let mut bytes = 0_u64;
+        for load in &self.loads {
+            bytes = bytes.saturating_add(load.copy_bytes(self.engine)?);
+            bytes = bytes.saturating_add(load.count().saturating_mul(load.place_bytes));
+        }
+        Ok(bytes)
+    }
+
     /// Returns the bytes beyond one segment that copies may take before their originals are
     /// deleted. A backlog adds none, or the reserve would be as large.
     pub fn extra_bytes(&self) -> Result<u64> {
@@ -149,10 +167,7 @@ impl<'a> Outlook<'a> {
         let mut bytes = 0;
         let mut growth = 0;
         for load in self.loads.iter().filter(|load| load.count() <= MAX_MOVED) {
-            let mut load_bytes = 0;
-            for needed in &load.queues {
-                load_bytes += needed.count * needed.copy_bytes(engine)?;
-            }
+            let load_bytes = load.copy_bytes(engine)?;
             if load_bytes <= log_bytes / 2 {
                 bytes += load_bytes + load.count() * load.place_bytes;
                 growth += load.count() * (copy_overhead(engine) + load.place_bytes);
@@ -178,6 +193,7 @@ fn jobs(engine: &Engine, entry: &Entry) -> Vec<Needed> {
         let first = First::of(moved, queue.bounds().min.get(), &|at| progress.unfinished_from(at));
         let undelivered = count_from(&queue, progress.next(), moved.end());
         let count = undelivered.saturating_add(progress.pending().len() as u64);
+        drop(state);
         all.push(Needed::new(engine, &queue, &first, count));
     }
     all
@@ -189,5 +205,7 @@ fn letters(engine: &Engine, entry: &Entry) -> Option<Needed> {
     let state = entry.state();
     let moved = &state.moved_letters;
     let first = First::of(moved, queue.bounds().min.get(), &|at| at.max(state.dead_from)..u64::MAX);
-    Some(Needed::new(engine, &queue, &first, count_from(&queue, state.dead_from, moved.end())))
+    let count = count_from(&queue, state.dead_from, moved.end());
+    drop(state);
+    Some(Needed::new(engine, &queue, &first, count))
 }

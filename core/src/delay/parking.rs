@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::notifier::Notifier;
-use spanlog_engine::base::offsets::NextOffsets;
+use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::background::Step;
@@ -148,6 +148,16 @@ impl Hold for Parking {
 
     fn oldest_movable(&self) -> Oldest {
         self.lock().oldest_movable().unwrap_or(Oldest::Unknown)
+    }
+
+    fn movable_bytes(&self, end: Position) -> Result<u64> {
+        let mut sum = 0;
+        self.lock().visit_costs(end, &mut |position, bytes| {
+            if position < end {
+                sum += bytes;
+            }
+        })?;
+        Ok(sum)
     }
 
     fn remove_movable(&self, holders: &mut Vec<Holder>) {

@@ -37,7 +37,7 @@ impl Movable for Parked<'_> {
     }
 
     fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
-        self.state.lock().add_to(occupancy, limit)
+        self.state.lock().visit_costs(limit, &mut |position, bytes| occupancy.add(position, bytes))
     }
 
     fn move_before(&mut self, end: Position, max_bytes: u64) -> Result<bool> {
@@ -88,7 +88,9 @@ impl ParkingState {
         Ok(start < self.moved.start || start < request.required)
     }
 
-    fn add_to(&self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
+    /// Calls `each` with the position of each message up to `limit`, and the bytes that moving it
+    /// appends.
+    pub fn visit_costs(&self, limit: Position, each: &mut dyn FnMut(Position, u64)) -> Result<()> {
         for (lane, queue) in lanes(&self.engine) {
             let end = queue.first_at(limit + 1)?;
             for (_, first) in self.set.blocks(lane..=lane).take_while(|block| block.1 < end) {
@@ -105,7 +107,7 @@ impl ParkingState {
                         HALF => u64::from(entry.size) + MARKER_BYTES,
                         _ => entry.size.into(),
                     };
-                    occupancy.add(entry.position, cost);
+                    each(entry.position, cost);
                 })?;
             }
         }

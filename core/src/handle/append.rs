@@ -223,7 +223,8 @@ impl Store {
     }
 
     /// Writes the files that a RocketMQ broker needs to deliver exactly the delayed messages that
-    /// are still parked, and stops delivering. Close the store afterwards.
+    /// are still parked, stops delivering, and releases the space that is reserved for moving
+    /// them. Close the store afterwards.
     ///
     /// # Errors
     /// `Invalid` if the store is shared. Otherwise as [`Store::append_durable`] and
@@ -233,7 +234,9 @@ impl Store {
             let text = "cannot hand over a shared store: other processes could continue to deliver";
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
-        self.local()?.parking.lock().hand_over()
+        let store = self.local()?;
+        store.parking.lock().hand_over()?;
+        store.cleaner.hand_over()
     }
 
     /// Returns up to `max_bytes` of the log from `position` on, as they are in its files: records

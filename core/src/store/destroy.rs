@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
     Policy, Registry, aside_dirs, check_labels, check_ownership, claim_links, default_directory,
-    is_given, is_labeled_for, read_registry, refuse_segment_directory, remove_unnamed_files,
-    resolve, select_given, write_registry,
+    is_given, is_labeled_for, read_registry, refuse_segment_directory, remove_segment_reserve,
+    remove_unnamed_files, resolve, select_given, write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -195,7 +195,7 @@ fn remove_segments(disk: &dyn Disk, dir: &Path) -> Result<()> {
             disk.remove(&dir.join(entry.name))?;
         }
     }
-    Ok(())
+    remove_segment_reserve(disk, dir)
 }
 
 /// Removes what the store has in a segment directory besides its segments.

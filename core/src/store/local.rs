@@ -41,7 +41,7 @@ pub struct LocalStore {
     /// The options with which the store was opened. The engine has those that are saved.
     pub options: Options,
     pub cursors: Arc<Cursors>,
-    pub(super) cleaner: Arc<Cleaner>,
+    pub(crate) cleaner: Arc<Cleaner>,
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
     pub ids: Arc<Ids>,

@@ -78,33 +78,46 @@ fn append_or_be_refused(world: &mut World) -> Checked {
 /// Closes the store, checks that it has kept the blocks for moving its parked messages, and opens
 /// it again.
 pub fn reopen(world: &mut World) -> Checked {
-    let is_needed = needs_reserve(world)?;
+    let needed = parked_bytes(world)?;
+    let end = world.owner().watermarks()?.appended.get();
     world.close()?;
-    if is_needed {
+    if needed > 0 {
         world.note("  a reserve is needed");
+        let len = world.options.segment_size;
         let bytes = reserved_bytes(world)?;
-        ensure!(Space, bytes >= world.options.segment_size, "{bytes} bytes are reserved for moves");
+        // Only a reserve among the segments gives way to the rest of the active one.
+        let has_room = world.has_many_disks && needed <= len - end % len;
+        ensure!(Space, bytes >= len || has_room, "{bytes} bytes are reserved to move {needed}");
     }
     world.open()
 }
 
-/// Returns true if a finished segment has a parked message, and nothing prevents a reserve. Only
-/// the disk of the root has one.
-fn needs_reserve(world: &World) -> Checked<bool> {
+/// Returns the length of the parked messages in finished segments, or 0 if something may prevent a
+/// reserve for them.
+fn parked_bytes(world: &World) -> Checked<u64> {
     let is_sound = world.past_faults.is_empty() && !world.may_be_full();
-    if !is_sound || world.has_many_disks || world.is_sparse {
-        return Ok(false);
+    if !is_sound || world.is_sparse {
+        return Ok(0);
     }
     let store = world.owner();
-    let Some(last) = store.segments()?.pop() else { return Ok(false) };
+    let Some(last) = store.segments()?.pop() else { return Ok(0) };
     let mut parked = store.delayed(None, usize::MAX)?;
     parked.extend(store.transactions(Duration::ZERO, usize::MAX)?);
-    Ok(parked.iter().any(|message| message.position < last.base))
+    let mut bytes = 0;
+    for message in parked.iter().filter(|message| message.position < last.base) {
+        bytes += store.get(message.position)?.len() as u64;
+    }
+    Ok(bytes)
 }
 
+/// Returns the length of the files that reserve blocks for segments.
 fn reserved_bytes(world: &World) -> Checked<u64> {
-    let file = world.mem.stat(&world.root.join(".spanlog/reserve-segment"))?;
-    Ok(file.map_or(0, |file| file.len))
+    let mut bytes = 0;
+    for dir in world.dirs.iter().chain([&world.root]) {
+        let file = world.mem.stat(&dir.join(".spanlog/reserve-segment"))?;
+        bytes += file.map_or(0, |file| file.len);
+    }
+    Ok(bytes)
 }
 
 /// Finishes and deletes everything, and checks that the store is then about as small as a new one.

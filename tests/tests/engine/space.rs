@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::Role;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::KeyQuery;
@@ -13,7 +14,6 @@ use spanlog::{
     Cursor, CursorOptions, Error, ErrorKind, Message, Options, Queue, QueueOffset, QueueOptions,
     ReadLimits, Store,
 };
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::simulation::open_all;
 use spanlog_tests::small_store::{NOW_MS, ROOT, bare_options, files, open};
 
@@ -418,22 +418,81 @@ fn parked_messages_can_move_although_another_program_has_filled_the_disk() {
     }
 }
 
+const LOG_DISKS: [&str; 2] = ["/d0", "/d1"];
+
+/// Returns a store with `parked` messages and a reserve for them, whose root has its own disk.
+fn with_reserve_outside_the_root(parked: usize) -> (Arc<MemDisk>, Store) {
+    let disk = disk(1 << 30);
+    for mount in LOG_DISKS {
+        disk.set_capacity(Path::new(mount), 1 << 30);
+    }
+    let store = open(&disk, LOG_DISKS.into_iter().fold(options(), Options::directory)).unwrap();
+    park_and_fill(&store, parked);
+    store.run(Task::Clean).unwrap();
+    assert_eq!(holders(&disk).len(), 1);
+    (disk, store)
+}
+
+/// Returns the directories that have a subdirectory, which RocketMQ 4.9 would refuse.
+fn holders(disk: &MemDisk) -> Vec<&'static str> {
+    let has_private = |dir: &&str| disk.stat(&Path::new(dir).join(".spanlog")).unwrap().is_some();
+    LOG_DISKS.into_iter().filter(has_private).collect()
+}
+
 #[test]
-fn a_parked_message_can_move_on_a_full_disk_without_the_root() {
-    for closes in [true, false] {
-        let disk = disk(1 << 30);
-        disk.set_capacity(Path::new("/log"), 1 << 30);
-        let store = open(&disk, options().directory("/log")).unwrap();
-        park_and_fill(&store, 1);
-        store.run(Task::Clean).unwrap();
+fn parked_messages_can_move_on_full_disks_without_the_root() {
+    for (parked, closes) in [(1, true), (1, false), (50, true), (50, false)] {
+        let (disk, store) = with_reserve_outside_the_root(parked);
         if closes {
             store.close().unwrap();
-            assert!(is_cleaned_when_full(disk.kill(), &["/log"], 1));
-        } else {
-            let is_cleaned = is_cleaned_when_full(disk.kill(), &["/log"], 1);
-            known_fault("parked-messages-lock-a-full-disk", is_cleaned);
         }
+        assert!(is_cleaned_when_full(disk.kill(), &LOG_DISKS, parked), "{parked} {closes}");
     }
+}
+
+#[test]
+fn a_closed_store_has_no_reserve_among_its_segments_if_the_active_one_has_room() {
+    let (disk, store) = with_reserve_outside_the_root(10);
+    put(&store).unwrap();
+    store.close().unwrap();
+    assert!(holders(&disk).is_empty());
+    assert!(is_cleaned_when_full(disk.kill(), &LOG_DISKS, 10));
+}
+
+#[test]
+fn a_store_that_is_handed_over_or_destroyed_has_no_reserve_among_its_segments() {
+    let (disk, store) = with_reserve_outside_the_root(50);
+    let killed = Arc::new(disk.kill());
+    drop(store.cursor("jobs", "workers", CursorOptions::new()).unwrap());
+    store.hand_over().unwrap();
+    store.close().unwrap();
+    assert!(holders(&disk).is_empty());
+    Store::destroy_on(killed.clone(), ROOT, &options()).unwrap();
+    assert!(holders(&killed).is_empty());
+}
+
+#[test]
+fn the_reserve_leaves_a_directory_that_takes_no_more_segments() {
+    let (disk, store) = with_reserve_outside_the_root(50);
+    let old = holders(&disk)[0];
+    store.set_role(old, Role::Retiring).unwrap();
+    assert!(holders(&disk).is_empty());
+    store.close().unwrap();
+    assert!(matches!(holders(&disk)[..], [new] if new != old));
+}
+
+#[test]
+fn a_reserve_outside_the_root_is_charged_until_it_is_released() {
+    let (disk, _store) = with_reserve_outside_the_root(1);
+    let disk = Arc::new(disk.kill());
+    let charged = |options| open(&disk, options).unwrap().metrics().unwrap().store_bytes;
+    let before = charged(options().read_only(true));
+    let store = open(&disk, options()).unwrap();
+    assert!(store.metrics().unwrap().store_bytes.abs_diff(before) < SEGMENT / 2);
+    store.cancel("jobs", &store.delayed(None, 1).unwrap()[0].id).unwrap();
+    store.close().unwrap();
+    assert!(holders(&disk).is_empty());
+    assert!(charged(options().read_only(true)) < before - SEGMENT / 2);
 }
 
 #[test]

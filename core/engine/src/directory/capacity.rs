@@ -3,10 +3,10 @@
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 
-use crate::directory::Directories;
 use crate::directory::drives::State;
 use crate::directory::retention::{Capacity, Directory, Pressure, Usage};
 use crate::directory::space::Meter;
+use crate::directory::{Directories, SegmentReserve};
 use crate::options::Options;
 
 impl Directories {
@@ -67,7 +67,8 @@ impl Directories {
         let mut all = self.all();
         let root = all.pop().expect("the root comes last");
         let has_root = all.iter().any(|directory| directory.shares_disk(&root));
-        let reserve = if has_root { self.reserve().bytes() } else { 0 };
+        let in_root = if has_root { self.reserve().bytes() } else { 0 };
+        let reserve = in_root.saturating_add(SegmentReserve::of(self).bytes_outside_root());
         reserve.saturating_add(self.allocator.preallocated_bytes())
     }
 

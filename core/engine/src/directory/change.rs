@@ -12,7 +12,9 @@ use crate::directory::ownership::check_ownership;
 use crate::directory::policy::OptionChange;
 use crate::directory::retention::{Directory, Usage};
 use crate::directory::root::{holds_segments, refuse_removed};
-use crate::directory::{Abandoned, Directories, Registry, resolve, split_lists};
+use crate::directory::{
+    Abandoned, Directories, Registry, SegmentReserve, remove_segment_reserve, resolve, split_lists,
+};
 use crate::disk::{Disk, Entry, Lock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
@@ -104,6 +106,9 @@ impl Directories {
         if role == Role::ReadOnly && holds_end(&directory) {
             let text = "the directory contains the end of the log: set it to draining first";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
+        }
+        if !matches!(role, Role::ReadWrite | Role::Cold) {
+            SegmentReserve::of(self).release_in_directory(directory.id);
         }
         guard.save_registry(|registry| {
             update(registry, directory.id, |directory| directory.role = role);
@@ -283,7 +288,7 @@ impl ChangeGuard<'_> {
         // The disk may be removed because it refuses writes.
         if !directory.is_missing()
             && let Err(error) =
-                directories.drives.call(directory.id, move || clear_label(disk.as_ref(), &path))
+                directories.drives.call(directory.id, move || disown(disk.as_ref(), &path))
         {
             log::warn!("the removed directory keeps its label: {error}");
         }
@@ -315,9 +320,10 @@ impl ChangeGuard<'_> {
     }
 }
 
-/// Removes the label of a directory unless it has segments: without the label, an opening would
-/// take them for those of a broker.
-fn clear_label(disk: &dyn Disk, path: &Path) -> Result<()> {
+/// Removes the reserve of a directory, and its label unless it has segments: without the label, an
+/// opening would take them for those of a broker.
+fn disown(disk: &dyn Disk, path: &Path) -> Result<()> {
+    remove_segment_reserve(disk, path)?;
     if holds_segments(disk, path)? { Ok(()) } else { disk.set_label(path, None) }
 }
 

@@ -48,7 +48,7 @@ const QUEUE_FILE_UNIT_BYTES: u64 = 20 * 1024;
 /// | [`Drives`] | the registry, the health of each directory, and calls to its disk |
 /// | [`SavedOptions`] | the options that are saved, and those in force |
 /// | [`Allocator`] | new segments |
-/// | [`Reserve`] | space for metadata, and for one segment, on a full disk |
+/// | [`Reserve`] | space for metadata on a full disk |
 ///
 /// Locks are taken in this order: `Drives::locks`, `SavedOptions::file`, `probing`,
 /// `Allocator::preallocated`, `Drives::state`. Only changes take `locks`. They may wait for appends
@@ -209,7 +209,7 @@ impl Directories {
         &self.machine.clock
     }
 
-    /// Returns the space that is reserved for metadata and for one segment.
+    /// Returns the space that is reserved for metadata.
     #[inline]
     #[must_use]
     pub fn reserve(&self) -> &Reserve {

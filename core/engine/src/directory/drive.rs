@@ -18,8 +18,9 @@ use crate::directory::health::{Health, Sickness, Symptom};
 use crate::directory::leftovers::{Leftovers, Removal};
 use crate::directory::registry::parse_label;
 use crate::directory::retention::Directory;
-use crate::disk::{Clock, Disk, Job, Pool, Space, is_pooled, ready};
+use crate::disk::{Clock, Disk, EntryKind, Job, Pool, Space, is_pooled, ready};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::{SEGMENT_RESERVE, private_dir};
 use crate::options::millis;
 
 /// Callers wait in slices and count them. If the whole process was stopped, only one has passed.
@@ -89,6 +90,20 @@ struct State {
     /// Calls for which nobody waits any more, each with the steady time at which it hangs.
     abandoned: Vec<(Weak<()>, i64)>,
     leftovers: Leftovers,
+    /// The last known length of its file with the blocks for new segments, or 0.
+    reserved_bytes: u64,
+    reserve: ReserveFile,
+}
+
+/// Whether [`State::reserved_bytes`] is current.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ReserveFile {
+    /// The next check looks for the file.
+    #[default]
+    Unknown,
+    /// A thread changes it or looks for it.
+    Busy,
+    Known,
 }
 
 impl State {
@@ -162,7 +177,9 @@ impl Drive {
 
     /// Accepts another directory at the path, which has the same label and the same segments.
     pub(super) fn set_identity(&self, identity: (u64, u64)) {
-        self.state.lock().identity = Some(identity);
+        let mut state = self.state.lock();
+        state.identity = Some(identity);
+        state.reserve = ReserveFile::Unknown;
     }
 
     /// Returns true if the directory is online, and no earlier call or file is in the way.
@@ -226,6 +243,42 @@ impl Drive {
     /// Calls `access`, which must not use the disk, with the files that wait for their removal.
     pub(super) fn with_leftovers<T>(&self, access: impl FnOnce(&mut Leftovers) -> T) -> T {
         access(&mut self.state.lock().leftovers)
+    }
+
+    /// Returns the length of its file with the blocks for new segments, or 0 if none is known.
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.state.lock().reserved_bytes
+    }
+
+    /// Calls `change`, which may change that file, and then looks up its length.
+    ///
+    /// # Errors
+    /// Those of `change`, or `Offline` while another thread is in this function.
+    pub(super) fn change_reserve(&self, change: impl FnOnce() -> Result<()>) -> Result<()> {
+        let before = std::mem::replace(&mut self.state.lock().reserve, ReserveFile::Busy);
+        if before == ReserveFile::Busy {
+            return Err(self.offline_error());
+        }
+        let outcome = change();
+        let found = self.find_reserve();
+        let mut state = self.state.lock();
+        state.reserve = ReserveFile::Unknown;
+        if let Ok(bytes) = found {
+            state.reserve = ReserveFile::Known;
+            state.reserved_bytes = bytes;
+        }
+        outcome
+    }
+
+    fn find_reserve(&self) -> Result<u64> {
+        let path = private_dir(&self.path).join(SEGMENT_RESERVE);
+        let stat = self.machine.disk.stat(&path)?;
+        // An empty mount point says nothing about the file.
+        self.identify()?;
+        match stat {
+            Some(stat) if stat.kind == EntryKind::File && stat.canonical == path => Ok(stat.len),
+            _ => Ok(0),
+        }
     }
 
     /// Returns the error for a call that cannot be made now.
@@ -382,6 +435,11 @@ impl Drive {
         let disk = self.machine.disk.as_ref();
         self.state.lock().is_identifying = true;
         let space = self.check_identity().map(|()| disk.space(&self.path));
+        // Another process changes the files of a read-only store.
+        let is_unknown = self.state.lock().reserve == ReserveFile::Unknown;
+        if space.is_ok() && (is_unknown || self.machine.is_read_only) {
+            drop(self.change_reserve(|| Ok(())));
+        }
         self.state.lock().is_identifying = false;
         let space = match space {
             Ok(space) => space,

@@ -26,6 +26,7 @@ mod reserve;
 mod resolve;
 pub mod retention;
 mod root;
+mod segment_reserve;
 mod segment_size;
 mod space;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub use resolve::{resolve, split_lists};
 pub use root::{
     default_directory, read_registry, refuse_segment_directory, registry_path, write_registry,
 };
+pub use segment_reserve::remove_segment_reserve;
 pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;
 
@@ -61,4 +63,5 @@ pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use root::{holds_segments, refuse_dledger_root};
+pub(crate) use segment_reserve::SegmentReserve;
 pub(crate) use space::Meter;

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::Directories;
 use crate::directory::allocate::Limit;
-use crate::directory::retention::{Pressure, evaluate};
-use crate::directory::{Directories, Reserve};
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Segment, increment_end};
 
@@ -47,56 +46,6 @@ impl Directories {
         if self.allocator.preallocated_directory().is_none() {
             self.probe();
         }
-    }
-
-    /// Reserves the blocks for `len` bytes of segments in the root, unless appends would then be
-    /// refused. More than one segment is only added below `force`. Returns false, and reserves
-    /// nothing, if no directory on that disk takes segments, or if the disk would be above `force`
-    /// while another one has room.
-    pub(crate) fn reserve_segments(&self, mut len: u64) -> Result<bool> {
-        let all = self.all();
-        let root = all.last().expect("the root comes last");
-        let limit = self.segment_limit();
-        let reserved = self.reserve().segment_file_bytes()?;
-        let least = Reserve::segment_bytes(len.min(limit));
-        let has_segments =
-            all.iter().any(|row| row.has_writing_role() && row.device == root.device);
-        // The indexes need the space above `force`.
-        let is_in_the_way = root.pressure_after(least.saturating_sub(reserved)) >= Pressure::Force
-            && all
-                .iter()
-                .any(|row| row.device != root.device && row.is_writer() && row.has_room(limit));
-        if !has_segments || is_in_the_way {
-            self.reserve().release_segment()?;
-            return Ok(false);
-        }
-        if reserved == Reserve::segment_bytes(len) {
-            return Ok(true);
-        }
-        self.probe();
-        let evaluate_with = |len| {
-            let bytes = Reserve::segment_bytes(len);
-            let mut after = self.all();
-            for row in after.iter_mut().filter(|row| row.shares_disk(root)) {
-                row.usage = row.usage.map(|usage| usage.freed(reserved).taken(bytes));
-                if let Some(used) = &mut row.capacity {
-                    used.used_bytes = used.used_bytes.saturating_sub(reserved) + bytes;
-                }
-            }
-            evaluate(&after, &self.policy())
-        };
-        if len > limit && evaluate_with(len).force {
-            if reserved >= least {
-                return Ok(true);
-            }
-            len = limit;
-        }
-        // Otherwise the old file stays, because another program would take its blocks.
-        if evaluate_with(len).refused.is_none() {
-            self.reserve().release_segment()?;
-            self.reserve().allocate_segment(len)?;
-        }
-        Ok(true)
     }
 
     /// Preallocates the segment at `base`. Returns false if this was already done.

@@ -1,8 +1,5 @@
 //! A small amount of space reserved on the disk of the root. Opening a store and deleting a segment
 //! have to write metadata first, and the reserve makes that possible on a full disk.
-//!
-//! Parked messages and unfinished jobs have to move before their segment is deleted, which may take
-//! a new one. While there are any, a further file reserves that segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -70,30 +67,6 @@ impl Reserve {
         bytes
     }
 
-    /// Returns the length of the file that reserves a segment of `len` bytes. The rest is for what
-    /// the file system needs to create one.
-    pub(crate) fn segment_bytes(len: u64) -> u64 {
-        len + (len / 16).min(4 * FILE_BYTES)
-    }
-
-    /// Returns the length of that file, or 0 if no segment is reserved.
-    pub(crate) fn segment_file_bytes(&self) -> Result<u64> {
-        let stat = self.machine.disk.stat(&segment_path(&self.machine.root))?;
-        Ok(stat.map_or(0, |stat| stat.len))
-    }
-
-    /// Reserves a segment of `len` bytes. Requires: none is reserved.
-    pub(super) fn allocate_segment(&self, len: u64) -> Result<()> {
-        let Machine { disk, root, .. } = &*self.machine;
-        let file = disk.create_reserved(&root.join(PRIVATE_DIR), Self::segment_bytes(len))?;
-        file.link(&segment_path(root))
-    }
-
-    /// Gives up the reserved segment. Returns false if there was none.
-    pub(crate) fn release_segment(&self) -> Result<bool> {
-        release(self.machine.disk.as_ref(), &segment_path(&self.machine.root))
-    }
-
     /// Calls `write`, which writes metadata to the disk of the root. While that fails for lack of
     /// space, releases one file of the reserve and tries again.
     ///
@@ -138,7 +111,7 @@ fn release_one(disk: &dyn Disk, root: &Path) -> Result<bool> {
 }
 
 /// Removes a file of the reserve. Returns false if it did not exist.
-fn release(disk: &dyn Disk, path: &Path) -> Result<bool> {
+pub(super) fn release(disk: &dyn Disk, path: &Path) -> Result<bool> {
     if disk.stat(path)?.is_none() {
         return Ok(false);
     }
@@ -152,9 +125,4 @@ fn release(disk: &dyn Disk, path: &Path) -> Result<bool> {
 fn reserve_paths(root: &Path) -> [PathBuf; 4] {
     let [names @ .., _] = RESERVE;
     names.map(|name| root.join(PRIVATE_DIR).join(name))
-}
-
-fn segment_path(root: &Path) -> PathBuf {
-    let [.., name] = RESERVE;
-    root.join(PRIVATE_DIR).join(name)
 }

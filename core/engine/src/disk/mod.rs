@@ -317,6 +317,11 @@ pub trait File: Send + Sync + Debug {
         true
     }
 
+    /// Like [`File::overwrites_in_place`], provided that no other file shares its blocks.
+    fn overwrites_unshared_in_place(&self) -> bool {
+        self.overwrites_in_place()
+    }
+
     /// Allocates all missing blocks, so that later stores to a map cannot run out of space. Fails
     /// with [`ErrorKind::Full`](crate::error::ErrorKind::Full) if the disk has too little space. If
     /// the file system cannot allocate blocks in advance, the call succeeds and

@@ -35,7 +35,9 @@ pub const QUEUE_META: &str = "queue";
 /// others for metadata. Each one also keeps an inode: opening a store takes one, and closing it up
 /// to two more.
 pub(crate) const RESERVE: [&str; 5] =
-    ["reserve-1", "reserve-2", "reserve-3", "reserve-4", "reserve-segment"];
+    ["reserve-1", "reserve-2", "reserve-3", "reserve-4", SEGMENT_RESERVE];
+/// The file with the blocks for new segments. It may also be below a segment directory.
+pub const SEGMENT_RESERVE: &str = "reserve-segment";
 
 /// Exists in the root while a store is open, as in RocketMQ. If it exists at open, the store was
 /// not closed cleanly.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::directory::Limit;
+use crate::directory::{Limit, SegmentReserve};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Segment};
@@ -299,7 +299,7 @@ impl<'a> Appender<'a> {
             Ok(allowance) => allowance,
         };
         if allowance == Allowance::LastSegment
-            && let Err(error) = log.directories.reserve().release_segment()
+            && let Err(error) = SegmentReserve::of(&log.directories).release()
         {
             log::debug!("cannot release the reserved segment: {error}");
         }

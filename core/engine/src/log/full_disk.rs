@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::directory::SegmentReserve;
 use crate::disk::lacks_space;
 use crate::error::{Error, Result};
 use crate::files::segment::Segment;
@@ -34,14 +35,30 @@ impl Appender<'_> {
     /// system, and neither an empty segment nor that of a follower may have one.
     ///
     /// # Errors
-    /// `error`, unless the segment has moved.
+    /// `error`, unless the segment has moved, or the reserve was released for the write.
     #[cold]
     pub(crate) fn leave_full_disk(self, error: Error) -> Result<Self> {
-        let Self { log, mut tail, purpose } = self;
-        let Some((segment, _)) = &tail.open else { return Err(error) };
+        let Self { log, purpose, .. } = self;
+        let Some((segment, _)) = &self.tail.open else { return Err(error) };
         let segment = Arc::clone(segment);
-        let is_full = lacks_space(&error) && error.path() == Some(segment.path());
-        if !is_full || !log.directories.drives().has_several() {
+        if !lacks_space(&error) || error.path() != Some(segment.path()) {
+            return Err(error);
+        }
+        let error = match self.find_other_disk(&segment, error) {
+            Err(error) if purpose == Purpose::FreesOldest && lacks_space(&error) => error,
+            outcome => return outcome,
+        };
+        // On a copy-on-write file system, even the rest of the open segment needs new blocks.
+        let reserve = SegmentReserve::of(&log.directories);
+        let reserved = reserve.bytes()?;
+        reserve.release()?;
+        if reserve.bytes()? < reserved { Self::new(log, purpose) } else { Err(error) }
+    }
+
+    /// Moves `segment`, which is the open one, or else returns the `error` of its write.
+    fn find_other_disk(self, segment: &Arc<Segment>, error: Error) -> Result<Self> {
+        let Self { log, mut tail, purpose } = self;
+        if !log.directories.drives().has_several() {
             return Err(error);
         }
         let clock = log.directories.clock();
@@ -57,7 +74,7 @@ impl Appender<'_> {
         let earlier_copies = full.len() as u64 - 1;
         drop(tail);
 
-        let attempt = move_segment(&log.flusher(), &segment, full, purpose);
+        let attempt = move_segment(&log.flusher(), segment, full, purpose);
         let mut appender = Self::new(log, purpose)?;
         let copies = match attempt {
             Attempt::Moved => return Ok(appender),

@@ -92,6 +92,11 @@ pub trait Hold: Send + Sync {
         0
     }
 
+    /// Returns about how many bytes it would append to move its records before `end`.
+    fn movable_bytes(&self, _end: Position) -> Result<u64> {
+        Ok(0)
+    }
+
     /// Called once none has to move any more.
     fn expect_no_moves(&self) {}
 

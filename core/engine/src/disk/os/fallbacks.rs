@@ -99,3 +99,7 @@ pub fn word_cleared_by_fork() -> Option<&'static AtomicU32> {
 pub fn fill_random(bytes: &mut [u8; 8]) -> io::Result<()> {
     File::open("/dev/urandom")?.read_exact(bytes)
 }
+
+pub fn copies_only_shared_blocks(_: &File) -> bool {
+    false
+}

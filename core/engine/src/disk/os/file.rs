@@ -261,6 +261,10 @@ impl File for OsFile {
         system::overwrites_in_place(&self.file, self.len)
     }
 
+    fn overwrites_unshared_in_place(&self) -> bool {
+        system::copies_only_shared_blocks(&self.file) || self.overwrites_in_place()
+    }
+
     fn link(&self, path: &Path) -> Result<()> {
         let mut naming = self.naming.lock();
         let current = self.path.get();

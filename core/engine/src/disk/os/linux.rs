@@ -43,6 +43,9 @@ pub const IS_MSYNC_DURABLE: bool = true;
 /// Number of descriptors of an event. The first one is read, and the last one is written.
 pub const EVENT_DESCRIPTORS: usize = 1;
 
+/// The type that `fstatfs` reports for XFS.
+const XFS: u32 = 0x5846_5342;
+
 /// Allocates the missing blocks of `from..to` and keeps the contents.
 pub fn allocate_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
     change_blocks(file, FallocateFlags::empty(), from, to)
@@ -76,7 +79,7 @@ pub fn drop_cache(file: &File, from: u64, to: u64) {
 /// and overlayfs loses errors. It does not consume the error that an fsync of a file would report.
 pub fn sync_file_system(dir: &File) -> bool {
     // ext4, XFS, Btrfs, F2FS and tmpfs.
-    const TYPES: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, 0x0102_1994];
+    const TYPES: [u32; 5] = [0xEF53, XFS, 0x9123_683E, 0xF2F5_2010, 0x0102_1994];
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
     version.ge([5, 17])
@@ -105,6 +108,11 @@ pub fn overwrites_in_place(file: &File, len: u64) -> bool {
     }
     let refusal = Errno::from_io_error(&io::Error::last_os_error());
     matches!(refusal, Some(Errno::OPNOTSUPP | Errno::NOSYS | Errno::NOTTY | Errno::BADF))
+}
+
+/// Returns true if the file system of `file` is known to copy only the blocks that files share.
+pub fn copies_only_shared_blocks(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|found| found.f_type as u32 == XFS)
 }
 
 /// Gives the unnamed `file` a name. Without `/proc`, this links the descriptor itself, which needs

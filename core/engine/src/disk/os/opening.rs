@@ -14,7 +14,7 @@ use super::system::OPEN_NO_ACCESS_TIME;
 /// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
 /// directory has one only if it is needed. RocketMQ 5 ignores it.
 /// RocketMQ 4.9 refuses a log directory that contains any directory, so there it is created only if
-/// the file system offers no alternative.
+/// there is no alternative.
 pub const PRIVATE_DIR: &str = ".spanlog";
 
 /// Maximum length in bytes of a file that is read into memory as a whole. The offsets of a million

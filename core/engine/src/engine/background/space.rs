@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::counters::count;
 use crate::base::offsets::Position;
-use crate::directory::Meter;
 use crate::directory::retention::Pressure;
+use crate::directory::{Meter, SegmentReserve};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
@@ -145,7 +145,7 @@ impl Engine {
     }
 }
 
-/// The space that the files of a store take, by kind. All but the segments are in the root.
+/// The space that the files of a store take, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FileSpace {
@@ -190,6 +190,7 @@ pub fn file_space(engine: &Engine) -> FileSpace {
         log_bytes: snapshot.segments().iter().map(|one| one.allocated_bytes()).sum(),
         queue_bytes: engine.queues.file_bytes() + directory_bytes,
         key_bytes: engine.keys.file_bytes(),
+        other_bytes: SegmentReserve::of(&engine.directories).bytes_outside_root(),
         ..FileSpace::default()
     };
     for file in engine.disk.list(&private_dir(&engine.root)).unwrap_or_default() {

@@ -1,7 +1,7 @@
 //! Fits the files that retention never deletes to a capacity that was changed: the last segment,
 //! the reserved one, and the last files of the indexes. Also deletes the files of empty queues.
 
-use crate::directory::{Reserve, queue_file_len_for};
+use crate::directory::{SegmentReserve, queue_file_len_for};
 use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
 use crate::index::consume_queue::{INDEX_ENTRY_BYTES, release, shorten};
@@ -72,21 +72,23 @@ impl Cleaner {
     /// room for it.
     fn fit_reserve(&self) -> Result<bool> {
         let directories = &self.engine.directories;
-        let reserve = directories.reserve();
+        let reserve = SegmentReserve::of(directories);
         if self.engine.policy().capacity == 0
-            || reserve.segment_file_bytes()? <= Reserve::segment_bytes(directories.segment_limit())
+            || reserve.bytes()? <= SegmentReserve::file_len(directories.segment_limit())
         {
             return Ok(false);
         }
         directories.probe();
-        if !self.needs_force() || !reserve.release_segment()? {
+        if !self.needs_force() {
             return Ok(false);
         }
+        let before = reserve.bytes()?;
+        reserve.release()?;
         // By the next round, appends may have taken the room.
-        if let Err(error) = directories.reserve_segments(directories.segment_limit()) {
+        if let Err(error) = reserve.resize(directories.segment_limit()) {
             log::debug!("cannot reserve space for moving messages: {error}");
         }
-        Ok(true)
+        Ok(reserve.bytes()? < before)
     }
 
     /// Returns true if the consume queues get shorter files.

@@ -1,20 +1,22 @@
 //! Keeps real blocks for the records that empty the oldest segments, so that those can be deleted
 //! although another program has filled the disk (decision 96).
 //!
-//! A file in the root reserves them. A disk without the root must have no other files than
-//! segments. While the store is open, it has the rest of the active segment or the preallocated
-//! one. Only the former outlasts closing, so the log then leaves a nearly full segment.
+//! RocketMQ 4.9 refuses a segment directory that has the reserve. So a closed store only keeps it
+//! there if the rest of the active segment is too short, and one that is handed over never does.
+
+use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::SegmentReserve;
 use crate::error::Result;
-use crate::files::segment::MAPPED_BYTES;
-use crate::log::{LogState, Purpose};
+use crate::files::segment::{MAPPED_BYTES, Segment};
+use crate::log::LogState;
 use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::gain::Oldest;
-use crate::maintenance::cleaner::state::Schedule;
+use crate::maintenance::cleaner::state::{ReserveState, Schedule};
 
-/// A closed store has at least this share of its active segment left, if it has no reserve.
-const KEPT_SHARE: u64 = 16;
+/// Room in the active segment for the changes of the journal that follow a move, in bytes.
+const CHANGES_BYTES: u64 = 1024;
 
 impl Cleaner {
     /// Blocks until a deletion that has begun has ended, and reserves what the next opening needs
@@ -23,10 +25,24 @@ impl Cleaner {
         let mut schedule = self.deleting.lock();
         // Nothing is finished before the next opening.
         schedule.round_end = None;
+        // It does not outlast closing, and the reserve may need its blocks.
+        self.engine.directories.allocator().discard_preallocated();
         // A leader steps down before it closes, and may lead again after the next opening.
         if !self.engine.log.status.is(LogState::Following) {
             self.reserve_for_moves(&mut schedule);
         }
+    }
+
+    /// Releases the reserve until the next opening, because a RocketMQ broker gets the store.
+    ///
+    /// # Errors
+    /// `Closed`, or an error of the disk of the root.
+    pub fn hand_over(&self) -> Result<()> {
+        let mut schedule = self.deleting.lock();
+        self.engine.check_open()?;
+        self.release_reserve(&mut schedule)?;
+        schedule.reserve = ReserveState::HandedOver;
+        Ok(())
     }
 
     /// Creates, resizes or releases the reserve. The store works without it.
@@ -43,7 +59,7 @@ impl Cleaner {
         let round_end = schedule.round_end.replace(log.appended());
         let snapshot = log.snapshot();
         let [first, .., last] = snapshot.segments() else { return self.release_reserve(schedule) };
-        if log.status.is(LogState::Following) {
+        if log.status.is(LogState::Following) || schedule.reserve == ReserveState::HandedOver {
             return self.release_reserve(schedule);
         }
         let mut oldest = last.base();
@@ -65,20 +81,35 @@ impl Cleaner {
         if !has_waited && !is_urgent {
             return Ok(());
         }
-        schedule.is_released = false;
+        schedule.reserve = ReserveState::MayExist;
         let extra_bytes = self.holds.iter().map(|hold| hold.expect_moves(last.base())).sum();
         let len = self.reserve_len(oldest, extra_bytes);
-        let directories = &self.engine.directories;
-        if directories.reserve_segments(len)? || !self.engine.is_closed() {
-            return Ok(());
+        let reserve = SegmentReserve::of(&self.engine.directories);
+        if self.engine.is_closed()
+            && is_known
+            && reserve.place(len)?.is_some_and(|place| !place.is_root)
+            && self.do_copies_fit(last).unwrap_or(false)
+        {
+            return reserve.release();
         }
-        let limit = directories.segment_limit();
-        let is_nearly_full = log.appended().since(last.base()) > limit - limit / KEPT_SHARE;
-        // No follower could acknowledge the padding any more.
-        if is_nearly_full && !log.acks.are_required() {
-            log.end_segment(Purpose::Padding)?;
+        reserve.resize(len)
+    }
+
+    /// Returns true if the active segment has the blocks for moving the records of all others.
+    fn do_copies_fit(&self, active: &Arc<Segment>) -> Result<bool> {
+        let mut bytes = CHANGES_BYTES;
+        for hold in &self.holds {
+            bytes = bytes.saturating_add(hold.movable_bytes(active.base())?);
         }
-        Ok(())
+        let allocated = active.allocated_bytes().min(self.engine.directories.segment_limit());
+        let rest = allocated.saturating_sub(self.engine.log.appended().since(active.base()));
+        // The length of jobs is only an estimate.
+        if bytes > rest / 2 {
+            return Ok(false);
+        }
+        let segment = Arc::clone(active);
+        let drives = self.engine.directories.drives();
+        drives.call(active.directory(), move || Ok(segment.file()?.overwrites_unshared_in_place()))
     }
 
     /// Returns the bytes of the new segments that moving the records from `oldest` on may take.
@@ -100,11 +131,13 @@ impl Cleaner {
     }
 
     fn release_reserve(&self, schedule: &mut Schedule) -> Result<()> {
-        if !schedule.is_released {
+        let reserve = SegmentReserve::of(&self.engine.directories);
+        if schedule.reserve == ReserveState::MayExist {
             self.holds.iter().for_each(|hold| hold.expect_no_moves());
-            self.engine.directories.reserve().release_segment()?;
-            schedule.is_released = true;
+            reserve.release()?;
+            schedule.reserve = ReserveState::Released;
         }
+        reserve.release_outside_root(None);
         Ok(())
     }
 }

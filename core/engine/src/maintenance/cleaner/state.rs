@@ -44,8 +44,19 @@ pub(crate) struct Schedule {
     pub(super) continues: bool,
     /// The end of the log at the last regular round.
     pub(super) round_end: Option<Position>,
-    /// Whether it is known that nothing is reserved for moves.
-    pub(super) is_released: bool,
+    pub(super) reserve: ReserveState,
+}
+
+/// What is known about the space that is reserved for moves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ReserveState {
+    /// This opening or an earlier one may have reserved some.
+    #[default]
+    MayExist,
+    /// There is none, except in a segment directory that could not be changed.
+    Released,
+    /// The same, and none is reserved again.
+    HandedOver,
 }
 
 impl Schedule {

@@ -1,0 +1,217 @@
+//! The blocks that are reserved for new segments (decision 96).
+//!
+//! Parked messages and unfinished jobs have to move before their segment is deleted, which may take
+//! a new one. While there are any, one file has its blocks, on a disk that takes segments. The file
+//! is in the root if possible, because RocketMQ 4.9 refuses other entries among the segments.
+
+use std::path::Path;
+
+use crate::directory::Directories;
+use crate::directory::drives::Drives;
+use crate::directory::reserve::release;
+use crate::directory::retention::{Directory, Evaluation, Pressure, evaluate};
+use crate::disk::{Disk, EntryKind, store_dir_exists};
+use crate::error::Result;
+use crate::files::{SEGMENT_RESERVE, private_dir};
+
+/// What a file system needs to create a segment, in addition to its blocks, at most.
+const MAX_OVERHEAD_BYTES: u64 = 256 * 1024;
+
+/// The reserve of an open store. Any thread may release it, but only one at a time may resize it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SegmentReserve<'a> {
+    directories: &'a Directories,
+}
+
+impl<'a> SegmentReserve<'a> {
+    pub(crate) fn of(directories: &'a Directories) -> Self {
+        Self { directories }
+    }
+
+    /// Returns the length of the file that reserves `len` bytes of segments.
+    pub(crate) fn file_len(len: u64) -> u64 {
+        len + (len / 16).min(MAX_OVERHEAD_BYTES)
+    }
+
+    /// Returns the length of the file, or 0 if nothing is reserved where segments can be created.
+    pub(crate) fn bytes(self) -> Result<u64> {
+        match self.place(self.directories.segment_limit())? {
+            Some(place) if !place.is_root => Ok(self.bytes_in_directory(place.id)),
+            _ => self.bytes_in_root(),
+        }
+    }
+
+    /// Returns the total length of the files in the segment directories that are online.
+    pub(crate) fn bytes_outside_root(self) -> u64 {
+        let mut bytes = 0_u64;
+        for drive in self.directories.drives.by_id().values() {
+            if drive.is_online() {
+                bytes = bytes.saturating_add(drive.reserved_bytes());
+            }
+        }
+        bytes
+    }
+
+    fn bytes_in_root(self) -> Result<u64> {
+        let Directories { disk, root, .. } = self.directories;
+        let stat = disk.stat(&private_dir(root).join(SEGMENT_RESERVE))?;
+        Ok(stat.map_or(0, |stat| stat.len))
+    }
+
+    fn bytes_in_directory(self, id: u64) -> u64 {
+        self.directories.drives.drive(id).map_or(0, |drive| drive.reserved_bytes())
+    }
+
+    /// Returns the directory that should have the reserve for `len` bytes, if any takes segments.
+    /// It may be the root.
+    pub(crate) fn place(self, len: u64) -> Result<Option<Directory>> {
+        let mut writers = self.directories.all();
+        let root = writers.pop().expect("the root comes last");
+        writers.retain(Directory::has_writing_role);
+        let has_segments = writers.iter().any(|row| row.device == root.device);
+        writers.retain(|row| row.is_online() && row.device != root.device);
+        // If it moved, another program could take its blocks.
+        if let Some(holder) = writers.iter().find(|row| self.bytes_in_directory(row.id) > 0) {
+            return Ok(Some(holder.clone()));
+        }
+        let limit = self.directories.segment_limit();
+        let missing = Self::file_len(len.min(limit)).saturating_sub(self.bytes_in_root()?);
+        // The indexes need the space above `force`.
+        let is_in_the_way = root.pressure_after(missing) >= Pressure::Force
+            && writers.iter().any(|row| row.has_room(limit));
+        if has_segments && !is_in_the_way {
+            return Ok(Some(root));
+        }
+        Ok(writers.into_iter().max_by_key(|row| {
+            (row.has_room(limit), row.usage.map(|usage| usage.available_bytes()))
+        }))
+    }
+
+    /// Reserves the blocks for `len` bytes of segments, unless appends would then be refused. More
+    /// than one segment is only added below `force`.
+    pub(crate) fn resize(self, mut len: u64) -> Result<()> {
+        let Some(place) = self.place(len)? else { return self.release() };
+        self.release_outside_root(Some(place.id));
+        let reserved = if place.is_root {
+            self.bytes_in_root()?
+        } else {
+            self.release_in_root()?;
+            self.bytes_in_directory(place.id)
+        };
+        if reserved == Self::file_len(len) {
+            return Ok(());
+        }
+        self.directories.probe();
+        let limit = self.directories.segment_limit();
+        if len > limit && self.evaluate_with(&place, reserved, len).force {
+            if reserved >= Self::file_len(limit) {
+                return Ok(());
+            }
+            len = limit;
+        }
+        // The old file then stays, because another program would take its blocks.
+        if self.evaluate_with(&place, reserved, len).refused.is_some() {
+            return Ok(());
+        }
+        if !place.is_root {
+            return self.directories.drives.set_reserve(place.id, Self::file_len(len));
+        }
+        self.release_in_root()?;
+        let private = private_dir(&place.path);
+        let file = self.directories.disk.create_reserved(&private, Self::file_len(len))?;
+        file.link(&private.join(SEGMENT_RESERVE))
+    }
+
+    /// Applies the disk policy as if `place` had the reserve for `len` bytes, instead of a file of
+    /// `reserved` bytes.
+    fn evaluate_with(self, place: &Directory, reserved: u64, len: u64) -> Evaluation {
+        let bytes = Self::file_len(len);
+        let mut after = self.directories.all();
+        for row in &mut after {
+            if row.shares_disk(place) {
+                row.usage = row.usage.map(|usage| usage.freed(reserved).taken(bytes));
+            }
+            if let Some(used) = &mut row.capacity {
+                used.used_bytes = used.used_bytes.saturating_sub(reserved) + bytes;
+            }
+        }
+        evaluate(&after, &self.directories.policy())
+    }
+
+    /// Gives up the reserve. A segment directory that cannot be changed now keeps its file.
+    pub(crate) fn release(self) -> Result<()> {
+        self.release_outside_root(None);
+        self.release_in_root()
+    }
+
+    fn release_in_root(self) -> Result<()> {
+        let Directories { disk, root, .. } = self.directories;
+        release(disk.as_ref(), &private_dir(root).join(SEGMENT_RESERVE))?;
+        Ok(())
+    }
+
+    /// Removes the file from all segment directories but that with the id `kept`. One that was
+    /// offline may return with a second file. Calls no disk that has none.
+    pub(crate) fn release_outside_root(self, kept: Option<u64>) {
+        for id in self.directories.drives.by_id().into_keys() {
+            if Some(id) != kept {
+                self.release_in_directory(id);
+            }
+        }
+    }
+
+    /// Removes the file from a segment directory, if that has one and can be changed.
+    pub(super) fn release_in_directory(self, id: u64) {
+        if self.bytes_in_directory(id) > 0
+            && self.directories.is_writable(id)
+            && let Err(error) = self.directories.drives.set_reserve(id, 0)
+        {
+            log::debug!("cannot release the reserved segment yet: {error}");
+        }
+    }
+}
+
+impl Drives {
+    /// Replaces the file in directory `id` by one of `bytes`, or by none if that is 0.
+    fn set_reserve(&self, id: u64, bytes: u64) -> Result<()> {
+        let Some(drive) = self.drive(id) else { return Ok(()) };
+        if !drive.is_ready() {
+            return Err(drive.offline_error());
+        }
+        self.call(id, move || {
+            drive.change_reserve(|| replace_file(drive.as_ref(), &drive.path, bytes))
+        })
+    }
+}
+
+fn replace_file(disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<()> {
+    remove_segment_reserve(disk, dir)?;
+    if bytes == 0 {
+        return Ok(());
+    }
+    let file = disk.create_reserved(dir, bytes)?;
+    let private = private_dir(dir);
+    if !store_dir_exists(disk, &private, 1)? {
+        disk.make_dir_unsynced(&private)?;
+    }
+    let linked = file.link(&private.join(SEGMENT_RESERVE));
+    if linked.is_err() {
+        remove_segment_reserve(disk, dir)?;
+    }
+    linked
+}
+
+/// Removes the reserve from the segment directory `dir`, and its subdirectory if that is empty.
+/// Follows no symbolic link. Requires: `dir` is canonical.
+pub fn remove_segment_reserve(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let private = private_dir(dir);
+    let Some(stat) = disk.stat(&private)? else { return Ok(()) };
+    if stat.kind != EntryKind::Directory || stat.canonical != private {
+        return Ok(());
+    }
+    release(disk, &private.join(SEGMENT_RESERVE))?;
+    if disk.list(&private)?.is_empty() {
+        disk.remove(&private)?;
+    }
+    Ok(())
+}

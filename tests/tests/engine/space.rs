@@ -482,6 +482,16 @@ fn the_reserve_leaves_a_directory_that_takes_no_more_segments() {
 }
 
 #[test]
+fn a_full_root_does_not_prevent_a_reserve_on_another_disk() {
+    let (disk, store) = with_reserve_outside_the_root(50);
+    store.set_role(holders(&disk)[0], Role::Retiring).unwrap();
+    let _other = disk.create_reserved(Path::new("/"), 64 << 20).unwrap();
+    disk.set_capacity(Path::new("/"), used(&disk) * 100 / 95);
+    store.close().unwrap();
+    assert_eq!(holders(&disk).len(), 1);
+}
+
+#[test]
 fn a_reserve_outside_the_root_is_charged_until_it_is_released() {
     let (disk, _store) = with_reserve_outside_the_root(1);
     let disk = Arc::new(disk.kill());

@@ -107,7 +107,8 @@ impl Directories {
             let text = "the directory contains the end of the log: set it to draining first";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
-        if !matches!(role, Role::ReadWrite | Role::Cold) {
+        let changed = Directory { role, ..directory.clone() };
+        if !changed.has_writing_role() {
             SegmentReserve::of(self).release_in_directory(directory.id);
         }
         guard.save_registry(|registry| {
@@ -290,7 +291,7 @@ impl ChangeGuard<'_> {
             && let Err(error) =
                 directories.drives.call(directory.id, move || disown(disk.as_ref(), &path))
         {
-            log::warn!("the removed directory keeps its label: {error}");
+            log::warn!("the removed directory keeps its label or its reserve: {error}");
         }
         let mut state = directories.drives.state.lock();
         let drive = state.drives.remove(&directory.id);
@@ -323,8 +324,11 @@ impl ChangeGuard<'_> {
 /// Removes the reserve of a directory, and its label unless it has segments: without the label, an
 /// opening would take them for those of a broker.
 fn disown(disk: &dyn Disk, path: &Path) -> Result<()> {
-    remove_segment_reserve(disk, path)?;
-    if holds_segments(disk, path)? { Ok(()) } else { disk.set_label(path, None) }
+    let removed = remove_segment_reserve(disk, path);
+    if !holds_segments(disk, path)? {
+        disk.set_label(path, None)?;
+    }
+    removed
 }
 
 fn update(registry: &mut Registry, id: u64, change: impl FnOnce(&mut Directory)) {

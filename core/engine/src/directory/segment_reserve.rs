@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::directory::Directories;
 use crate::directory::drives::Drives;
 use crate::directory::reserve::release;
-use crate::directory::retention::{Directory, Evaluation, Pressure, evaluate};
+use crate::directory::retention::{Directory, Pressure, evaluate};
 use crate::disk::{Disk, EntryKind, store_dir_exists};
 use crate::error::Result;
 use crate::files::{SEGMENT_RESERVE, private_dir};
@@ -87,8 +87,8 @@ impl<'a> SegmentReserve<'a> {
         }))
     }
 
-    /// Reserves the blocks for `len` bytes of segments, unless appends would then be refused. More
-    /// than one segment is only added below `force`.
+    /// Reserves the blocks for `len` bytes of segments, unless that reaches `refuse`. More than
+    /// one segment is only added below `force`.
     pub(crate) fn resize(self, mut len: u64) -> Result<()> {
         let Some(place) = self.place(len)? else { return self.release() };
         self.release_outside_root(Some(place.id));
@@ -103,14 +103,14 @@ impl<'a> SegmentReserve<'a> {
         }
         self.directories.probe();
         let limit = self.directories.segment_limit();
-        if len > limit && self.evaluate_with(&place, reserved, len).force {
+        if len > limit && self.pressure_with(&place, reserved, len) >= Pressure::Force {
             if reserved >= Self::file_len(limit) {
                 return Ok(());
             }
             len = limit;
         }
         // The old file then stays, because another program would take its blocks.
-        if self.evaluate_with(&place, reserved, len).refused.is_some() {
+        if self.pressure_with(&place, reserved, len) == Pressure::Refuse {
             return Ok(());
         }
         if !place.is_root {
@@ -122,9 +122,9 @@ impl<'a> SegmentReserve<'a> {
         file.link(&private.join(SEGMENT_RESERVE))
     }
 
-    /// Applies the disk policy as if `place` had the reserve for `len` bytes, instead of a file of
-    /// `reserved` bytes.
-    fn evaluate_with(self, place: &Directory, reserved: u64, len: u64) -> Evaluation {
+    /// Returns the higher pressure of the capacity and the disk of `place`, if that had the reserve
+    /// for `len` bytes instead of a file of `reserved` bytes.
+    fn pressure_with(self, place: &Directory, reserved: u64, len: u64) -> Pressure {
         let bytes = Self::file_len(len);
         let mut after = self.directories.all();
         for row in &mut after {
@@ -135,7 +135,14 @@ impl<'a> SegmentReserve<'a> {
                 used.used_bytes = used.used_bytes.saturating_sub(reserved) + bytes;
             }
         }
-        evaluate(&after, &self.directories.policy())
+        let evaluation = evaluate(&after, &self.directories.policy());
+        let mut highest = evaluation.capacity_pressure;
+        for (row, pressure) in after.iter().zip(evaluation.pressures) {
+            if row.shares_disk(place) && (row.is_root || row.has_writing_role()) {
+                highest = highest.max(pressure);
+            }
+        }
+        highest
     }
 
     /// Gives up the reserve. A segment directory that cannot be changed now keeps its file.
@@ -160,10 +167,10 @@ impl<'a> SegmentReserve<'a> {
         }
     }
 
-    /// Removes the file from a segment directory, if that has one and can be changed.
+    /// Removes the file from a segment directory, if that has one and is ready. Even the role
+    /// read-only allows that, because the file has no content.
     pub(super) fn release_in_directory(self, id: u64) {
         if self.bytes_in_directory(id) > 0
-            && self.directories.is_writable(id)
             && let Err(error) = self.directories.drives.set_reserve(id, 0)
         {
             log::debug!("cannot release the reserved segment yet: {error}");
@@ -211,7 +218,8 @@ pub fn remove_segment_reserve(disk: &dyn Disk, dir: &Path) -> Result<()> {
     }
     release(disk, &private.join(SEGMENT_RESERVE))?;
     if disk.list(&private)?.is_empty() {
-        disk.remove(&private)?;
+        // Another thread may just have created a temporary file there.
+        drop(disk.remove(&private));
     }
     Ok(())
 }

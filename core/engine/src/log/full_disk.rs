@@ -52,7 +52,13 @@ impl Appender<'_> {
         let reserve = SegmentReserve::of(&log.directories);
         let reserved = reserve.bytes()?;
         reserve.release()?;
-        if reserve.bytes()? < reserved { Self::new(log, purpose) } else { Err(error) }
+        if reserve.bytes()? >= reserved {
+            return Err(error);
+        }
+        let mut appender = Self::new(log, purpose)?;
+        // The blocks may be on another disk, which then has to get the segment at once.
+        appender.tail.search.resume_ms = None;
+        Ok(appender)
     }
 
     /// Moves `segment`, which is the open one, or else returns the `error` of its write.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::SegmentReserve;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::LogState;
 use crate::maintenance::cleaner::Cleaner;
@@ -36,12 +36,16 @@ impl Cleaner {
     /// Releases the reserve until the next opening, because a RocketMQ broker gets the store.
     ///
     /// # Errors
-    /// `Closed`, or an error of the disk of the root.
+    /// `Closed`, or `Io` if the reserve cannot be removed.
     pub fn hand_over(&self) -> Result<()> {
         let mut schedule = self.deleting.lock();
         self.engine.check_open()?;
         self.release_reserve(&mut schedule)?;
         schedule.reserve = ReserveState::HandedOver;
+        if SegmentReserve::of(&self.engine.directories).bytes_outside_root() > 0 {
+            let text = "cannot remove the file .spanlog/reserve-segment of a segment directory";
+            return Err(Error::new(ErrorKind::Io, text).at(&self.engine.root));
+        }
         Ok(())
     }
 

@@ -744,3 +744,17 @@ fn a_verification_does_not_call_shortened_queue_files_damaged() {
     again.run().unwrap();
     assert!(again.is_sound(), "{:?}", again.findings());
 }
+
+/// Seed 12001506. A file with the old length would have all queues rebuilt.
+#[test]
+fn no_deleted_queue_file_returns_after_a_rewrite_of_the_queues() {
+    let disk = Arc::new(MemDisk::with_limits(Limits { queue_weight: 1 << 16, ..LIMITS }));
+    let store = with_expired_entries(disk.clone());
+    put(&store, "reply2");
+    store.delete_topic("reply2", false).unwrap();
+    pass_log(&store);
+    assert_eq!(folders(&disk), ["reply"]);
+    store.configure(&Options::new().capacity(4 << 20)).unwrap();
+    store.clean(None).unwrap();
+    assert_eq!(folders(&disk.crash(&mut || false)), ["reply"]);
+}

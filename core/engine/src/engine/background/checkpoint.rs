@@ -75,8 +75,10 @@ impl<'a> Checkpointer<'a> {
     /// Rewrites the consume queues in files of `len` bytes, and writes a checkpoint. Requires: all
     /// queues are open.
     pub(crate) fn shorten_queue_files(mut self, change: &ChangeGuard<'_>, len: u64) -> Result<()> {
-        self.save(Occasion::Rewriting)?;
         let engine = self.engine;
+        // A file that a power failure brought back would have the wrong length.
+        release::sync_deletions(&engine.queues)?;
+        self.save(Occasion::Rewriting)?;
         let mut outcome = change.save_registry(|registry| registry.queue_file_len = len).map(drop);
         if outcome.is_ok() {
             outcome = shorten::shorten_files(&engine.queues, len, engine.entry_limit());

@@ -148,6 +148,23 @@ fn release_topic(queues: &Queues, dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Makes the work of [`delete_files`] durable, also that of earlier processes. Requires: the
+/// checkpoint lock is held.
+pub(crate) fn sync_deletions(queues: &Queues) -> Result<()> {
+    let mut dirs = BTreeSet::from([queues.dir.clone()]);
+    for queue in queues.all().iter().filter(|queue| !has_files(queue)) {
+        dirs.insert(queues.dir.join(queue.topic()));
+        dirs.insert(queue.files.dir.clone());
+    }
+    let disk = &queues.storage.disk;
+    for dir in dirs {
+        if disk.stat(&dir)?.is_some() {
+            queues.isolate_inaccessible(disk.sync_dir(&dir))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns true if [`unused`] may have changed since the last call.
 pub(crate) fn take_emptied(queues: &Queues) -> bool {
     queues.has_emptied.swap(false, Ordering::AcqRel)

@@ -263,6 +263,33 @@ fn a_poisoned_store_abandons_its_dead_disk() {
     }
 }
 
+/// Seed 12005127. Only the memory of the store has the offsets of the lost messages.
+#[test]
+fn an_interrupted_removal_in_a_poisoned_store_reuses_no_offset() {
+    for calls in 1.. {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options());
+        append(&store, 0..50);
+        store.flush().unwrap();
+        let segment = store.segments().unwrap().pop().unwrap();
+        let dead = active(&store);
+        machine.mem.corrupt(&segment.path, 0, &[0; 64]).unwrap();
+        machine.disk.kill_disk(&dead);
+        let last = try_append(&store, 50).unwrap().queue_offset;
+        store.flush().unwrap_err();
+
+        machine.disk.fail_from(calls);
+        let outcome = store.remove_directory(&dead);
+        if store.disks().unwrap().iter().all(|disk| disk.path != dead) {
+            let store = open(&Arc::new(machine.mem.kill()), small_store::bare_options()).unwrap();
+            assert!(try_append(&store, 50).unwrap().queue_offset > last, "after {calls} calls");
+        }
+        if outcome.is_ok() {
+            break;
+        }
+    }
+}
+
 fn two_directories() -> Options {
     small_store::bare_options().directory(DIRS[0]).directory(DIRS[1])
 }

@@ -92,11 +92,20 @@ impl DirectoryRemoval<'_> {
         }
         self.rescue()?;
         let abandoned = abandoned_with(engine, Some(directory.id), was_clean)?;
-        if may_lose || abandoned.lost.is_empty() && abandoned.doubtful.is_empty() {
+        if abandoned.lost.is_empty() && abandoned.doubtful.is_empty() {
             return Ok(abandoned);
         }
-        let text = "other nodes have the messages of the directory: replace the whole store";
-        Err(Error::new(ErrorKind::Invalid, text).at(&directory.path))
+        if !may_lose {
+            let text = "other nodes have the messages of the directory: replace the whole store";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
+        }
+        // Such a store has written no checkpoint. Once the registry has abandoned the records,
+        // nothing else would show their offsets.
+        if needs_reopening(engine) {
+            let ends = assigned_ends(engine)?;
+            Checkpointer::new(engine).reserve_offsets(&ends)?;
+        }
+        Ok(abandoned)
     }
 
     fn segments(&self) -> Vec<Arc<Segment>> {
@@ -315,13 +324,19 @@ fn missing_ranges(
     Ok(SegmentList::new(kept).gaps_in(start..end))
 }
 
-/// Moves the ends of the log and of the queues past everything that was lost.
-fn continue_after_loss(engine: &Engine) -> Result<()> {
+/// Returns the offset of each queue after the last one that it has assigned.
+fn assigned_ends(engine: &Engine) -> Result<NextOffsets> {
     let mut ends = NextOffsets::new();
     for queue in engine.queues.all() {
         let end = assigned_end(engine, &queue)?.max(QueueOffset::new(queue.next()));
         ends.insert((queue.topic().to_owned(), queue.id()), end);
     }
+    Ok(ends)
+}
+
+/// Moves the ends of the log and of the queues past everything that was lost.
+fn continue_after_loss(engine: &Engine) -> Result<()> {
+    let mut ends = assigned_ends(engine)?;
     // The appends that were assigned these offsets.
     engine.log.wait_for_appends();
     if needs_reopening(engine) {

@@ -7,7 +7,7 @@ use super::Guarantee::Jobs;
 use super::guarantees::{Checked, Stop, ensure};
 use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
-use super::moved::number;
+use super::moved::{is_original, number};
 use super::view::View;
 use super::world::World;
 
@@ -101,9 +101,15 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
     ensure!(Jobs, count == jobs.len() as u64, "purged {count} of {} jobs", jobs.len());
     for job in jobs {
         let message = &mut world.model.messages[number(job)];
+        let is_itself = if purged == JobState::Dead {
+            message.place(0).is_some_and(|place| place.position == job.position.get())
+        } else {
+            // A moved job keeps its first position, although a backup gives its original another.
+            is_original(message, job)
+        };
         if purged == JobState::Delayed && job.queue_offset.is_none() {
             message.allowed = vec![State::Absent];
-        } else if message.place(0).is_some_and(|place| place.position == job.position.get()) {
+        } else if is_itself {
             message.ack = Ack::Flushed;
         }
     }

@@ -148,13 +148,19 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
         });
     let mut lost = segments.iter().filter(|segment| segment.path.starts_with(&dir));
     if lost.any(|segment| count_files(world, &segment.path) > 0)
-        && (removed.is_err()
-            || !verify(&world.healthy_disk(), &world.clock, &world.root, None)?.is_sound())
+        && (removed.is_err() || !is_sound_without_cache(world)?)
     {
         return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
     }
     Liveness.require("remove the lost directory", removed)?;
     world.open().map(|()| true)
+}
+
+/// Returns true if the closed store would have no damage after a power failure.
+fn is_sound_without_cache(world: &World) -> Checked<bool> {
+    let disk = world.healthy_disk();
+    disk.switch_to(Arc::new(world.mem.crash(&mut || false)));
+    Ok(verify(&disk, &world.clock, &world.root, None)?.is_sound())
 }
 
 /// Returns the number of directories that have a file with the name of `segment`.

@@ -262,12 +262,14 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let source_disk = world.new_disk();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let start = world.model.start;
+    let ended_reuses = world.model.ended_reuses;
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
     let was_interrupted = backup.was_interrupted;
     backup.was_interrupted = !matches!(copied, Ok(Ok(())));
     backup.is_complete = false;
     backup.source_end = world.model.end;
     world.backup = Some(backup);
+    let has_met_reuse = world.model.has_reused_name() || world.model.ended_reuses > ended_reuses;
     match copied? {
         Err(error)
             if matches!(error.kind(), ErrorKind::Offline | ErrorKind::Gone)
@@ -293,7 +295,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("forgotten-topic-stops-an-interrupted-backup"));
         }
-        Err(error) if error.kind() == ErrorKind::Invalid && world.model.has_reused_name() => {
+        Err(error) if error.kind() == ErrorKind::Invalid && has_met_reuse => {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("reused-name-stops-a-backup"));
         }

@@ -235,6 +235,8 @@ pub struct Model {
     pub deleted_topics: BTreeSet<&'static str>,
     /// Those that the store may have forgotten since its backup was created.
     pub forgotten_topics: BTreeSet<&'static str>,
+    /// How often one of those was used again, and then forgotten again.
+    pub ended_reuses: u32,
 }
 
 impl Model {
@@ -362,8 +364,10 @@ impl Model {
 
     /// Allows the queues of a topic to begin at offset 0 again.
     pub fn forget(&mut self, topic: &'static str) {
+        let was_used = self.offsets_of(topic).any(|offsets| !offsets.is_empty());
         self.offsets_of(topic).for_each(BTreeMap::clear);
-        self.forgotten_topics.insert(topic);
+        let is_first = self.forgotten_topics.insert(topic);
+        self.ended_reuses += u32::from(was_used && !is_first);
     }
 
     /// Returns true if one of [`Model::forgotten_topics`] has had a message since.

@@ -36,7 +36,7 @@ fn unfinished(store: &Store) -> Checked<Vec<JobReport>> {
 }
 
 /// Returns true if `job` is the message itself, not a dead letter that was sent back.
-fn is_original(message: &Sent, job: &JobReport) -> bool {
+pub fn is_original(message: &Sent, job: &JobReport) -> bool {
     message.place(0).is_some_and(|place| Some(place.offset) == job.queue_offset.map(|at| at.get()))
 }
 

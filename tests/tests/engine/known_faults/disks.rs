@@ -247,6 +247,27 @@ fn a_store_opens_without_the_copy_of_a_failed_segment() {
     known_fault("stale-segment-stops-an-opening", opened.is_ok());
 }
 
+/// Seed 12009985. The old file has all records, but only in the page cache.
+#[test]
+fn a_failed_segment_that_replaces_its_lost_copy_survives_a_power_failure() {
+    let mem = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..1);
+    store.flush().unwrap();
+    append(&store, 1..3);
+    disk.kill_disk(&active_directory(&store));
+    store.flush().unwrap();
+    let lost = active_directory(&store);
+    store.close().unwrap();
+    mem.lose(&lost);
+    let store = open(&mem, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    store.close().unwrap();
+    let opened = open(&Arc::new(mem.crash(&mut || false)), bare_options());
+    known_fault("stale-segment-stops-an-opening", opened.is_ok());
+}
+
 #[test]
 fn changes_on_an_offline_disk_outlive_a_later_change() {
     let mem = changes_on_each_disk();

@@ -2429,7 +2429,7 @@ export interface DirectoryReport {
   segmentBytes: number;
 }
 
-/** The space that the files of a store take, by kind. All but the segments are in the root. */
+/** The space that the files of a store take, by kind. */
 export interface FileSpace {
   /** The segments of the log, in bytes. */
   logBytes: number;

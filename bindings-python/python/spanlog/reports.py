@@ -264,7 +264,7 @@ class DirectoryReport:
 
 @dataclass(frozen=True, slots=True)
 class FileSpace:
-    """The space that the files of a store take, by kind. All but the segments are in the root.
+    """The space that the files of a store take, by kind.
 
     Attributes:
         log_bytes: The segments of the log, in bytes.

@@ -88,6 +88,50 @@ def test_chord_can_be_applied_again(app):
     assert callbacks(app) == [[0], [0]]
 
 
+def test_part_of_a_chord_that_is_applied_again_may_finish_before_the_size_is_set(app):
+    for _ in range(2):
+        app.backend.apply_chord(("group", []), None)
+        finish_part(app, 0)
+        app.backend.set_chord_size("group", 2)
+        finish_part(app, 1)
+    assert callbacks(app) == [[0, 1], [0, 1]]
+
+
+@pytest.mark.parametrize("result", ["x", "x" * 1000], ids=["short", "long"])
+def test_part_that_runs_again_after_its_chord_leaves_nothing(store, app, result):
+    app.backend.set_chord_size("group", 1)
+    finish_part(app, 0, result=result)
+    app.backend.add_to_chord("group", None)
+    finish_part(app, 0, result=result)
+    assert (callbacks(app), store.delayed(), store.scan_state("chord")) == ([[result]], [], {})
+
+
+def test_part_that_runs_again_completes_the_deletion_of_its_chord(store, app, monkeypatch):
+    def delete_first(keys):
+        store.update_state({keys[0]: None})
+        raise SystemExit
+
+    app.backend.set_chord_size("group", 1)
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):
+        patch.setattr(app.backend, "_delete_entries", delete_first)
+        finish_part(app, 0)
+    finish_part(app, 0)
+    assert (callbacks(app), store.scan_state("chord")) == ([[0]], {})
+
+
+def test_long_part_is_released_if_its_chord_ends_while_it_is_stored(store, app, monkeypatch):
+    hold = results.Results.hold
+
+    def end_and_hold(*arguments):
+        finish_part(app, 0)
+        return hold(*arguments)
+
+    app.backend.set_chord_size("group", 1)
+    monkeypatch.setattr(results.Results, "hold", end_and_hold)
+    finish_part(app, 0, result="x" * 1000)
+    assert (callbacks(app), store.delayed(), store.scan_state("chord")) == ([[0]], [], {})
+
+
 def test_chord_fails_if_a_result_has_expired(store, app):
     app.backend.set_chord_size("group", 2)
     finish_part(app, 0)

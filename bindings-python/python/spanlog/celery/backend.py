@@ -184,6 +184,7 @@ class Backend(KeyValueStoreBackend):
 
     # Chords. A chord has an entry with its size and the number of its finished parts, and one for
     # the result of each of them. A part that runs again finds its entry, and is not counted twice.
+    # Once the entries are deleted, a result tells such a part that its chord has ended.
 
     def _entry(self, key: str) -> bytes | None:
         with self._use() as store:
@@ -200,6 +201,8 @@ class Backend(KeyValueStoreBackend):
     def apply_chord(self, header_result_args: Any, body: Any, **_: Any) -> None:
         self._check_table()
         group_id, results = header_result_args
+        # If it is applied again, its first parts may finish before its size is set.
+        self.delete(self.get_key_for_chord(group_id))
         # The results of nested groups are nested too. A generator must not be exhausted here.
         if type(results) in (list, tuple) and any(isinstance(r, GroupResult) for r in results):
             value = self.encode(self.app.GroupResult(group_id, results).as_tuple())
@@ -232,10 +235,12 @@ class Backend(KeyValueStoreBackend):
         added: int = 0,
         part: tuple[str, bytes] | None = None,
     ) -> Any:
-        """Changes the entry of a chord atomically, and returns it."""
+        """Changes the entry of a chord atomically. Returns it, or None if the chord has ended."""
         key = self.get_key_for_chord(group_id)
         while True:
             expected = {key: self._entry(key)}
+            if expected[key] is None and size is None and self.get(key) is not None:
+                return None
             new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0, "ended": False}
             chord = json.loads(expected[key] or json.dumps(new))
             chord["size"] = chord["size"] if size is None else size
@@ -250,13 +255,20 @@ class Backend(KeyValueStoreBackend):
             if changes == expected or self._write_entries(changes, **expected):
                 return chord
 
-    def _store_part(self, group_id: str, value: bytes) -> bytes:
-        """Returns the entry for the result of a part."""
+    def _count_part(self, group_id: str, task_id: str, value: bytes) -> Any:
+        """Stores the result of a part. Returns the entry of its chord, unless that has ended."""
         if len(value) <= _MAX_SHORT_BYTES:
-            return _SHORT + value
-        holder = self._update_chord(group_id)["id"]
+            return self._update_chord(group_id, part=(task_id, _SHORT + value))
+        before = self._update_chord(group_id)
+        if before is None:
+            return None
         with _storing(), self._use_results() as results:
-            return _HELD + results.hold(holder, value, self._chord_ttl or math.inf).encode()
+            key = results.hold(before["id"], value, self._chord_ttl or math.inf)
+        chord = self._update_chord(group_id, part=(task_id, _HELD + key.encode()))
+        if chord is None:
+            # Another run of a part has released the others already.
+            self._release_parts(group_id, before["id"])
+        return chord
 
     def mark_as_done(
         self,
@@ -278,8 +290,11 @@ class Backend(KeyValueStoreBackend):
         if not group_id or not request.id:
             return
         part = [request.group_index, request.id, state, self.encode_result(result, state)]
-        entry = self._store_part(group_id, ensure_bytes(self.encode(part)))
-        chord = self._update_chord(group_id, part=(request.id, entry))
+        value = ensure_bytes(self.encode(part))
+        chord = self._count_part(group_id, request.id, value)
+        if chord is None:
+            self._delete_remains(group_id)
+            return
         # Celery sets the size before it sends the last part.
         if chord["size"] is None or chord["finished"] < chord["size"] + chord["added"]:
             return
@@ -294,8 +309,15 @@ class Backend(KeyValueStoreBackend):
         current = json.loads(self._entry(key) or "null")
         if current is None or current["id"] != chord["id"]:
             # Another run of a part has completed the chord meanwhile.
+            self._delete_remains(group_id)
+            if len(value) > _MAX_SHORT_BYTES:
+                self._release_parts(group_id, chord["id"])
             return
         if not current["ended"]:
+            # Before the callback, which may apply the chord again. If this fails, a late part only
+            # leaves entries that expire.
+            with contextlib.suppress(errors.SpanlogError), self._use_results() as results:
+                results.set(key, chord["id"].encode(), self._chord_ttl or math.inf)
             self._send_callback(request, chord, header, values)
         if held:
             self._release_parts(group_id, chord["id"])
@@ -335,6 +357,15 @@ class Backend(KeyValueStoreBackend):
             ended = json.dumps({**chord, "ended": True}).encode()
             if self._write_entries({key: ended}, **{key: entry}):
                 return
+
+    def _delete_remains(self, group_id: str) -> None:
+        """Deletes the entries that a worker has left, if it was killed at the end of the chord."""
+        key = self.get_key_for_chord(group_id)
+        if (chord_id := self.get(key)) is not None:
+            with self._use() as store:
+                parts = store.scan_state(f"{key}/{chord_id.decode()}/")
+            if parts:
+                self._delete_entries([self._header_key(group_id), *parts])
 
     def _delete_entries(self, keys: Iterable[str]) -> None:
         for key in keys:

@@ -256,20 +256,22 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     }
     if world.backup.is_none() {
         world.model.forgotten_topics.clear();
+        world.model.ended_reuses.clear();
     }
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let start = world.model.start;
-    let ended_reuses = world.model.ended_reuses;
+    let ended_reuses = world.model.ended_reuses.len();
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
     let was_interrupted = backup.was_interrupted;
     backup.was_interrupted = !matches!(copied, Ok(Ok(())));
     backup.is_complete = false;
     backup.source_end = world.model.end;
     world.backup = Some(backup);
-    let has_met_reuse = world.model.has_reused_name() || world.model.ended_reuses > ended_reuses;
+    let has_met_reuse =
+        world.model.has_reused_name() || world.model.ended_reuses.len() > ended_reuses;
     match copied? {
         Err(error)
             if matches!(error.kind(), ErrorKind::Offline | ErrorKind::Gone)
@@ -295,7 +297,9 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("forgotten-topic-stops-an-interrupted-backup"));
         }
-        Err(error) if error.kind() == ErrorKind::Invalid && has_met_reuse => {
+        Err(error)
+            if error.kind() == ErrorKind::Invalid && (has_met_reuse || remembers_reuse(world)?) =>
+        {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("reused-name-stops-a-backup"));
         }
@@ -303,6 +307,15 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     }
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     Guarantee::Backup.require("close the backup", target.close())
+}
+
+/// Returns true if the store still has the offsets of a reused name that it may forget.
+fn remembers_reuse(world: &World) -> Checked<bool> {
+    let view = read_files(world)?;
+    let mut queues = world.model.queues.iter().zip(&view.bounds);
+    Ok(queues.any(|((topic, _), bounds)| {
+        world.model.ended_reuses.contains(topic) && bounds.max.get() > 0
+    }))
 }
 
 fn has_message_in_common(world: &World, backup: &Store) -> Checked<bool> {

@@ -235,8 +235,8 @@ pub struct Model {
     pub deleted_topics: BTreeSet<&'static str>,
     /// Those that the store may have forgotten since its backup was created.
     pub forgotten_topics: BTreeSet<&'static str>,
-    /// How often one of those was used again, and then forgotten again.
-    pub ended_reuses: u32,
+    /// An entry for each time that one of those was used again, and could be forgotten again.
+    pub ended_reuses: Vec<&'static str>,
 }
 
 impl Model {
@@ -367,7 +367,9 @@ impl Model {
         let was_used = self.offsets_of(topic).any(|offsets| !offsets.is_empty());
         self.offsets_of(topic).for_each(BTreeMap::clear);
         let is_first = self.forgotten_topics.insert(topic);
-        self.ended_reuses += u32::from(was_used && !is_first);
+        if was_used && !is_first {
+            self.ended_reuses.push(topic);
+        }
     }
 
     /// Returns true if one of [`Model::forgotten_topics`] has had a message since.

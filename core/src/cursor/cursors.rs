@@ -566,7 +566,7 @@ impl Hold for Cursors {
 
     fn expect_moves(&self, end: Position) -> u64 {
         let outlook = Outlook::of(&self.engine, &self.all().unwrap_or_default()).before(end);
-        self.journal.reserve(Claim::Moves, outlook.journal_bytes());
+        self.journal.reserve(Claim::Moves, outlook.journal_bytes(&self.journal));
         outlook.extra_bytes().unwrap_or(0)
     }
 

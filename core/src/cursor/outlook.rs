@@ -9,6 +9,7 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::Result;
+use spanlog_engine::files::private_dir;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::read::copy_overhead;
 
@@ -19,7 +20,8 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::room::count_from;
 use crate::cursor::tally::Sum;
-use crate::cursor::vacate::{MAX_MOVED, can_move};
+use crate::cursor::vacate::{MAX_MOVED, can_move, log_bytes};
+use crate::journal::{Claim, Journal};
 
 /// The number of index entries from which the length of a queue's records is estimated.
 const SAMPLE_LEN: u64 = 64;
@@ -27,9 +29,13 @@ const SAMPLE_LEN: u64 = 64;
 /// The length of the place of a moved job in the journal, apart from the names in its key.
 const PLACE_BYTES: u64 = 44;
 
-/// The number of places that the journal reserves for the jobs or the letters of a cursor, at most.
-/// A backlog needs few of them, and room for all its jobs would make the file many times longer.
-const MAX_PLACES: u64 = 16_384;
+/// The number of places that the journal reserves for what may be left of a backlog. Room for all
+/// its jobs would make the file many times longer.
+const BACKLOG_PLACES: u64 = 16_384;
+
+/// Both halves of the journal get a claim, rounded up to a power of two. With this factor, they
+/// take at most a quarter of the free space.
+const FREE_BYTES_PER_CLAIMED_BYTE: u64 = 16;
 
 /// No record is shorter.
 const MIN_RECORD_BYTES: u64 = 92;
@@ -84,6 +90,15 @@ impl Load {
             bytes = bytes.saturating_add(needed.count.saturating_mul(needed.copy_bytes(engine)?));
         }
         Ok(bytes)
+    }
+
+    /// Like [`Load::copy_bytes`], or `None` if they are a backlog in a log of `log_bytes`.
+    fn movable_bytes(&self, engine: &Engine, log_bytes: u64) -> Result<Option<u64>> {
+        if self.count() > MAX_MOVED {
+            return Ok(None);
+        }
+        let bytes = self.copy_bytes(engine)?;
+        Ok((bytes <= log_bytes / 2).then_some(bytes))
     }
 
     fn oldest(&self) -> Result<Option<Position>> {
@@ -143,9 +158,33 @@ impl<'a> Outlook<'a> {
 
     /// Returns the bytes that the journal needs for the places of those in one segment. Each may
     /// need an entry of its own, once the jobs between them are finished.
-    pub fn journal_bytes(&self) -> u64 {
-        let most = MAX_PLACES.min(self.engine.directories().segment_limit() / MIN_RECORD_BYTES);
-        self.loads.iter().map(|load| load.count().min(most) * load.place_bytes).sum()
+    ///
+    /// What it has reserved is kept while it may be needed, even if the disk fills.
+    pub fn journal_bytes(&self, journal: &Journal) -> u64 {
+        let reserved = journal.reserved(Claim::Moves) as u64;
+        let most = self.engine.directories().segment_limit() / MIN_RECORD_BYTES;
+        let bytes_for =
+            |load: &Load, places: u64| load.count().min(most).min(places) * load.place_bytes;
+        let least = self.loads.iter().map(|load| bytes_for(load, BACKLOG_PLACES)).sum();
+        let all = self.loads.iter().map(|load| bytes_for(load, MAX_MOVED)).sum();
+        if all <= reserved.max(least) {
+            return all;
+        }
+        let log_bytes = log_bytes(self.engine);
+        let mut wanted = 0;
+        for load in &self.loads {
+            wanted += match load.movable_bytes(self.engine, log_bytes) {
+                Ok(Some(_)) => bytes_for(load, MAX_MOVED),
+                Ok(None) | Err(_) => bytes_for(load, BACKLOG_PLACES),
+            };
+        }
+        // A claim that does not fit would keep the file from growing at all.
+        let space = self.engine.disk().space(&private_dir(self.engine.root()));
+        let obtainable = space.map_or(0, |space| space.available / FREE_BYTES_PER_CLAIMED_BYTE);
+        // After an opening, the file still has the room, partly within its minimum length.
+        let unclaimed = journal.excess_bytes() + self.engine.disk().limits().journal_half_bytes;
+        let present = 1 << unclaimed.ilog2();
+        wanted.min(obtainable.max(present)).max(least).max(reserved)
     }
 
     /// Returns the estimated bytes that the log gets if all are moved.
@@ -162,13 +201,11 @@ impl<'a> Outlook<'a> {
     /// deleted. A backlog adds none, or the reserve would be as large.
     pub fn extra_bytes(&self) -> Result<u64> {
         let engine = self.engine;
-        let snapshot = engine.log().snapshot();
-        let log_bytes: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
+        let log_bytes = log_bytes(engine);
         let mut bytes = 0;
         let mut growth = 0;
-        for load in self.loads.iter().filter(|load| load.count() <= MAX_MOVED) {
-            let load_bytes = load.copy_bytes(engine)?;
-            if load_bytes <= log_bytes / 2 {
+        for load in &self.loads {
+            if let Some(load_bytes) = load.movable_bytes(engine, log_bytes)? {
                 bytes += load_bytes + load.count() * load.place_bytes;
                 growth += load.count() * (copy_overhead(engine) + load.place_bytes);
             }

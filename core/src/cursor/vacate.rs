@@ -185,8 +185,7 @@ impl<'a> FewJobs<'a> {
             }
         }
         loads.sort_by_key(|&(bytes, ..)| bytes);
-        let snapshot = engine.log().snapshot();
-        let log_bytes: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
+        let log_bytes = log_bytes(engine);
         let mut by_topic = BTreeMap::new();
         let mut total = 0;
         for (bytes, count, entry, held) in loads {
@@ -368,6 +367,11 @@ impl Movable for FewJobs<'_> {
         (self.finish)(first.position, outcome.is_ok());
         outcome
     }
+}
+
+/// Returns the space of all segments, of which the copies of a few jobs take at most half.
+pub fn log_bytes(engine: &Engine) -> u64 {
+    engine.log().snapshot().segments().iter().map(|segment| segment.allocated_bytes()).sum()
 }
 
 /// Returns true if cleaning moves a cursor's jobs or letters once they are few.

@@ -320,6 +320,29 @@ fn scattered_jobs_are_moved_although_the_journal_cannot_grow() {
     }
 }
 
+/// The jobs alternate between two queues, so that each needs a key of its own in the journal.
+#[test]
+fn any_number_of_jobs_that_are_no_backlog_is_moved_although_the_journal_cannot_grow() {
+    const JOBS: u32 = 40_000;
+    const SEGMENT: u64 = 16 << 20;
+    let disk = Arc::new(MemDisk::new());
+    let options = || store_options().segment_size(SEGMENT).queue_file_size(1_000_000);
+    let store = open(&disk, options()).unwrap();
+    drop(store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap());
+    for number in 0..JOBS {
+        store.append(&Message::new(TOPIC, number % 2, b"job")).unwrap();
+    }
+    let body = vec![0; 1 << 20];
+    while store.append(&Message::new("other", 0, &body)).unwrap().end.get() < 2 * SEGMENT {}
+    store.close().unwrap();
+    let store = open(&disk, options()).unwrap();
+    // The index of the copies needs this much.
+    let used = disk.space(Path::new("/")).unwrap().used;
+    disk.set_capacity(Path::new("/"), used + 1_100_000);
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap().get() >= SEGMENT);
+    assert_eq!(store.cursors().unwrap()[0].lag.messages, u64::from(JOBS));
+}
+
 #[test]
 fn moved_jobs_and_retries_do_not_take_the_room_of_each_other() {
     for moves_first in [false, true] {

@@ -472,6 +472,45 @@ fn a_store_that_is_handed_over_or_destroyed_has_no_reserve_among_its_segments() 
 }
 
 #[test]
+fn a_hand_over_fails_only_if_the_reserve_is_on_the_read_only_disk() {
+    for read_only in LOG_DISKS {
+        let (disk, store) = with_reserve_outside_the_root(50);
+        let has_reserve = holders(&disk) == [read_only];
+        store.flush().unwrap();
+        disk.set_read_only(Path::new(read_only), true);
+        store.run(Task::Probe).unwrap();
+        let expected = if has_reserve { Err(ErrorKind::Offline) } else { Ok(()) };
+        assert_eq!(store.hand_over().map_err(|error| error.kind()), expected);
+    }
+}
+
+/// A crash can leave it between the removals of the file and of the subdirectory.
+#[test]
+fn a_hand_over_removes_the_empty_subdirectory_of_a_reserve() {
+    let (disk, store) = with_reserve_outside_the_root(50);
+    for dir in LOG_DISKS {
+        disk.make_dir(&Path::new(dir).join(".spanlog")).unwrap();
+    }
+    store.hand_over().unwrap();
+    assert!(holders(&disk).is_empty());
+}
+
+#[test]
+fn a_reserve_that_cannot_grow_moves_to_a_disk_with_room() {
+    let (disk, _store) = with_reserve_outside_the_root(50);
+    let disk = Arc::new(disk.kill());
+    let old = Path::new(holders(&disk)[0]);
+    let file = |dir: &Path| dir.join(".spanlog/reserve-segment");
+    // As if the log had been short when it was created.
+    disk.truncate(&file(old), 4096).unwrap();
+    disk.set_capacity(old, disk.space(old).unwrap().used);
+    open(&disk, options()).unwrap().close().unwrap();
+    let [new] = holders(&disk)[..] else { panic!("one disk has the reserve") };
+    assert!(disk.stat(&file(Path::new(new))).unwrap().unwrap().len > SEGMENT);
+    assert!(is_cleaned_when_full(disk.kill(), &LOG_DISKS, 50));
+}
+
+#[test]
 fn the_reserve_leaves_a_directory_that_takes_no_more_segments() {
     let (disk, store) = with_reserve_outside_the_root(50);
     let old = holders(&disk)[0];

@@ -13,6 +13,7 @@ use crate::directory::retention::{Directory, Pressure, evaluate};
 use crate::disk::{Disk, EntryKind, store_dir_exists};
 use crate::error::Result;
 use crate::files::{SEGMENT_RESERVE, private_dir};
+use crate::options::Role;
 
 /// What a file system needs to create a segment, in addition to its blocks, at most.
 const MAX_OVERHEAD_BYTES: u64 = 256 * 1024;
@@ -62,6 +63,10 @@ impl<'a> SegmentReserve<'a> {
         self.directories.drives.drive(id).map_or(0, |drive| drive.reserved_bytes())
     }
 
+    fn is_ready(self, id: u64) -> bool {
+        self.directories.drives.drive(id).is_some_and(|drive| drive.is_ready())
+    }
+
     /// Returns the directory that should have the reserve for `len` bytes, if any takes segments.
     /// It may be the root.
     pub(crate) fn place(self, len: u64) -> Result<Option<Directory>> {
@@ -71,8 +76,12 @@ impl<'a> SegmentReserve<'a> {
         let has_segments = writers.iter().any(|row| row.device == root.device);
         writers.retain(|row| row.is_online() && row.device != root.device);
         // If it moved, another program could take its blocks.
-        if let Some(holder) = writers.iter().find(|row| self.bytes_in_directory(row.id) > 0) {
-            return Ok(Some(holder.clone()));
+        if let Some(holder) = writers.iter().max_by_key(|row| self.bytes_in_directory(row.id))
+            && let bytes @ 1.. = self.bytes_in_directory(holder.id)
+        {
+            // An interrupted move leaves the shorter file behind.
+            let has_moved = has_segments && self.bytes_in_root().unwrap_or(0) > bytes;
+            return Ok(Some(if has_moved { root } else { holder.clone() }));
         }
         let limit = self.directories.segment_limit();
         let missing = Self::file_len(len.min(limit)).saturating_sub(self.bytes_in_root()?);
@@ -88,7 +97,7 @@ impl<'a> SegmentReserve<'a> {
     }
 
     /// Reserves the blocks for `len` bytes of segments, unless that reaches `refuse`. More than
-    /// one segment is only added below `force`.
+    /// one segment is only added below `force`. The reserve moves if only another disk has room.
     pub(crate) fn resize(self, mut len: u64) -> Result<()> {
         let Some(place) = self.place(len)? else { return self.release() };
         self.release_outside_root(Some(place.id));
@@ -102,6 +111,14 @@ impl<'a> SegmentReserve<'a> {
             return Ok(());
         }
         self.directories.probe();
+        if reserved < Self::file_len(len)
+            && self.pressure_with(&place, reserved, len) >= Pressure::Force
+            && let Some(other) = self.roomy_place(len)
+            && self.create(&other, len).is_ok()
+        {
+            self.release_outside_root(Some(other.id));
+            return if other.is_root { Ok(()) } else { self.release_in_root() };
+        }
         let limit = self.directories.segment_limit();
         if len > limit && self.pressure_with(&place, reserved, len) >= Pressure::Force {
             if reserved >= Self::file_len(limit) {
@@ -113,6 +130,25 @@ impl<'a> SegmentReserve<'a> {
         if self.pressure_with(&place, reserved, len) == Pressure::Refuse {
             return Ok(());
         }
+        self.create(&place, len)
+    }
+
+    /// Returns a directory that stays below `force` with another reserve for `len` bytes.
+    fn roomy_place(self, len: u64) -> Option<Directory> {
+        let mut writers = self.directories.all();
+        let root = writers.pop().expect("the root comes last");
+        writers.retain(|row| row.has_writing_role() && self.is_ready(row.id));
+        writers.retain(|row| self.pressure_with(row, 0, len) < Pressure::Force);
+        let has_segments = writers.iter().any(|row| row.device == root.device);
+        if has_segments && self.pressure_with(&root, 0, len) < Pressure::Force {
+            return Some(root);
+        }
+        writers.retain(|row| row.device != root.device);
+        writers.into_iter().max_by_key(|row| row.usage.map(|usage| usage.available_bytes()))
+    }
+
+    /// Replaces the file in `place` by one for `len` bytes of segments.
+    fn create(self, place: &Directory, len: u64) -> Result<()> {
         if !place.is_root {
             return self.directories.drives.set_reserve(place.id, Self::file_len(len));
         }
@@ -149,6 +185,22 @@ impl<'a> SegmentReserve<'a> {
     pub(crate) fn release(self) -> Result<()> {
         self.release_outside_root(None);
         self.release_in_root()
+    }
+
+    /// Removes the file and its subdirectory from all segment directories.
+    ///
+    /// # Errors
+    /// `Offline` or `Io` if one of them may still have the file.
+    pub(crate) fn clear_directories(self) -> Result<()> {
+        for row in self.directories.all() {
+            let Some(drive) = self.directories.drives.drive(row.id) else { continue };
+            // A call that hangs may still create it.
+            let may_have_file = drive.reserved_bytes() > 0 || drive.is_busy() || row.is_missing();
+            if may_have_file || (drive.is_ready() && row.role != Role::ReadOnly) {
+                self.directories.drives.set_reserve(row.id, 0)?;
+            }
+        }
+        Ok(())
     }
 
     fn release_in_root(self) -> Result<()> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::SegmentReserve;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::LogState;
 use crate::maintenance::cleaner::Cleaner;
@@ -36,17 +36,13 @@ impl Cleaner {
     /// Releases the reserve until the next opening, because a RocketMQ broker gets the store.
     ///
     /// # Errors
-    /// `Closed`, or `Io` if the reserve cannot be removed.
+    /// `Closed`, or `Offline` or `Io` if the reserve cannot be removed.
     pub fn hand_over(&self) -> Result<()> {
         let mut schedule = self.deleting.lock();
         self.engine.check_open()?;
         self.release_reserve(&mut schedule)?;
         schedule.reserve = ReserveState::HandedOver;
-        if SegmentReserve::of(&self.engine.directories).bytes_outside_root() > 0 {
-            let text = "cannot remove the file .spanlog/reserve-segment of a segment directory";
-            return Err(Error::new(ErrorKind::Io, text).at(&self.engine.root));
-        }
-        Ok(())
+        SegmentReserve::of(&self.engine.directories).clear_directories()
     }
 
     /// Creates, resizes or releases the reserve. The store works without it.
@@ -89,14 +85,21 @@ impl Cleaner {
         let extra_bytes = self.holds.iter().map(|hold| hold.expect_moves(last.base())).sum();
         let len = self.reserve_len(oldest, extra_bytes);
         let reserve = SegmentReserve::of(&self.engine.directories);
-        if self.engine.is_closed()
-            && is_known
-            && reserve.place(len)?.is_some_and(|place| !place.is_root)
-            && self.do_copies_fit(last).unwrap_or(false)
-        {
+        let is_in_the_way = || -> Result<bool> {
+            Ok(self.engine.is_closed()
+                && is_known
+                && reserve.place(len)?.is_some_and(|place| !place.is_root)
+                && self.do_copies_fit(last).unwrap_or(false))
+        };
+        if is_in_the_way()? {
             return reserve.release();
         }
-        reserve.resize(len)
+        reserve.resize(len)?;
+        // It may have left the root in order to grow.
+        if reserve.bytes_outside_root() > 0 && is_in_the_way()? {
+            return reserve.release();
+        }
+        Ok(())
     }
 
     /// Returns true if the active segment has the blocks for moving the records of all others.

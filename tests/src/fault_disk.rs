@@ -537,6 +537,10 @@ impl Disk for FaultDisk {
         self.inner().make_dir_unsynced(dir)
     }
 
+    fn confirm_lock(&self, dir: &Path) -> Result<()> {
+        self.inner().confirm_lock(dir)
+    }
+
     fn prepare_dir(&self, dir: &Path) -> Result<()> {
         self.inner().prepare_dir(dir)
     }

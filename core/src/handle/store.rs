@@ -306,7 +306,7 @@ impl Store {
     ///
     /// # Errors
     /// - `Invalid`: no store exists at `root`.
-    /// - `Locked`: the store is open.
+    /// - `Locked`: the store is open, or one of its directories is in use.
     /// - `Offline`: a directory is offline, so its segments cannot be deleted.
     /// - `Foreign`: `root` is a copy of a store, and a directory belongs to the original.
     /// - `Io`: a file cannot be deleted.

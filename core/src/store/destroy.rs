@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
     Policy, Registry, aside_dirs, check_labels, check_ownership, claim_links, default_directory,
-    is_given, is_labeled_for, read_registry, refuse_segment_directory, remove_segment_reserve,
-    remove_unnamed_files, resolve, select_given, write_registry,
+    is_given, is_labeled_for, lock_directories, read_registry, refuse_segment_directory,
+    remove_segment_reserve, remove_unnamed_files, resolve, select_given, write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -26,11 +26,16 @@ pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
         return Err(not_found(&root));
     }
     let lock = disk.lock(&root.join(LOCK))?;
+    let directory_locks = lock_directories(disk, &directories)?;
     // From here on the store cannot be opened. Destroying it again resumes the deletion.
     disk.make_dir(&private_dir(&root))?;
     disk.replace(&marker_path(&root), b"")?;
     for dir in &directories {
         remove_segments(disk, dir)?;
+    }
+    // Some file systems keep a lock file in its directory while it is open.
+    drop(directory_locks);
+    for dir in &directories {
         remove_directory(disk, dir)?;
     }
     remove_unnamed(disk, &private_dir(&root))?;
@@ -55,6 +60,7 @@ pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Op
         registry => registry?,
     };
     let directories = keep_usable(disk, &root, options, registry.as_mut())?;
+    let _directory_locks = lock_directories(disk, &directories)?;
     let mut kept = vec![FileKind::Lock, FileKind::Replication, FileKind::Saved];
     disk.make_dir(&private_dir(&root))?;
     // An interrupted call is then repeated.
@@ -123,6 +129,7 @@ fn keep_usable(
             // A mistyped option must not delete the segments of another store.
             if let Some(stat) = disk.stat(&directory.path)?
                 && is_labeled_for(disk, root, &stat.canonical)?
+                && !usable.contains(&stat.canonical)
             {
                 usable.push(stat.canonical);
             }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{
-    check_ownership, claim_links, find_aside, is_given, set_aside, split_lists,
+    check_ownership, claim_links, find_aside, is_given, lock_directories, set_aside, split_lists,
 };
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -371,7 +371,11 @@ impl RepairPlan {
                 check_ownership(disk, root, dir, is_given(disk, &given, dir))?;
             }
         }
-        [root.join(LOCK)].into_iter().chain(dirs).map(|path| disk.lock(&path)).collect()
+        let root_lock = disk.lock(&root.join(LOCK))?;
+        let mut locks = lock_directories(disk.as_ref(), &dirs)?;
+        // It is released last.
+        locks.push(root_lock);
+        Ok(locks)
     }
 
     fn apply_one(&self, action: &RepairAction, saved: &mut Vec<PathBuf>) -> Result<()> {

@@ -6,7 +6,7 @@ use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use spanlog::internal::disk::{Disk, OsDisk};
-use spanlog::internal::start_thread;
+use spanlog::internal::{agent_lock_path, start_thread, with_reserve};
 use spanlog::report::Replication;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
@@ -54,16 +54,15 @@ impl Agent {
     ) -> Result<Self> {
         let group = args.group(options)?;
         // A second agent could end the wait for a follower that the first has just added.
-        let lock =
-            OsDisk::for_store(store.root())?.lock(store.root()).map_err(|error| {
-                match error.kind() {
-                    ErrorKind::Locked => {
-                        Error::new(ErrorKind::Locked, "another process connects the store to etcd")
-                            .at(store.root())
-                    }
-                    _ => error,
-                }
-            })?;
+        let disk = OsDisk::for_store(store.root())?;
+        let path = agent_lock_path(store.root());
+        let lock = match with_reserve(&disk, store.root(), || disk.lock(&path)) {
+            Err(error) if error.kind() == ErrorKind::Locked => {
+                let text = "another process connects the store to etcd";
+                return Err(Error::new(ErrorKind::Locked, text).at(store.root()));
+            }
+            outcome => outcome?,
+        };
         let mut options = options.clone();
         let address = join(&store, &options)?.address.unwrap_or_default();
         // The next owner of the store must use the same port, even if the system has chosen it.

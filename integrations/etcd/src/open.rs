@@ -55,6 +55,7 @@ impl EtcdArgs {
                     // shows whether the damage is still there.
                     Err(error) if error.kind() == ErrorKind::Locked => {
                         log::warn!("cannot discard the log yet: {error}");
+                        has_copy = None;
                         continue;
                     }
                     outcome => outcome?,

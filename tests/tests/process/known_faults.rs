@@ -5,7 +5,6 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::hint::black_box;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,33 +14,10 @@ use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::Bounds;
 use spanlog::repair::StoreCopy;
-use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
+use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::shortage::limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open};
-
-/// Locks an open directory, as any user can. It waits for the child process of another test, which
-/// may hold the lock of a closed store until it calls exec.
-fn lock(dir: &File) {
-    // SAFETY: the descriptor is open.
-    assert_eq!(unsafe { libc::flock(dir.as_raw_fd(), libc::LOCK_EX) }, 0);
-}
-
-#[test]
-fn a_lock_on_a_directory_does_not_stop_an_opening() {
-    let top = tempfile::tempdir().unwrap();
-    let root = top.path().join("root");
-    let log = top.path().join("log");
-    fs::create_dir(&log).unwrap();
-    let stranger = File::open(&log).unwrap();
-    let store = Store::open(&root, bare_options().directory(&log)).unwrap();
-    append(&store, 0..1);
-    store.close().unwrap();
-    lock(&stranger);
-    let outcome = Store::open(&root, bare_options());
-    known_fault("stranger-locks-a-directory", outcome.is_ok());
-    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Locked);
-}
 
 #[test]
 fn a_failed_opening_leaves_nothing() {

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File, Permissions};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use spanlog::config::DirectoryOptions;
+use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::repair::Verification;
 use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
@@ -215,6 +218,133 @@ fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_ou
         assert_eq!(OsDisk::new().lock(disk).unwrap_err().kind(), ErrorKind::Locked);
         run_as(STRANGER, 0, || assert!(File::open(disk).is_err()));
     }
+}
+
+/// Takes both kinds of locks that a descriptor of a directory allows.
+fn lock_in_every_way(dir: &File) {
+    // SAFETY: the descriptor is open.
+    assert_eq!(unsafe { libc::flock(dir.as_raw_fd(), libc::LOCK_EX) }, 0);
+    let all =
+        libc::flock { l_type: libc::F_RDLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    // SAFETY: the descriptor is open, and the structure outlives the call.
+    assert_eq!(unsafe { libc::fcntl(dir.as_raw_fd(), libc::F_OFD_SETLK, &raw const all) }, 0);
+}
+
+/// A closed store with a directory that another user had opened before it became private.
+struct Watched {
+    listing: File,
+    disk: PathBuf,
+    root: TempDir,
+    machine: Machine,
+}
+
+impl Watched {
+    fn new() -> Option<Self> {
+        let machine = Machine::new()?;
+        let root = tempfile::tempdir().unwrap();
+        let disk = machine.create_dir("disk", ROOT, 0, 0o755);
+        let listing = File::open(&disk).unwrap();
+        let options = options().directory(&disk).directory(root.path().join("log"));
+        fill(&Store::open(root.path(), options).unwrap(), "orders");
+        Some(Self { listing, disk, root, machine })
+    }
+
+    /// Gives the root another lock file, as a copy at the same path would have. Returns the file
+    /// system of a root with the old one.
+    fn replace_root(&self) -> OsDisk {
+        let old = self.root.path().join("old");
+        fs::create_dir(&old).unwrap();
+        fs::rename(self.root.path().join("lock"), old.join("lock")).unwrap();
+        OsDisk::for_store(old).unwrap()
+    }
+}
+
+#[test]
+fn a_user_who_has_opened_a_directory_early_cannot_lock_the_store_out() {
+    let Some(watched) = Watched::new() else { return };
+    lock_in_every_way(&watched.listing);
+    fill(&open(watched.root.path()), "orders");
+    assert!(below(&watched.disk).iter().all(|path| path.is_file()), "for RocketMQ 4.9");
+    watched.machine.mount.remount("ro").unwrap();
+    fill(&open(watched.root.path()), "orders");
+}
+
+#[test]
+fn a_user_who_may_list_the_segments_cannot_lock_the_store_out() {
+    let Some(machine) = Machine::new() else { return };
+    let root = machine.path("store");
+    let disk = machine.path("disk");
+    fill(&Store::open(&root, options().directory(&disk)).unwrap(), "orders");
+    set_mode(&disk, 0o755);
+    let listing = File::open(&disk).unwrap();
+    lock_in_every_way(&listing);
+    fill(&open(&root), "orders");
+}
+
+#[test]
+fn a_store_that_has_ignored_the_lock_of_another_user_still_excludes_a_copy_of_its_root() {
+    let Some(watched) = Watched::new() else { return };
+    let original = watched.replace_root();
+    let open_copy = || Store::open(watched.root.path(), options().shared(false));
+    watched.listing.lock().unwrap();
+    let lock = original.lock(&watched.disk).unwrap();
+    assert_eq!(open_copy().unwrap_err().kind(), ErrorKind::Locked);
+    watched.listing.unlock().unwrap();
+    for _ in 0..2 {
+        assert_eq!(open_copy().unwrap_err().kind(), ErrorKind::Locked);
+    }
+    let error = Store::destroy(watched.root.path(), &Options::new()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Locked);
+    drop(lock);
+    let _copy = open_copy().unwrap();
+    assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn only_one_root_writes_to_a_disk_that_was_read_only_when_both_locked_it() {
+    let Some(watched) = Watched::new() else { return };
+    let original = watched.replace_root();
+    watched.machine.mount.remount("ro").unwrap();
+    let options = options().shared(false).background(false).test_clock(true);
+    let copy = Store::open(watched.root.path(), options).unwrap();
+    let lock = original.lock(&watched.disk).unwrap();
+    watched.machine.mount.remount("rw").unwrap();
+    let is_online_later = || {
+        copy.advance_clock(Duration::from_secs(3600)).unwrap();
+        copy.run(Task::Probe).unwrap();
+        copy.inspect().unwrap().directories[0].offline.is_none()
+    };
+    assert!(!is_online_later());
+    drop(lock);
+    wait_until(is_online_later);
+    assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn roots_that_race_with_another_user_never_both_have_a_directory() {
+    let Some(watched) = Watched::new() else { return };
+    let original = watched.replace_root();
+    fs::write(watched.root.path().join("lock"), "").unwrap();
+    let copy = OsDisk::for_store(watched.root.path()).unwrap();
+    let owners = AtomicU32::new(0);
+    let race = |root: &OsDisk| {
+        let locks = std::iter::repeat_with(|| root.lock(&watched.disk)).flatten();
+        let locks = locks.filter(|_| root.confirm_lock(&watched.disk).is_ok());
+        for _lock in locks.take(500) {
+            assert_eq!(owners.fetch_add(1, Ordering::SeqCst), 0);
+            thread::yield_now();
+            owners.fetch_sub(1, Ordering::SeqCst);
+        }
+    };
+    thread::scope(|scope| {
+        let threads = [scope.spawn(|| race(&original)), scope.spawn(|| race(&copy))];
+        while !threads.iter().all(|thread| thread.is_finished()) {
+            watched.listing.lock().unwrap();
+            thread::yield_now();
+            watched.listing.unlock().unwrap();
+            thread::yield_now();
+        }
+    });
 }
 
 #[test]

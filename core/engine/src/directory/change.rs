@@ -280,7 +280,7 @@ impl ChangeGuard<'_> {
             self.apply_role(directory.id, directory.role);
             return Err(error);
         }
-        self.locks.remove(&directory.id);
+        let _until_disowned = self.locks.remove(&directory.id);
         let finished = finish(&directory);
         let disk = directories.drives.disk_of(directory.id);
         let path = directory.path.clone();

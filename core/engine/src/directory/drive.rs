@@ -77,6 +77,8 @@ struct State {
     identity: Option<(u64, u64)>,
     /// Whether it was seen with its label.
     is_labelled: bool,
+    /// Whether [`Disk::confirm_lock`] has succeeded for it.
+    is_lock_confirmed: bool,
     /// Whether its role allowed changes at the last check.
     is_written: bool,
     /// Whether a check is waiting for the metadata of the directory.
@@ -179,6 +181,7 @@ impl Drive {
     pub(super) fn set_identity(&self, identity: (u64, u64)) {
         let mut state = self.state.lock();
         state.identity = Some(identity);
+        state.is_lock_confirmed = false;
         state.reserve = ReserveFile::Unknown;
     }
 
@@ -502,6 +505,7 @@ impl Drive {
         if *is_read_only {
             return Ok(());
         }
+        self.check_exclusive()?;
         if check.checks_freeze && self.is_separate() {
             drop(disk.remove(&self.path.join(UNUSED_NAME)));
         }
@@ -513,6 +517,20 @@ impl Drive {
             return Err(error);
         }
         if check.may_recover || self.is_online() { self.remove_leftovers() } else { Ok(()) }
+    }
+
+    /// Fails unless this is the only store that may change the directory.
+    pub(super) fn check_exclusive(&self) -> Result<()> {
+        if self.machine.is_read_only || self.state.lock().is_lock_confirmed {
+            return Ok(());
+        }
+        match self.machine.disk.confirm_lock(&self.path) {
+            Ok(()) => self.state.lock().is_lock_confirmed = true,
+            // Only retention can make room for it.
+            Err(error) if error.kind() == ErrorKind::Full => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Writes and flushes a file without a name.

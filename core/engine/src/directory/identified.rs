@@ -11,11 +11,11 @@ use crate::error::Result;
 /// created below an empty mount point, and none of another disk is read or removed.
 impl Disk for Drive {
     fn make_dir(&self, dir: &Path) -> Result<()> {
-        self.identified()?.make_dir(dir)
+        self.exclusive()?.make_dir(dir)
     }
 
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
-        self.identified()?.make_dir_unsynced(dir)
+        self.exclusive()?.make_dir_unsynced(dir)
     }
 
     fn stat(&self, path: &Path) -> Result<Option<Stat>> {
@@ -43,7 +43,7 @@ impl Disk for Drive {
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
-        self.identified()?.set_label(dir, label)
+        self.exclusive()?.set_label(dir, label)
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
@@ -51,14 +51,15 @@ impl Disk for Drive {
     }
 
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
-        let file = self.identified()?.create(dir, len)?;
+        let file = self.exclusive()?.create(dir, len)?;
         // The disk may have been unmounted in between. The file has no name, so nothing remains.
         self.identify()?;
         Ok(file)
     }
 
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
-        self.identified()?.open(path, access)
+        let disk = if access == Access::Read { self.identified()? } else { self.exclusive()? };
+        disk.open(path, access)
     }
 
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>> {
@@ -66,19 +67,19 @@ impl Disk for Drive {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        self.identified()?.replace(path, bytes)
+        self.exclusive()?.replace(path, bytes)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.identified()?.rename(from, to)
+        self.exclusive()?.rename(from, to)
     }
 
     fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
-        self.identified()?.rename_over(from, to)
+        self.exclusive()?.rename_over(from, to)
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        self.identified()?.remove(path)
+        self.exclusive()?.remove(path)
     }
 }
 
@@ -87,6 +88,13 @@ impl Drive {
     pub(super) fn is_unresponsive(&self) -> bool {
         let Some(sickness) = self.sickness() else { return false };
         !sickness.is_readable() && self.hangs()
+    }
+
+    /// Returns the disk for a change.
+    fn exclusive(&self) -> Result<&dyn Disk> {
+        let disk = self.identified()?;
+        self.check_exclusive()?;
+        Ok(disk)
     }
 
     fn identified(&self) -> Result<&dyn Disk> {

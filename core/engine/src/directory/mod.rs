@@ -44,7 +44,7 @@ pub use given::{create_root, is_given, select_given};
 pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use leftovers::Removal;
-pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for};
+pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for, lock_directories};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, Registry};
 pub use reserve::{Reserve, with_reserve};

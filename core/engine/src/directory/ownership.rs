@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::registry::{link_label, parse_label, root_of_label, root_of_link_label};
 use super::root::{holds_segments, read_registry, registry_path};
 use crate::disk::{
-    Disk, EntryKind, PRIVATE_DIR, is_out_of_resources, ok_unless_exhausted, store_dir_exists,
+    Disk, EntryKind, Lock, PRIVATE_DIR, is_out_of_resources, ok_unless_exhausted, store_dir_exists,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{CHECKPOINT, KEYS, LOCK, QUEUES, SAVED, StoreFile, private_dir};
@@ -60,6 +60,25 @@ pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: b
         }
     };
     if is_still_used { Err(belongs_to(&named, dir)) } else { Ok(()) }
+}
+
+/// Locks the segment directories of a closed store in order to change them, so that no other root
+/// that uses them can be open. Requires: the root is locked.
+///
+/// # Errors
+/// `Locked` if one is in use, or an error of the disk.
+pub fn lock_directories(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Vec<Lock>> {
+    let mut locks = Vec::new();
+    for dir in dirs {
+        locks.push(disk.lock(dir)?);
+        // A disk that refuses this must not prevent changes on the others.
+        if let Err(error) = disk.confirm_lock(dir)
+            && (error.kind() == ErrorKind::Locked || is_out_of_resources(&error))
+        {
+            return Err(error);
+        }
+    }
+    Ok(locks)
 }
 
 /// Returns true if `dir` belongs to the store at `root`, as far as that shows without a registry.

@@ -70,6 +70,8 @@ pub(crate) fn put_label(
         if dir.starts_with(root) { registry.label(id) } else { registry.label_outside(id, root) };
     if disk.label(dir)?.as_deref() != Some(&label) {
         disk.set_label(dir, Some(&label))?;
+        // The role read-only has no later change. For the others, a change repeats this.
+        drop(disk.confirm_lock(dir));
     }
     Ok(())
 }

@@ -32,8 +32,8 @@ pub use limits::Limits;
 pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice};
 pub use mem::MemDisk;
 pub use os::{
-    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, MAX_WHOLE_FILE_BYTES, OsDisk, PRIVATE_DIR,
-    descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
+    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, LOCK, MAX_WHOLE_FILE_BYTES, OsDisk,
+    PRIVATE_DIR, descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
     process_number, random_number, wait_readable, without_forks, without_signals,
 };
 pub use pool::{Call, Job, Pool, sleep, start_thread};
@@ -248,8 +248,15 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// For a file, this locks its first byte exclusively, as RocketMQ's store does, and creates the
     /// file if necessary. A directory is locked as a whole. RocketMQ has no lock for its log
-    /// directories, so only spanlog honors that one.
+    /// directories, so only spanlog honors that one. The root has to be locked before them.
     fn lock(&self, path: &Path) -> Result<Lock>;
+
+    /// Has to follow the locking of a directory before anything in it is changed. Until then, the
+    /// root that had it before may also get it; this fails with `Locked` if it has. It may write
+    /// to the disk, which locking only does for a new directory or one that is locked already.
+    fn confirm_lock(&self, _dir: &Path) -> Result<()> {
+        Ok(())
+    }
 
     /// Creates a file of `len` zero bytes on the file system of `dir`. Its blocks are allocated
     /// when they are written. The file has no name until [`File::link`]. If it is dropped before,

@@ -14,10 +14,11 @@ pub use table::{FileKind, IfBad, StoreFile};
 
 pub(crate) use bad_file::ignoring_bad_files;
 
+pub use crate::disk::LOCK;
 use crate::disk::PRIVATE_DIR;
 
-/// The file in the root that is locked while a store is open for writing.
-pub const LOCK: &str = "lock";
+/// The file that is locked by the process that assigns the store its role, under `.spanlog/`.
+pub(crate) const AGENT_LOCK: &str = "agent-lock";
 
 /// RocketMQ's checkpoint, in the root.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
@@ -104,6 +105,12 @@ pub const DESTROYING: &str = "destroying";
 #[must_use]
 pub fn private_dir(root: &Path) -> PathBuf {
     root.join(PRIVATE_DIR)
+}
+
+/// Returns the path of the file that the agent of the store at `root` locks.
+#[must_use]
+pub fn agent_lock_path(root: &Path) -> PathBuf {
+    private_dir(root).join(AGENT_LOCK)
 }
 
 /// Returns the path of the socket of the store or queue at `root`.

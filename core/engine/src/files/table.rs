@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, EXPIRATIONS, FLOORS,
-    JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY,
-    REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
+    ABORT, ACKNOWLEDGED, AGENT_LOCK, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, EXPIRATIONS,
+    FLOORS, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES,
+    REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
@@ -154,6 +154,7 @@ impl StoreFile {
         private(FileKind::Expirations, &[EXPIRATIONS], IfBad::Rebuilt),
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
         private(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
+        private(FileKind::Lock, &[AGENT_LOCK], IfBad::Refused("remove the file")),
         private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
         private(
             FileKind::Journal,

@@ -19,11 +19,8 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 use super::fork::without_forks;
 use super::system::{COARSE_STEADY_CLOCK, UPTIME_CLOCK, fill_random};
 
-/// The extended attribute that contains a directory's label.
-const LABEL: &CStr = c"user.spanlog";
-
 /// Maximum length in bytes of an extended attribute on Linux (`XATTR_SIZE_MAX`).
-const LABEL_BYTES: usize = 65_536;
+const ATTRIBUTE_BYTES: usize = 65_536;
 
 /// The error for an extended attribute that does not exist.
 #[cfg(target_os = "linux")]
@@ -88,6 +85,12 @@ pub fn lock_holder(file: &File) -> Option<u32> {
     u32::try_from(found.l_pid).ok().filter(|pid| is_held && *pid > 0)
 }
 
+/// Returns true if another open file description has a lock on the first byte.
+pub fn is_locked(file: &File) -> io::Result<bool> {
+    let found = request_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK as _)?;
+    Ok(found.l_type != libc::F_UNLCK as libc::c_short)
+}
+
 /// Sets or queries a lock on the first byte of a file, and returns the kernel's answer. rustix has
 /// no locks of open file descriptions.
 fn request_lock(file: &File, command: c_int, kind: libc::c_short) -> io::Result<libc::flock> {
@@ -134,10 +137,10 @@ pub fn is_read_only(path: &Path) -> bool {
     fs::statvfs(path).is_ok_and(|found| found.f_flag.contains(fs::StatVfsMountFlags::RDONLY))
 }
 
-/// Returns the label of a directory, or `None` if it has none.
-pub fn label(dir: &File) -> io::Result<Option<Vec<u8>>> {
-    let mut value = vec![0_u8; LABEL_BYTES];
-    let len = match fs::fgetxattr(dir, LABEL, &mut value[..]) {
+/// Returns an extended attribute of a directory, or `None` if it has none of that name.
+pub fn attribute(dir: &File, name: &CStr) -> io::Result<Option<Vec<u8>>> {
+    let mut value = vec![0_u8; ATTRIBUTE_BYTES];
+    let len = match fs::fgetxattr(dir, name, &mut value[..]) {
         Err(NO_ATTRIBUTE) => return Ok(None),
         outcome => outcome?,
     };
@@ -145,14 +148,14 @@ pub fn label(dir: &File) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(value))
 }
 
-/// Sets the label of a directory.
-pub fn set_label(dir: &File, label: &[u8]) -> io::Result<()> {
-    Ok(fs::fsetxattr(dir, LABEL, label, XattrFlags::empty())?)
+/// Sets an extended attribute of a directory.
+pub fn set_attribute(dir: &File, name: &CStr, value: &[u8]) -> io::Result<()> {
+    Ok(fs::fsetxattr(dir, name, value, XattrFlags::empty())?)
 }
 
-/// Removes the label of a directory. Succeeds if there is none.
-pub fn remove_label(dir: &File) -> io::Result<()> {
-    match fs::fremovexattr(dir, LABEL) {
+/// Removes an extended attribute of a directory. Succeeds if there is none.
+pub fn remove_attribute(dir: &File, name: &CStr) -> io::Result<()> {
+    match fs::fremovexattr(dir, name) {
         Err(NO_ATTRIBUTE) => Ok(()),
         outcome => Ok(outcome?),
     }

@@ -7,21 +7,26 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::file::{OsFile, allocated_bytes};
-use super::fork::ForkDelay;
+use super::fork::{CloseOnFork, ForkDelay};
 use super::lock::{
     directory_locked, held_by, initialize_lock_file, is_held, lock_file_of, locked_by,
     open_lock_file,
 };
 use super::mode::{Mode, is_writable_by_all};
-use super::opening::{MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_to_read, parent_of, read};
+use super::opening::{
+    LOCK, MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_to_read, parent_of, read,
+};
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
 use super::rights::Rights;
 use super::trial::{check_writable, try_out};
-use super::{calls, label, owner, system};
+use super::{calls, holder, label, owner, system};
 use crate::base::sync::Mutex;
 use crate::disk::access::{failed, none_if_missing};
 use crate::disk::{Access, Disk, Entry, EntryKind, File, FileSystem, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
+
+/// The permissions of all users but the owner.
+const GROUP_AND_OTHERS: u32 = 0o077;
 
 /// The operating system's file system. Thread-safe.
 ///
@@ -146,52 +151,80 @@ impl OsDisk {
     fn lock_directory(&self, path: &Path) -> Result<Lock> {
         let dir = self.access("open directory", path, open_dir)?;
         let lock = match calls::lock_directory(&dir) {
-            Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
-            Err(error) if is_held(&error) => Err(directory_locked(path)),
+            Ok(()) => held_by(dir, calls::unlock_directory),
+            Err(error) if is_held(&error) => return self.lock_held_directory(path, dir),
             Err(error) => return Err(Error::io("lock directory", path, error)),
         };
-        let file = lock_file_of(path);
-        if lock.is_ok() {
-            if let Err(error) = self.exclude_other_users(path) {
-                log::warn!("other users may be able to lock {}: {error}", path.display());
-            }
-        } else if !file.exists() && self.is_exposed(path)? {
-            return self.lock_despite_other_user(path);
+        if let Err(error) = self.exclude_other_users(path) {
+            log::warn!("other users may be able to lock {}: {error}", path.display());
         }
+        let file = lock_file_of(path);
         if !file.exists() {
-            return lock;
+            let holder = self.rights.holder();
+            if self.access("lock directory", path, |dir| holder.is_excluded(&*open_dir(dir)?))? {
+                return Err(directory_locked(path));
+            }
+            return Ok(lock);
         }
         let file_lock = match self.lock_file(&file) {
             // On a read-only disk. The lock of the directory excludes the others who share it.
-            Err(error) if error.kind() != ErrorKind::Locked && lock.is_ok() => {
-                self.share_lock_file(&file)
-            }
+            Err(error) if error.kind() != ErrorKind::Locked => self.share_lock_file(&file),
             outcome => outcome,
         };
         match file_lock {
             Ok(file_lock) => {
-                let both = Mutex::new(Some((lock.ok(), file_lock)));
+                let both = Mutex::new(Some((lock, file_lock)));
                 Ok(Lock::new(move || drop(both.lock().take())))
             }
             Err(error) if error.kind() == ErrorKind::Locked => Err(error),
             // The file cannot be opened on a disk that is failing.
-            Err(_) => lock,
+            Err(_) => Ok(lock),
         }
     }
 
-    /// Makes an exposed directory private, or else gives it a lock file.
-    /// Requires: the caller has the lock of the directory.
-    fn exclude_other_users(&self, dir: &Path) -> Result<()> {
-        if self.is_exposed(dir)? {
-            self.restrict_if_unused(dir)?;
+    /// Locks a directory whose own lock is held, unless a store may have that.
+    fn lock_held_directory(&self, path: &Path, dir: CloseOnFork<fs::File>) -> Result<Lock> {
+        let file = lock_file_of(path);
+        if file.exists() {
+            return match self.lock_file(&file) {
+                // On a read-only disk, a store shares the file and relies on the other lock.
+                Err(error) if error.kind() != ErrorKind::Locked => Err(directory_locked(path)),
+                outcome => outcome,
+            };
         }
-        if self.is_exposed(dir)? {
+        if self.is_exposed(path)? {
+            return self.lock_despite_other_user(path);
+        }
+        let holder = self.rights.holder();
+        if self.access("lock directory", path, |_| holder.enter(&dir))? {
+            return Ok(held_by(dir, calls::unlock));
+        }
+        Err(directory_locked(path))
+    }
+
+    /// Makes an exposed directory private. Gives it a lock file if that fails, or if it can have no
+    /// holder. Requires: the caller has the lock of the directory.
+    fn exclude_other_users(&self, dir: &Path) -> Result<()> {
+        if !self.is_exposed(dir)? {
+            return Ok(());
+        }
+        self.restrict_if_unused(dir)?;
+        let opened = self.access("open directory", dir, open_dir)?;
+        if self.is_exposed(dir)? || !holder::is_supported(&opened) {
             self.make_dir(&dir.join(PRIVATE_DIR))?;
             let mode = self.rights.mode();
             let file = lock_file_of(dir);
             self.access("create lock file", &file, |path| open_lock_file(path, mode))?;
         }
         Ok(())
+    }
+
+    /// Returns true if other users may have opened a segment directory. It needs its label first,
+    /// because a full disk may have room for only one attribute.
+    fn needs_holder(&self, dir: &Path) -> bool {
+        let is_private = fs::metadata(dir).is_ok_and(|found| found.mode() & GROUP_AND_OTHERS == 0);
+        let is_hidden = is_private && self.rights.is_in_root(dir);
+        !is_hidden && matches!(self.label(dir), Ok(Some(_)))
     }
 
     /// Creates and locks the lock file of an exposed directory whose own lock is held.
@@ -306,6 +339,22 @@ impl Disk for OsDisk {
         if path.is_dir() { self.lock_directory(path) } else { self.lock_file(path) }
     }
 
+    fn confirm_lock(&self, dir: &Path) -> Result<()> {
+        if lock_file_of(dir).exists() {
+            return Ok(());
+        }
+        let holder = self.rights.holder();
+        if !self.access("lock directory", dir, |dir| holder.take_over(&*open_dir(dir)?))? {
+            return Err(directory_locked(dir));
+        }
+        if self.needs_holder(dir)
+            && let Err(error) = self.rights.access(dir, |dir| holder.initialize(&*open_dir(dir)?))
+        {
+            log::debug!("cannot name the holder of {}: {error}", dir.display());
+        }
+        Ok(())
+    }
+
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
         Ok(Arc::new(OsFile::create(&self.rights, dir, len)?))
     }
@@ -343,7 +392,7 @@ impl Disk for OsDisk {
 
 /// Returns true if an entry of a new directory may belong to another program.
 fn is_foreign(name: &str) -> bool {
-    !["lost+found", "lock", PRIVATE_DIR].contains(&name)
+    !["lost+found", LOCK, PRIVATE_DIR].contains(&name)
 }
 
 fn stat(path: &Path) -> io::Result<Stat> {

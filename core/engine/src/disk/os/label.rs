@@ -2,6 +2,7 @@
 //! file. The attribute is preferred because RocketMQ 4.9 refuses a log directory that contains a
 //! directory.
 
+use std::ffi::CStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,13 +14,16 @@ use super::opening::{PRIVATE_DIR, open_dir, read};
 use super::paths::{make_dir, replace, sync_dir};
 use crate::disk::access::none_if_missing;
 
+/// The extended attribute that contains the label.
+pub const ATTRIBUTE: &CStr = c"user.spanlog";
+
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")
 }
 
 /// Returns the label, or `None` if there is none.
 pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
-    match calls::label(&*open_dir(dir)?) {
+    match calls::attribute(&*open_dir(dir)?, ATTRIBUTE) {
         Ok(Some(label)) => return Ok(Some(label)),
         Err(error) if !calls::is_unsupported(&error) => return Err(error),
         Ok(None) | Err(_) => {}
@@ -29,7 +33,7 @@ pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Sets the label durably.
 pub fn set(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
-    match calls::set_label(&*open_dir(dir)?, label) {
+    match calls::set_attribute(&*open_dir(dir)?, ATTRIBUTE, label) {
         Err(error) if calls::is_unsupported(&error) => set_in_file(dir, label, mode),
         Err(error) => Err(error),
         Ok(()) => sync_dir(dir),
@@ -45,7 +49,7 @@ pub fn set_in_file(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
 
 /// Removes the label from both places, and with it the lock file of the directory.
 pub fn remove(dir: &Path) -> io::Result<()> {
-    match calls::remove_label(&*open_dir(dir)?) {
+    match calls::remove_attribute(&*open_dir(dir)?, ATTRIBUTE) {
         Err(error) if !calls::is_unsupported(&error) => return Err(error),
         _ => {}
     }

@@ -4,7 +4,8 @@
 //! as soon as it is locked. If that is impossible, or if it is already locked, it gets a lock file,
 //! which then decides. No store relies on the lock of a new directory that others can list, so one
 //! that finds it held need not know by whom. Other directories have no lock file, because RocketMQ
-//! 4.9 refuses a log directory that contains anything but segments.
+//! 4.9 refuses a log directory that contains anything but segments. They name their
+//! [holder](super::holder) instead.
 
 use std::fs::{File as SystemFile, OpenOptions};
 use std::io;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use super::calls;
 use super::fork::CloseOnFork;
 use super::mode::Mode;
-use super::opening::{PRIVATE_DIR, open_file};
+use super::opening::{LOCK, PRIVATE_DIR, open_file};
 use crate::disk::Lock;
 use crate::error::{Error, ErrorKind};
 
@@ -23,7 +24,7 @@ const LOCK_TEXT: &[u8] = b"lock";
 
 /// Returns the path of the lock file that a directory may have.
 pub fn lock_file_of(dir: &Path) -> PathBuf {
-    dir.join(PRIVATE_DIR).join("lock")
+    dir.join(PRIVATE_DIR).join(LOCK)
 }
 
 pub fn is_held(error: &io::Error) -> bool {

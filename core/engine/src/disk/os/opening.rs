@@ -17,6 +17,9 @@ use super::system::OPEN_NO_ACCESS_TIME;
 /// there is no alternative.
 pub const PRIVATE_DIR: &str = ".spanlog";
 
+/// The file in the root that is locked while a store is open for writing.
+pub const LOCK: &str = "lock";
+
 /// Maximum length in bytes of a file that is read into memory as a whole. The offsets of a million
 /// consume queues need less.
 pub const MAX_WHOLE_FILE_BYTES: u64 = 128 << 20;

@@ -13,8 +13,9 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::calls::{effective_user, label};
+use super::calls::{attribute, effective_user};
 use super::fork::CloseOnFork;
+use super::label;
 use super::mode::{Mode, OTHERS_READ, STICKY};
 use super::opening::PRIVATE_DIR;
 use super::system::OPEN_INERT;
@@ -77,7 +78,7 @@ impl Destination {
             return Ok(());
         }
         // It belongs to a store that has no segment there yet.
-        if matches!(label(&dir), Ok(Some(_))) {
+        if matches!(attribute(&dir, label::ATTRIBUTE), Ok(Some(_))) {
             return Ok(());
         }
         fchown(&*dir, Some(owner.user), Some(owner.group))?;

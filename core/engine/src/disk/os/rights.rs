@@ -9,8 +9,9 @@ use std::path::{self, Path, PathBuf};
 
 use super::calls::is_root;
 use super::credentials::Credentials;
+use super::holder::Holder;
 use super::mode::Mode;
-use super::opening::open_dir;
+use super::opening::{LOCK, open_dir};
 use super::owner::{self, Owner};
 use crate::disk::access::failed;
 use crate::error::{Error, Result};
@@ -60,6 +61,12 @@ impl Rights {
     /// Returns the permissions for new files. An operator can change them at any time.
     pub fn mode(&self) -> Mode {
         self.root.as_deref().map_or(Mode::Umask, Mode::of_store)
+    }
+
+    /// Returns the root of the store, as its directories name it.
+    pub fn holder(&self) -> Holder {
+        let Some(root) = &self.root else { return Holder::NOBODY };
+        fs::symlink_metadata(root.join(LOCK)).map_or(Holder::NOBODY, |found| Holder::of(&found))
     }
 
     /// Returns true if `path` is in the root of the store, and that exists.

@@ -582,6 +582,30 @@ fn a_backup_can_be_updated_after_its_source_has_forgotten_a_topic_of_an_interrup
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
 }
 
+/// An update of a backup ends the parked messages that its source no longer has by deleting them.
+#[test]
+fn a_former_backup_does_not_forget_the_offsets_of_delayed_messages() {
+    let delay =
+        |store: &Store| store.append(&Message::new("orders", 0, b"").delay(MINUTE)).unwrap();
+    let store = open(&new_disk(), bare_options()).unwrap();
+    let disk = new_disk();
+    let backup = open(&disk, bare_options().deliver(false)).unwrap();
+    delay(&store);
+    store.cancel("orders", &store.delayed(None, 1).unwrap()[0].id).unwrap();
+    copy(&store, &backup).unwrap();
+    pass_log(&store);
+    copy(&store, &backup).unwrap();
+    backup.close().unwrap();
+
+    let restored = open(&disk, bare_options()).unwrap();
+    let next_backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&restored, &next_backup).unwrap();
+    forget_deleted(&restored);
+    delay(&restored);
+    copy(&restored, &next_backup).unwrap();
+    assert_eq!(next_backup.delayed(None, 2).unwrap().len(), 1);
+}
+
 #[test]
 fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
     let store = with_deleted_topic(&new_disk());

@@ -8,6 +8,7 @@ use super::is_forgotten;
 use super::release::{end_if_empty, is_released};
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
+use crate::record::is_system_topic;
 
 /// Returns true if the queue was deleted, and has neither records nor a directory.
 fn is_only_a_name(queue: &ConsumeQueue) -> bool {
@@ -25,7 +26,8 @@ pub(crate) fn forgettable(queues: &Queues, kept: usize) -> BTreeSet<String> {
     let mut topics = BTreeSet::new();
     let mut count = 0;
     for topic in queues.all().chunk_by(|one, next| one.topic() == next.topic()) {
-        if topic.iter().all(|queue| is_only_a_name(queue)) {
+        // A copy deletes parked messages, but its own backups and followers rely on their offsets.
+        if !is_system_topic(topic[0].topic()) && topic.iter().all(|queue| is_only_a_name(queue)) {
             topics.insert(topic[0].topic().to_owned());
             count += topic.len();
         }

@@ -7,8 +7,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{ptr, thread};
 
 use spanlog::config::DirectoryOptions;
 use spanlog::embedding::Task;
@@ -16,6 +16,7 @@ use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::repair::Verification;
 use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
 use spanlog_tests::fork::succeeds_in_child;
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::mounts::{Mount, mounted};
 use tempfile::TempDir;
 
@@ -318,6 +319,37 @@ fn only_one_root_writes_to_a_disk_that_was_read_only_when_both_locked_it() {
     drop(lock);
     wait_until(is_online_later);
     assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn a_user_who_has_opened_a_directory_early_cannot_lock_a_new_root_out() {
+    let Some(watched) = Watched::new() else { return };
+    watched.replace_root();
+    lock_in_every_way(&watched.listing);
+    let outcome = Store::open(watched.root.path(), options().shared(false));
+    known_fault("stranger-locks-out-a-new-root", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn only_one_root_has_a_disk_that_was_too_full_for_its_name() {
+    let Some(watched) = Watched::new() else { return };
+    let original = watched.replace_root();
+    // On this file system, attributes take the room of inodes.
+    watched.machine.mount.remount("nr_inodes=64").unwrap();
+    let filler = File::create(watched.machine.path("filler")).unwrap();
+    for number in 0.. {
+        let name = CString::new(format!("user.{number}")).unwrap();
+        // SAFETY: the name outlives the call, and the value is empty.
+        if unsafe { libc::fsetxattr(filler.as_raw_fd(), name.as_ptr(), ptr::null(), 0, 0) } != 0 {
+            break;
+        }
+    }
+    let _copy =
+        Store::open(watched.root.path(), options().shared(false).background(false)).unwrap();
+    assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+    watched.machine.mount.remount("nr_inodes=128").unwrap();
+    known_fault("full-disk-admits-two-roots", original.lock(&watched.disk).is_err());
 }
 
 #[test]

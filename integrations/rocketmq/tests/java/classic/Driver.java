@@ -16,6 +16,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.Lock;
 import org.apache.rocketmq.acl.common.AclClientRPCHook;
 import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.client.ClientConfig;
@@ -27,6 +28,7 @@ import org.apache.rocketmq.client.consumer.listener.ConsumeOrderlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueAveragely;
+import org.apache.rocketmq.client.impl.MQClientManager;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
 import org.apache.rocketmq.client.producer.SendResult;
@@ -53,6 +55,7 @@ public final class Driver {
 
     private static final int TIMEOUT_MS = 120_000;
     private static final List<Object> OBJECTS = new ArrayList<>();
+    private static boolean hasSent;
 
     public static void main(String[] arguments) throws Exception {
         PrintStream replies = new PrintStream(System.out, true, UTF_8);
@@ -81,7 +84,7 @@ public final class Driver {
             case "producer" -> register(producer(request));
             case "push" -> register(push(request));
             case "pull" -> register(pull(request));
-            case "send" -> send(get(request.target), request);
+            case "send" -> sendAfterWarmUp(get(request.target), request);
             case "receive" -> receive(get(request.target));
             case "poll" -> poll(get(request.target));
             case "answer" ->
@@ -133,6 +136,28 @@ public final class Driver {
         });
         producer.start();
         return producer;
+    }
+
+    /**
+     * A send that has waited 3 s for the client's own update of the routes guesses the queues of
+     * its topic. That update can take longer while a new JVM loads its classes, so wait for it.
+     */
+    private static Object sendAfterWarmUp(TransactionMQProducer producer, Request request)
+        throws Exception {
+        if (hasSent) {
+            return send(producer, request);
+        }
+        hasSent = true;
+        var client = MQClientManager.getInstance().getOrCreateMQClientInstance(producer);
+        var field = client.getClass().getDeclaredField("lockNamesrv");
+        field.setAccessible(true);
+        var routes = (Lock) field.get(client);
+        routes.lock();
+        try {
+            return send(producer, request);
+        } finally {
+            routes.unlock();
+        }
     }
 
     private static LocalTransactionState state(String decision) {

@@ -194,6 +194,52 @@ def fill_with_tasks(text):
     return sent
 
 
+@pytest.mark.parametrize("is_full", [False, True], ids=["log", "table"])
+@pytest.mark.parametrize("outcome", ["SUCCESS", "FAILURE", "REVOKED"])
+def test_late_retries_do_not_hide_the_outcome(tmp_path, monkeypatch, outcome, is_full):
+    """Otherwise `get` would wait forever for a task that has ended."""
+    # Too long for the rest of a full store.
+    text = "x" * 5000
+    with small_app(tmp_path) as (app, store):
+        backend = app.backend
+        with backlog(store) if is_full else contextlib.nullcontext():
+            backend.store_result("task", text if outcome == "SUCCESS" else OSError(text), outcome)
+            assert bool(store.scan_state("celery/waiting/")) == is_full
+            with monkeypatch.context() as patch:
+                # The earlier attempts looked for a success before the last one ended.
+                patch.setattr(backend, "_get_task_meta_for", lambda _: {"status": "PENDING"})
+                for _ in range(3):
+                    backend.mark_as_retry("task", OSError(text))
+            assert backend.get_task_meta("task", cache=False)["status"] == outcome
+        backend.set("moves the waiting results", b"")
+        assert backend.wait_for("task", timeout=0)["status"] == outcome
+
+
+def test_corrupt_old_state_does_not_stop_a_task_that_is_retried(store, app):
+    for attempt in ["first attempt", "second attempt"]:
+        app.backend.mark_as_retry("task", OSError(attempt))
+    store.flush()
+    assert len(store.query(results.TOPIC, "celery-task-meta-task")) == 2
+    with open(store.segments()[0].path, "r+b") as segment:
+        segment.seek(segment.read(65536).index(b"first attempt"))
+        segment.write(b"F")
+    with pytest.raises(spanlog.CorruptError):
+        store.query(results.TOPIC, "celery-task-meta-task")
+    app.backend.mark_as_done("task", 1)
+    assert app.AsyncResult("task").get(timeout=0) == 1
+
+
+def test_retry_replaces_unfinished_and_forgotten_states(app):
+    app.backend.mark_as_started("started")
+    app.backend.mark_as_done("forgotten", 1)
+    app.backend.forget("forgotten")
+    for task_id in ["new", "started", "forgotten"]:
+        for attempt in ["first", "second"]:
+            app.backend.mark_as_retry(task_id, OSError(attempt))
+            result = app.AsyncResult(task_id)
+            assert (result.state, str(result.result)) == ("RETRY", attempt)
+
+
 def test_results_and_long_parts_take_no_room_in_the_table(tmp_path):
     with small_app(tmp_path) as (app, store):
         app.backend.set_chord_size("group", 11)
@@ -435,7 +481,7 @@ def test_most_tasks_do_not_ask_the_store_for_its_space(app, monkeypatch):
 
 def test_expired_waiting_result_moves_without_its_body(tmp_path):
     with small_app(tmp_path) as (_, store):
-        values = results.Results(store)
+        values = results.Results(store, is_final=bool)
         with backlog(store):
             values.set("task", bytes(5000), ttl=0)
         values.set("next", b"next", DAY)
@@ -459,7 +505,7 @@ def test_parts_of_a_waiting_result_are_moved_once(tmp_path, monkeypatch):
 
 def test_result_that_is_too_long_to_wait_is_offered_to_the_log(tmp_path, monkeypatch):
     with spanlog.Store(tmp_path / "store", capacity="512MiB") as store:
-        values = results.Results(store)
+        values = results.Results(store, is_final=bool)
         assert values._add_waiting("short", results._Value(b"", 0.0))
         # Space returns just after the backend has asked.
         monkeypatch.setattr(spanlog.Store, "wait_space", lambda *_, **__: False)
@@ -481,7 +527,7 @@ def test_slow_process_does_not_move_a_waiting_result_over_a_newer_one(tmp_path, 
         with backlog(store):
             app.backend.set("task", b"started" * 1000)
         assert store.scan_state("celery/waiting/")
-        slow = results.Results(store)
+        slow = results.Results(store, is_final=bool)
         append = slow._append
 
         def append_late(*arguments):

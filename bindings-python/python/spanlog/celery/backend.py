@@ -70,7 +70,7 @@ class Backend(KeyValueStoreBackend):
             shared = open_store(self.url or "", options)
             if not shared.store.options()["key_index"]:
                 logger.warning("the store has no key index: each lookup of a result reads its log")
-            self._opened = (shared, Results(shared.store))
+            self._opened = (shared, Results(shared.store, self._is_ready))
             self._checked_ttl = 0.0
         return self._opened
 
@@ -105,13 +105,20 @@ class Backend(KeyValueStoreBackend):
         with self._use_results() as results:
             return results.get(keys)
 
+    def _is_ready(self, value: bytes) -> bool:
+        return self.decode(value)["status"] in states.READY_STATES
+
     def set(self, key: str, value: bytes | str) -> None:
+        self._set_with_state(key, value, None)
+
+    def _set_with_state(self, key: str, value: bytes | str, state: str | None) -> None:
         ttl = self.expires or math.inf
         with _storing(), self._use_results() as results:
             if ttl > self._checked_ttl:
                 results.warn_if_retention_is_shorter(ttl)
                 self._checked_ttl = ttl
-            results.set(key, ensure_bytes(value), ttl)
+            # Celery stores this state after it has sent the next attempt, which may end first.
+            results.set(key, ensure_bytes(value), ttl, is_provisional=state == states.RETRY)
 
     def delete(self, key: str) -> None:
         with _storing(), self._use_results() as results:

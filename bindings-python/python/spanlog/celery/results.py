@@ -3,6 +3,9 @@
 The newest message with a key has its value, and one that has expired removes it. The parts of a
 long value are messages of their own, which precede the one that names them.
 
+A *provisional* value may be written after the final one that was meant to follow it, by another
+process. Readers pass over it then.
+
 A *held* value, the result of a part of a chord, consists of delayed messages that are due when it
 expires. The store keeps and moves those like unfinished jobs, until they are canceled.
 
@@ -25,7 +28,14 @@ from typing import NamedTuple, Self
 from urllib.parse import quote
 
 from .._spanlog import Message, Store
-from ..errors import FullError, SpanlogError, TooLargeError
+from ..errors import (
+    CorruptError,
+    FullError,
+    OfflineError,
+    SpanlogError,
+    StorageError,
+    TooLargeError,
+)
 from ..reports import Inspection
 from .stores import MAX_DELAY_SECONDS, logger
 
@@ -51,6 +61,9 @@ _MAX_PAGE_ENTRIES = 256
 _MAX_VALUE_BYTES = 512 << 20
 _MAX_PART_BYTES = 128 << 10
 
+# How many provisional values a reader passes over. Each late one needs a stalled writer of its own.
+_MAX_LATE_VALUES = 32
+
 # The growth of the log after which a writer checks whether results are deleted early.
 _CHECK_BYTES = 1 << 20
 _WARNING_SECONDS = 600.0
@@ -72,6 +85,7 @@ class _Value(NamedTuple):
     body: bytes
     # In seconds since 1970.
     expires: float
+    is_provisional: bool = False
 
     def encode(self) -> bytes:
         """Returns an entry of the table. It begins with the id of the message that replaces it."""
@@ -201,10 +215,14 @@ class Reserve:
 
 
 class Results:
-    """Reads and writes the values in a store. Any number of threads and processes may do so."""
+    """Reads and writes the values in a store. Any number of threads and processes may do so.
 
-    def __init__(self, store: Store) -> None:
+    `is_final` returns True for the values that no provisional one may hide.
+    """
+
+    def __init__(self, store: Store, is_final: Callable[[bytes], bool]) -> None:
         self.store = store
+        self._is_final = is_final
         options = store.options()
         self._part_bytes = min(
             _MAX_PART_BYTES, _size(options["max_body"]), _size(options["segment_size"]) // 2
@@ -234,7 +252,20 @@ class Results:
         message = find(key)
         if message is None or _has_expired(message):
             return None
+        if "provisional" in message.properties and (final := self._find_final(key)):
+            return final
         return _body(message, find)
+
+    def _find_final(self, key: str) -> bytes | None:
+        """Returns the newest value that is not provisional, if it is final."""
+        # An old value that cannot be read must not hide the newer ones.
+        with contextlib.suppress(CorruptError, OfflineError, StorageError):
+            for count in (2, _MAX_LATE_VALUES + 1):
+                for message in self.store.query(TOPIC, key, max_messages=count):
+                    if "provisional" not in message.properties:
+                        body = None if _has_expired(message) else _body(message, self._find)
+                        return body if body is not None and self._is_final(body) else None
+        return None
 
     def _find(self, key: str) -> Message | None:
         found = self.store.query(TOPIC, key, max_messages=1)
@@ -270,9 +301,9 @@ class Results:
         if self.get([key]) != [None]:
             self._write(quote(key), _Value(b"", 0.0))
 
-    def set(self, key: str, body: bytes, ttl: float) -> None:
+    def set(self, key: str, body: bytes, ttl: float, *, is_provisional: bool = False) -> None:
         """Raises TooLargeError, or FullError if neither the log nor the table has room."""
-        self._set(quote(key), body, ttl)
+        self._set(quote(key), body, ttl, is_provisional)
 
     def hold(self, holder: str, body: bytes, ttl: float) -> str:
         """Like `set`, for a value that no lack of space deletes. Returns its key."""
@@ -286,13 +317,13 @@ class Results:
             self._replace_waiting(key, entry, None, math.inf)
         self.store.cancel(_HELD_TOPIC, holder)
 
-    def _set(self, key: str, body: bytes, ttl: float) -> None:
+    def _set(self, key: str, body: bytes, ttl: float, is_provisional: bool = False) -> None:
         if len(body) > self._part_bytes:
             # A value that is nearly as large as the store would displace its own parts.
             limit = self.share_of_capacity(8, _MAX_VALUE_BYTES)
             if len(body) > limit:
                 raise TooLargeError(f"the value has {len(body)} bytes, expected at most {limit}")
-        end = self._write(key, _Value(body, time.time() + ttl))
+        end = self._write(key, _Value(body, time.time() + ttl, is_provisional))
         if end is not None and end >= self._checked_position + _CHECK_BYTES:
             self._checked_position = end
             # The value is stored, and retention may delete the record that this reads.
@@ -318,6 +349,8 @@ class Results:
 
     def _append(self, key: str, value: _Value, id_: str | None = None) -> int:
         properties = {"expires": f"{value.expires:.3f}"}
+        if value.is_provisional:
+            properties["provisional"] = "1"
         topic = TOPIC
         holders = []
         delay = None
@@ -357,6 +390,9 @@ class Results:
 
     def _add_waiting(self, key: str, value: _Value) -> bool:
         """Returns False if the value is too long, or too many values wait."""
+        if value.is_provisional:
+            # It is dropped, because the table has only one value for a key.
+            return True
         key = _WAITING + key
         entry = value.encode()
         if len(entry) > _MAX_ENTRY_BYTES:

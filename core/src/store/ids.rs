@@ -80,7 +80,6 @@ impl Ids {
             Some(window) => guard.insert(window),
             None => guard.insert(Window::load(engine)?),
         };
-        window.read_returned(engine)?;
         window.evict(engine);
 
         let mut new = Vec::new();
@@ -261,6 +260,22 @@ impl Window {
 
     /// Returns the receipt of the first message with this topic and id.
     fn find(&mut self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
+        let found = self.find_online(engine, topic, id)?;
+        if found.is_some() || self.offline.is_empty() {
+            return Ok(found);
+        }
+        // The risk of a duplicate is only worth taking if some disk can keep the message.
+        engine.directories().wait_for_directory()?;
+        self.read_returned(engine)?;
+        if self.recent.contains_key(&key(topic, id)) {
+            self.find_online(engine, topic, id)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Like [`Window::find`], without the records in `offline`.
+    fn find_online(&mut self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
         let start_ms = self.start_ms(engine);
         if let Some(entry) = self.recent.get(&key(topic, id)) {
             let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry.record);
@@ -282,7 +297,7 @@ impl Window {
         }
         self.read(engine, indexed..self.earlier.end)?;
         self.earlier.end = indexed;
-        self.find(engine, topic, id)
+        self.find_online(engine, topic, id)
     }
 
     /// Like [`Window::find`], for the records in `earlier`.

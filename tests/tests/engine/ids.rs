@@ -39,6 +39,38 @@ fn turn_over(store: &Store) {
     assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > end);
 }
 
+/// The mapping of the active segment would accept the second copy, and the disk may return.
+#[test]
+fn an_id_is_not_stored_again_while_all_disks_fail() {
+    for fail_in_turn in [false, true] {
+        let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
+        let fail = |failing: Vec<PathBuf>| {
+            let shut_down = failing.clone();
+            disk.set_conditions(Conditions { failing, shut_down, ..Conditions::default() });
+        };
+        let options = options().key_index(false);
+        let store = open(&disk, options.clone()).unwrap();
+        put(&store, "first");
+        append(&store, 0..20);
+        store.close().unwrap();
+
+        let store = open(&disk, options).unwrap();
+        append(&store, 20..21);
+        if fail_in_turn {
+            fail(vec![store.segments().unwrap()[0].path.parent().unwrap().to_owned()]);
+            put(&store, "second");
+        }
+        fail(store.disks().unwrap().into_iter().map(|disk| disk.path).collect());
+        store.run(Task::Probe).unwrap();
+        let end = store.watermarks().unwrap().appended;
+        let error = store.append(&Message::new(TOPIC, 0, b"").id("first")).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Io, "{error}");
+        assert_eq!(store.watermarks().unwrap().appended, end);
+        fail(Vec::new());
+        assert!(put(&store, "first").is_duplicate);
+    }
+}
+
 #[test]
 fn appends_with_new_ids_do_not_need_a_dead_disk() {
     for key_index in [true, false] {

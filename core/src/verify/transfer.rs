@@ -368,7 +368,8 @@ fn forgotten_by_source(
     // An earlier release has not saved it.
     let copied_to = local.journal.read(copied_to)?.unwrap_or(local.engine.log().appended());
     let copied_ms = local.engine.indexer().progress().1.map_or(i64::MIN, |(_, time_ms)| time_ms);
-    for queue in target.queues()? {
+    // No store forgets a system topic.
+    for queue in target.queues()?.into_iter().filter(|queue| !is_system_topic(&queue.topic)) {
         let stored = |store: &Store, offset| -> Result<Option<(Position, i64)>> {
             let one = ReadLimits::new().max_messages(1);
             let batch = store.read(&queue.topic, queue.queue, offset, one)?;

@@ -582,16 +582,22 @@ fn a_backup_can_be_updated_after_its_source_has_forgotten_a_topic_of_an_interrup
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
 }
 
+fn delay(store: &Store) {
+    store.append(&Message::new("orders", 0, b"").delay(MINUTE)).unwrap();
+}
+
+fn cancel_first(store: &Store) {
+    store.cancel("orders", &store.delayed(None, 1).unwrap()[0].id).unwrap();
+}
+
 /// An update of a backup ends the parked messages that its source no longer has by deleting them.
 #[test]
 fn a_former_backup_does_not_forget_the_offsets_of_delayed_messages() {
-    let delay =
-        |store: &Store| store.append(&Message::new("orders", 0, b"").delay(MINUTE)).unwrap();
     let store = open(&new_disk(), bare_options()).unwrap();
     let disk = new_disk();
     let backup = open(&disk, bare_options().deliver(false)).unwrap();
     delay(&store);
-    store.cancel("orders", &store.delayed(None, 1).unwrap()[0].id).unwrap();
+    cancel_first(&store);
     copy(&store, &backup).unwrap();
     pass_log(&store);
     copy(&store, &backup).unwrap();
@@ -604,6 +610,54 @@ fn a_former_backup_does_not_forget_the_offsets_of_delayed_messages() {
     delay(&restored);
     copy(&restored, &next_backup).unwrap();
     assert_eq!(next_backup.delayed(None, 2).unwrap().len(), 1);
+}
+
+/// Returns a store that was restored from a backup before `change`, and a backup from after it.
+fn restored_store_and_newer_backup(change: impl FnOnce(&Store, &Store)) -> (Store, Store) {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    let disk = new_disk();
+    put(&store, "orders");
+    copy(&store, &backup).unwrap();
+    copy(&backup, &open(&disk, bare_options()).unwrap()).unwrap();
+    change(&store, &backup);
+    copy(&store, &backup).unwrap();
+    (open(&disk, bare_options()).unwrap(), backup)
+}
+
+#[test]
+fn an_older_store_does_not_delete_the_delayed_messages_of_a_backup() {
+    let (restored, backup) = restored_store_and_newer_backup(|store, _| delay(store));
+    forget_deleted(&restored);
+    assert_eq!(copy(&restored, &backup).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(backup.delayed(None, 2).unwrap().len(), 1);
+}
+
+#[test]
+fn an_older_store_does_not_delete_the_topics_of_a_backup() {
+    let (restored, backup) = restored_store_and_newer_backup(|store, _| {
+        put(store, "later");
+    });
+    forget_deleted(&restored);
+    let is_refused = copy(&restored, &backup).is_err();
+    known_fault("older-store-updates-a-backup", is_refused || count_from(&backup, "later", 0) == 1);
+}
+
+#[test]
+fn a_backup_misses_no_delayed_message_of_an_older_store() {
+    let (restored, backup) = restored_store_and_newer_backup(|store, backup| {
+        delay(store);
+        cancel_first(store);
+        copy(store, backup).unwrap();
+        pass_log(store);
+    });
+    // Only messages that both stores still have could tell them apart.
+    pass_log(&restored);
+    pass_log(&restored);
+    delay(&restored);
+    let is_refused = copy(&restored, &backup).is_err();
+    let count = backup.delayed(None, 2).unwrap().len();
+    known_fault("older-store-updates-a-backup", is_refused || count == 1);
 }
 
 #[test]

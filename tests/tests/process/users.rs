@@ -332,6 +332,22 @@ fn a_user_who_has_opened_a_directory_early_cannot_lock_a_new_root_out() {
 }
 
 #[test]
+fn a_lock_on_a_read_only_disk_does_not_refuse_an_opening() {
+    let Some(machine) = Machine::new() else { return };
+    let root = tempfile::tempdir().unwrap();
+    let disk = machine.create_dir("disk", ROOT, 0, 0o755);
+    // So the directory gets a lock file.
+    let listing = File::open(&disk).unwrap();
+    listing.lock().unwrap();
+    let options = options().shared(false).directory(&disk).directory(root.path().join("log"));
+    fill(&Store::open(root.path(), options.clone()).unwrap(), "orders");
+    machine.mount.remount("ro").unwrap();
+    let outcome = Store::open(root.path(), options);
+    known_fault("stranger-locks-a-sick-disk", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
 fn only_one_root_has_a_disk_that_was_too_full_for_its_name() {
     let Some(watched) = Watched::new() else { return };
     let original = watched.replace_root();

@@ -204,6 +204,21 @@ fn the_state_is_rebuilt_from_the_other_disks() {
 }
 
 #[test]
+fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    for directory in store.disks().unwrap() {
+        store.set_role(&directory.path, Role::Draining).unwrap();
+    }
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
+    let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
+    known_fault("lost-root-forgets-state", value.is_some());
+}
+
+#[test]
 fn appends_continue_although_a_dead_disk_is_not_cached() {
     let machine = Machine::default();
     let store = machine.open(options());

@@ -351,6 +351,21 @@ fn check_maintenance_while_frozen(cell: &Cell) {
     drop(frozen);
 }
 
+#[test]
+fn a_lock_on_a_frozen_disk_does_not_hold_up_an_opening() {
+    run(Kind::Ext4, Cell::new, |cell| {
+        let store = cell.open();
+        cell.finish_segment(&store);
+        store.close().unwrap();
+        let stranger = fs::File::open(cell.sick()).unwrap();
+        stranger.lock().unwrap();
+        let mut store = None;
+        let has_returned = returns_before_thaw(cell.disk.freeze(), || store = Some(cell.open()));
+        known_fault("stranger-locks-a-sick-disk", has_returned);
+        cell.check(&store.unwrap());
+    });
+}
+
 /// Runs a call that is known to wait for a frozen disk, and thaws that after a while. Such a call
 /// cannot return earlier on any machine, so the result does not depend on speed.
 fn returns_before_thaw(frozen: Frozen, call: impl FnOnce() + Send) -> bool {

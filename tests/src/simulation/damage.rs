@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use spanlog::config::Role;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options};
@@ -465,14 +466,26 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
             deleted.for_each(|message| message.is_abandoned = true);
         }
     }
-    if path.ends_with("journal") && (world.model.has_lost_records || world.model.start > 0) {
-        // The only other copy of the state may have been among the lost or deleted records.
-        let reader = world.open_on(&world.healthy_disk(), options.clone().read_only(true));
-        let state = read_state(&reader?)?;
-        if !world.model.has_lost_records && !world.model.states.contains(&state) {
-            world.excuse("lost-root-forgets-state");
-        }
-        world.model.states.push(state);
+    if path.ends_with("journal") {
+        allow_state_of_log(world, &options)?;
     }
     repair_and_open(world, &options)
+}
+
+/// Accepts the state that is left after the journal was destroyed, if the log may lack changes:
+/// their records were lost or deleted, or no directory could take them.
+fn allow_state_of_log(world: &mut World, options: &Options) -> Checked {
+    let reader = world.open_on(&world.healthy_disk(), options.clone().read_only(true))?;
+    let state = read_state(&reader)?;
+    let model = &world.model;
+    if !model.has_lost_records && !model.states.contains(&state) {
+        let is_writable = reader.disks()?.iter().any(|disk| disk.role == Role::ReadWrite);
+        let is_behind = !is_writable && model.recent_states.contains(&state);
+        if model.start == 0 && !is_behind {
+            return Ok(());
+        }
+        world.excuse("lost-root-forgets-state");
+    }
+    world.model.states.push(state);
+    Ok(())
 }

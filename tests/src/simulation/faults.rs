@@ -250,6 +250,13 @@ impl World {
         victims.any(|(fault, victim)| *fault == Fault::BadSector && victim.starts_with(path))
     }
 
+    /// Returns true if calls may have failed for `path`, or for a file below it.
+    #[must_use]
+    pub fn has_met_fault(&self, path: &Path) -> bool {
+        let is_related = |victim: &Path| path.starts_with(victim) || victim.starts_with(path);
+        self.is_owner_ending() || self.victims.iter().any(|(_, victim)| is_related(victim))
+    }
+
     /// Returns a random mount point that the store uses.
     fn any_mount(&mut self) -> PathBuf {
         let mut mounts = self.mounts();

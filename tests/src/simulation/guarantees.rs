@@ -191,6 +191,11 @@ impl World {
             _ => false,
         };
         ensure!(Answers, has_cause, "no fault explains the error {error}");
+        if matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline)
+            && let Some(path) = error.path()
+        {
+            ensure!(Answers, self.has_met_fault(path), "a sound disk is blamed: {error}");
+        }
         Ok(())
     }
 
@@ -303,8 +308,11 @@ impl Model {
     fn check_message(&self, number: usize, seen: State, view: &View) -> Checked {
         let message = &self.messages[number];
         let allowed = &message.allowed;
-        if message.is_abandoned || allowed.contains(&seen) {
+        if allowed.contains(&seen) {
             return Ok(());
+        }
+        if message.is_abandoned {
+            return self.check_abandoned(number, view);
         }
         if let Some(name) = message.twin_fault
             && seen != State::Absent
@@ -333,6 +341,18 @@ impl Model {
         Err(Stop::Violated(message.guarantee(), text))
     }
 
+    /// Checks that the loss of its other records has not taken a message from its queue.
+    fn check_abandoned(&self, number: usize, view: &View) -> Checked {
+        let message = &self.messages[number];
+        let [State::Stored(place)] = message.allowed[..] else { return Ok(()) };
+        let is_deleted = message.may_expire && place.position < view.start;
+        let is_hidden =
+            message.may_be_hidden && place.offset < view.bounds[message.queue].min.get();
+        let is_right = is_deleted || is_hidden || view.twins.contains(&(number, place));
+        ensure!(Survival, is_right, "message {number} is no longer at {place:?}");
+        Ok(())
+    }
+
     /// Checks that lookups by position and by key agree with a view of the same handle.
     pub fn check_lookups(&self, store: &Store, view: &View) -> Checked {
         let stored = |(message, state)| match state {
@@ -342,16 +362,14 @@ impl Model {
         let redriven = view.redriven.iter().map(|&(number, at)| (&self.messages[number], at));
         let pairs = self.messages.iter().zip(&view.messages).enumerate();
         let shown = pairs.filter(|(number, _)| !view.hidden.contains(number)).map(|(_, pair)| pair);
-        let all: Vec<(&Sent, u64)> = shown.filter_map(stored).chain(redriven).collect();
+        let twins = view.twins.iter().map(|&(number, at)| (&self.messages[number], at.position));
+        let all: Vec<(&Sent, u64)> =
+            shown.filter_map(stored).chain(redriven).chain(twins).collect();
         for &(message, position) in &all {
             let record = store.get(Position::new(position))?;
             let body =
                 spanlog::record::MessageView::parse(&record).map(|record| record.stored_body());
             ensure!(Answers, body.is_ok_and(|own| own == message.body), "get {position}");
-        }
-        if self.messages.iter().any(|message| message.is_abandoned) {
-            // They may be stored twice, and a view has only one place for each.
-            return Ok(());
         }
         for (topic, key) in self.topics().into_iter().flat_map(|topic| KEYS.map(|key| (topic, key)))
         {

@@ -97,7 +97,7 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
 }
 
 /// Restarts a program that gives an outdated list of directories, on a copy of the disks.
-fn check_restart_undoes_nothing(world: &World) -> Checked {
+fn check_restart_undoes_nothing(world: &mut World) -> Checked {
     let roles = |store: &Store| -> Checked<Vec<_>> {
         Ok(store.disks()?.into_iter().map(|disk| (disk.path, disk.role)).collect())
     };
@@ -292,7 +292,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         Err(error)
             if error.kind() == ErrorKind::Invalid
                 && was_interrupted
-                && !world.model.forgotten_topics.is_empty() =>
+                && has_forgotten_message(world, &target)? =>
         {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("forgotten-topic-stops-an-interrupted-backup"));
@@ -315,6 +315,14 @@ fn remembers_reuse(world: &World) -> Checked<bool> {
     let mut queues = world.model.queues.iter().zip(&view.bounds);
     Ok(queues.any(|((topic, _), bounds)| {
         world.model.ended_reuses.contains(topic) && bounds.max.get() > 0
+    }))
+}
+
+/// Returns true if a backup has a message of a topic that its source may have forgotten.
+fn has_forgotten_message(world: &World, backup: &Store) -> Checked<bool> {
+    Ok(backup.queues()?.iter().any(|queue| {
+        queue.bounds.min < queue.bounds.max
+            && world.model.forgotten_topics.contains(queue.topic.as_str())
     }))
 }
 

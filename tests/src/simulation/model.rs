@@ -107,7 +107,9 @@ pub struct Sent {
     pub may_expire: bool,
     /// True once the retention of its topic had a reason to hide it.
     pub may_be_hidden: bool,
-    /// True if it was parked in a log of which a part was destroyed, so its state is unknown.
+    /// The part of the log with the records that have parked, moved and ended it.
+    span: Range<u64>,
+    /// True if one of those may have been destroyed. It may then be parked again, or no longer.
     pub is_abandoned: bool,
     /// The known fault that may have stored it a second time.
     pub twin_fault: Option<&'static str>,
@@ -155,6 +157,12 @@ impl Sent {
     pub fn settle(&mut self, state: State) {
         self.allowed = vec![state];
         self.history = vec![(0, state)];
+    }
+
+    /// Returns true if a record that has parked, moved or ended it may be in `range`.
+    fn may_be_parked_in(&self, range: &Range<u64>) -> bool {
+        let end = if self.allowed == [self.state()] { self.span.end } else { u64::MAX };
+        self.kind != Kind::Plain && self.span.start.max(range.start) < end.min(range.end)
     }
 
     /// Returns to the state in a log that ends at `end`.
@@ -211,6 +219,8 @@ pub struct Model {
     pub states: Vec<HostState>,
     /// All versions of the state that any update has tried to set.
     pub all_states: Vec<HostState>,
+    /// Those that were seen since the log has last grown, and the one before that.
+    pub recent_states: Vec<HostState>,
     /// The start of the log when it was last read.
     pub start: u64,
     /// Its end at that time.
@@ -246,6 +256,7 @@ impl Model {
             queues,
             states: vec![HostState::new()],
             all_states: vec![HostState::new()],
+            recent_states: vec![HostState::new()],
             ..Self::default()
         }
     }
@@ -276,6 +287,7 @@ impl Model {
             was_due: false,
             may_expire: false,
             may_be_hidden: false,
+            span: self.end..self.end,
             is_abandoned: false,
             twin_fault: None,
             has_met_loss: false,
@@ -383,6 +395,8 @@ impl Model {
     /// the known faults that have made a queue reuse an offset.
     pub fn learn(&mut self, view: &View, skew_ms: i64) -> Vec<&'static str> {
         let mut faults = Vec::new();
+        self.learn_spans(view);
+        self.learn_state(view);
         for (message, &seen) in self.messages.iter_mut().zip(&view.messages) {
             let has_expired = matches!(message.state(), State::Stored(_))
                 && message.place(view.start).is_none()
@@ -414,6 +428,30 @@ impl Model {
         self.start = view.start;
         self.end = view.end;
         faults
+    }
+
+    fn learn_spans(&mut self, view: &View) {
+        for (number, message) in self.messages.iter_mut().enumerate() {
+            let before = message.state();
+            let is_same = view.messages[number] == before && message.allowed == [before];
+            let end = match view.parked.get(&number) {
+                Some(position) => position + 1,
+                None if is_same || message.place(0).is_some() => 0,
+                None => view.end,
+            };
+            // A power failure moves the end of the log back.
+            message.span = message.span.start.min(view.end)..message.span.end.max(end);
+        }
+    }
+
+    fn learn_state(&mut self, view: &View) {
+        if view.end > self.end {
+            // A change reaches the log before the next record.
+            self.recent_states.drain(..self.recent_states.len() - 1);
+        }
+        if self.recent_states.last() != Some(&view.state) {
+            self.recent_states.push(view.state.clone());
+        }
     }
 
     /// Ends the doubts about failed calls. Requires: a store was just opened and read. `may_fail`
@@ -455,7 +493,7 @@ impl Model {
         self.has_lost_unsaved |= !range.is_empty() && unsaved < range.end.min(self.end);
         self.durable = 0;
         for message in &mut self.messages {
-            message.is_abandoned |= message.kind != Kind::Plain;
+            message.is_abandoned |= message.may_be_parked_in(range);
             // The model does not know where the copies are.
             message.is_moved = false;
             // The log may start earlier afterwards, without its expired messages.
@@ -502,6 +540,7 @@ impl Model {
             let is_open = message.ack == Ack::No && message.place(self.start).is_some();
             message.ack = if is_open { Ack::No } else { Ack::Maybe };
             message.is_moved = false;
+            message.span = 0..view.end;
             message.settle(state);
         }
         self.offsets.iter_mut().for_each(BTreeMap::clear);

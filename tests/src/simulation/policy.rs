@@ -68,7 +68,7 @@ pub fn configure(world: &mut World) -> Checked {
 }
 
 /// Checks that a program which repeats its first value of an option does not undo a change.
-fn check_restart_keeps(world: &World, name: &str) -> Checked {
+fn check_restart_keeps(world: &mut World, name: &str) -> Checked {
     let Some(first) = &world.first_options else { return Ok(()) };
     let mut options = world.options.clone();
     options.set(name, &first.get(name).expect("the option exists"))?;

@@ -1,6 +1,6 @@
 //! The contents of a store, as one handle reads them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use spanlog::read::{Bounds, ReadStatus};
@@ -22,6 +22,10 @@ pub struct View {
     pub end: u64,
     /// The state of each message of the model.
     pub messages: Vec<State>,
+    /// The earlier places of those that are stored twice, or both stored and parked.
+    pub twins: Vec<(usize, Place)>,
+    /// The positions of those that are parked.
+    pub parked: BTreeMap<usize, u64>,
     /// Those that have expired with their topic. They count as stored while the log has them.
     pub hidden: BTreeSet<usize>,
     /// The bounds of each queue of the model.
@@ -114,6 +118,7 @@ impl View {
             let number = parked.id.parse().unwrap_or(usize::MAX);
             ensure!(Parked, number < self.messages.len(), "{parked:?} was never sent");
             self.set(model, number, State::Parked)?;
+            self.parked.insert(number, parked.position.get());
         }
         Ok(())
     }
@@ -128,6 +133,9 @@ impl View {
         }
         let is_once = other == State::Absent || message.is_abandoned;
         ensure!(message.guarantee(), is_once, "message {number} is {other:?} and {state:?}");
+        if let State::Stored(place) = other {
+            self.twins.push((number, place));
+        }
         Ok(())
     }
 }

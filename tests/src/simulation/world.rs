@@ -362,8 +362,10 @@ impl World {
         let copy = FaultDisk::new(Arc::new(self.mem.kill()));
         copy.set_conditions(self.conditions.clone());
         match self.open_on(&copy, self.options.clone().shared(false).allow_offline(true)) {
-            // The log ends in a directory whose role is read-only: see `spawn_owner`.
-            Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => Ok(()),
+            Err(error) if self.is_about_read_only_end(&error)? => {
+                self.excuse("log-ends-in-a-read-only-directory");
+                Ok(())
+            }
             Err(error) if self.is_about_stale_segment(&error) => {
                 self.excuse("stale-segment-stops-an-opening");
                 Ok(())
@@ -372,10 +374,20 @@ impl World {
         }
     }
 
+    /// Returns true if `error` refuses a log whose end is in a directory with the role read-only.
+    fn is_about_read_only_end(&self, error: &Error) -> Result<bool, Error> {
+        if error.kind() != ErrorKind::Invalid || error.offset().is_none() {
+            return Ok(false);
+        }
+        let dir = error.path().and_then(Path::parent);
+        let reader = self.options.clone().read_only(true);
+        let disks = self.open_on(&self.healthy_disk(), reader)?.disks()?;
+        Ok(disks.iter().any(|disk| disk.role == Role::ReadOnly && Some(&*disk.path) == dir))
+    }
+
     fn spawn_owner(&mut self) -> Result<(), Error> {
         match self.spawn(self.options.clone()) {
-            // Recovery moved the end of the log back into a directory whose role is read-only.
-            Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => {
+            Err(error) if self.is_about_read_only_end(&error)? => {
                 self.note(format!("  {error}"));
                 self.excuse("log-ends-in-a-read-only-directory");
                 let reader = self.options.clone().read_only(true);
@@ -390,14 +402,14 @@ impl World {
 
     /// Opens a copy of the disks, as a program would after a kill. Returns `None` if faults may
     /// prevent that.
-    pub fn restart_on_copy(&self, options: Options) -> Checked<Option<Store>> {
+    pub fn restart_on_copy(&mut self, options: Options) -> Checked<Option<Store>> {
         if !self.past_faults.is_empty() {
             return Ok(None);
         }
         let copy = FaultDisk::new(Arc::new(self.mem.kill()));
         match self.open_on(&copy, options.shared(false)) {
-            // The log ends in a directory whose role is read-only: see `spawn_owner`.
-            Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => {
+            Err(error) if self.is_about_read_only_end(&error)? => {
+                self.excuse("log-ends-in-a-read-only-directory");
                 Ok(None)
             }
             opened => Liveness.require("restart with the old options", opened).map(Some),

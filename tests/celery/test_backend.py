@@ -219,10 +219,10 @@ def test_corrupt_old_state_does_not_stop_a_task_that_is_retried(store, app):
     for attempt in ["first attempt", "second attempt"]:
         app.backend.mark_as_retry("task", OSError(attempt))
     store.flush()
-    assert len(store.query(results.TOPIC, "celery-task-meta-task")) == 2
+    _, first = store.query(results.TOPIC, "celery-task-meta-task")
     with open(store.segments()[0].path, "r+b") as segment:
-        segment.seek(segment.read(65536).index(b"first attempt"))
-        segment.write(b"F")
+        segment.seek(first.position + 4)
+        segment.write(b"no magic")
     with pytest.raises(spanlog.CorruptError):
         store.query(results.TOPIC, "celery-task-meta-task")
     app.backend.mark_as_done("task", 1)

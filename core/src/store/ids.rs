@@ -80,27 +80,18 @@ impl Ids {
             Some(window) => guard.insert(window),
             None => guard.insert(Window::load(engine)?),
         };
+        window.read_returned(engine)?;
         window.evict(engine);
 
-        let mut new = Vec::new();
-        let mut duplicates = Vec::new();
-        let mut ids_of_batch = BTreeSet::new();
-        for message in messages {
-            let Some(id) = message.id else {
-                new.push(message.clone());
-                continue;
-            };
-            // In this order, the id of a segment that is deleted meanwhile is in one of the two.
-            let found = window.find(engine, message.topic, id)?;
-            match found.or_else(|| self.deleted.find(message.topic, key(message.topic, id))) {
-                Some(mut first) => {
-                    first.is_duplicate = true;
-                    duplicates.push(first);
-                }
-                None if ids_of_batch.insert(id) => new.push(message.clone()),
-                None => {}
+        let mut parts = self.partition(window, messages)?;
+        if !parts.new.is_empty() && !window.offline.is_empty() {
+            // The risk of a duplicate is only worth taking if some disk can keep the message.
+            engine.directories().wait_for_directory()?;
+            if window.read_returned(engine)? {
+                parts = self.partition(window, messages)?;
             }
         }
+        let Partition { new, duplicates } = parts;
         if new.is_empty() {
             return Ok(joined(duplicates.into_iter()));
         }
@@ -114,6 +105,39 @@ impl Ids {
         }
         Ok(joined(records.iter().map(|record| record.receipt)))
     }
+
+    fn partition<'a>(
+        &self,
+        window: &mut Window,
+        messages: &[Message<'a>],
+    ) -> Result<Partition<'a>> {
+        let mut new = Vec::new();
+        let mut duplicates = Vec::new();
+        let mut ids_of_batch = BTreeSet::new();
+        for message in messages {
+            let Some(id) = message.id else {
+                new.push(message.clone());
+                continue;
+            };
+            // In this order, the id of a segment that is deleted meanwhile is in one of the two.
+            let found = window.find(&self.engine, message.topic, id)?;
+            match found.or_else(|| self.deleted.find(message.topic, key(message.topic, id))) {
+                Some(mut first) => {
+                    first.is_duplicate = true;
+                    duplicates.push(first);
+                }
+                None if ids_of_batch.insert(id) => new.push(message.clone()),
+                None => {}
+            }
+        }
+        Ok(Partition { new, duplicates })
+    }
+}
+
+/// The messages of a batch that have to be stored, and the receipts of the others.
+struct Partition<'a> {
+    new: Vec<Message<'a>>,
+    duplicates: Vec<Receipt>,
 }
 
 /// Checks what applies to duplicates too. They need no space, so a full store accepts them.
@@ -196,8 +220,9 @@ impl Window {
         Ok(())
     }
 
-    /// Adds the ids of the segments whose directory is back.
-    fn read_returned(&mut self, engine: &Engine) -> Result<()> {
+    /// Adds the ids of the segments whose directory is back. Returns true if there are any.
+    fn read_returned(&mut self, engine: &Engine) -> Result<bool> {
+        let mut has_returned = false;
         for at in (0..self.offline.len()).rev() {
             let range = self.offline[at].clone();
             let snapshot = engine.log().snapshot();
@@ -207,9 +232,10 @@ impl Window {
             {
                 self.read(engine, range)?;
                 self.offline.swap_remove(at);
+                has_returned = true;
             }
         }
-        Ok(())
+        Ok(has_returned)
     }
 
     fn is_current(&self, engine: &Engine) -> bool {
@@ -260,22 +286,6 @@ impl Window {
 
     /// Returns the receipt of the first message with this topic and id.
     fn find(&mut self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
-        let found = self.find_online(engine, topic, id)?;
-        if found.is_some() || self.offline.is_empty() {
-            return Ok(found);
-        }
-        // The risk of a duplicate is only worth taking if some disk can keep the message.
-        engine.directories().wait_for_directory()?;
-        self.read_returned(engine)?;
-        if self.recent.contains_key(&key(topic, id)) {
-            self.find_online(engine, topic, id)
-        } else {
-            Ok(None)
-        }
-    }
-
-    /// Like [`Window::find`], without the records in `offline`.
-    fn find_online(&mut self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
         let start_ms = self.start_ms(engine);
         if let Some(entry) = self.recent.get(&key(topic, id)) {
             let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry.record);
@@ -297,7 +307,7 @@ impl Window {
         }
         self.read(engine, indexed..self.earlier.end)?;
         self.earlier.end = indexed;
-        self.find_online(engine, topic, id)
+        self.find(engine, topic, id)
     }
 
     /// Like [`Window::find`], for the records in `earlier`.

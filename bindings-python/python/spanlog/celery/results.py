@@ -261,10 +261,13 @@ class Results:
         # An old value that cannot be read must not hide the newer ones.
         with contextlib.suppress(CorruptError, OfflineError, StorageError):
             for count in (2, _MAX_LATE_VALUES + 1):
-                for message in self.store.query(TOPIC, key, max_messages=count):
+                found = self.store.query(TOPIC, key, max_messages=count)
+                for message in found:
                     if "provisional" not in message.properties:
                         body = None if _has_expired(message) else _body(message, self._find)
                         return body if body is not None and self._is_final(body) else None
+                if len(found) < count:
+                    break
         return None
 
     def _find(self, key: str) -> Message | None:

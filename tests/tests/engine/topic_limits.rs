@@ -422,6 +422,65 @@ fn a_message_that_was_stored_with_a_slow_clock_keeps_its_age() {
     }
 }
 
+/// No task runs while the clock is wrong, and no other record dates the message.
+#[test]
+fn a_message_of_1970_keeps_its_age_from_when_it_is_found() {
+    for other_ms in [None, Some(NOW_MS), Some(2 * NOW_MS)] {
+        let (_, clock, store) = new_store(bare_options());
+        store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
+        clock.advance(120_000);
+        let now_ms = clock.now_ms();
+        if let Some(other_ms) = other_ms {
+            clock.set(other_ms);
+            put(&store, "other").unwrap();
+        }
+        clock.set(1000);
+        put(&store, "brief").unwrap();
+        clock.set(now_ms);
+        for is_expired in [false, false, true] {
+            store.clean(None).unwrap();
+            assert_eq!(first(&store, "brief"), u64::from(is_expired), "after {other_ms:?}");
+            clock.advance(40_000);
+        }
+    }
+}
+
+#[test]
+fn an_implausibly_old_message_ages_from_the_opening_without_skipped_time() {
+    let (disk, clock, store) = new_store(bare_options());
+    put(&store, "brief").unwrap();
+    store.close().unwrap();
+    clock.set(2 * NOW_MS);
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, bare_options()).unwrap();
+    clock.advance(40_000);
+    clock.skip(3_600_000);
+    store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
+    for is_expired in [false, true] {
+        store.clean(None).unwrap();
+        assert_eq!(first(&store, "brief"), u64::from(is_expired));
+        clock.advance(40_000);
+    }
+}
+
+/// The store remembers the first correction of the clock, but is killed before the second one.
+#[test]
+fn a_message_keeps_its_age_if_the_clock_restarts_twice() {
+    let (disk, clock, store) = new_store(bare_options());
+    store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
+    clock.set(1000);
+    put(&store, "other").unwrap();
+    clock.advance(600_000);
+    store.clean(None).unwrap();
+    clock.set(NOW_MS);
+    store.clean(None).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    clock.set(1000);
+    put(&store, "brief").unwrap();
+    let store = open_at(&Arc::new(disk.kill()), bare_options(), NOW_MS + 1000).unwrap();
+    store.clean(None).unwrap();
+    assert_eq!(first(&store, "brief"), 0);
+}
+
 #[test]
 fn messages_after_a_truncation_have_not_expired() {
     let (disk, _, store) = new_store(bare_options());

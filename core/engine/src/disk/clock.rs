@@ -169,6 +169,12 @@ impl Clock {
         }
     }
 
+    /// Returns the milliseconds since the machine has started, without skipped time.
+    pub(crate) fn uptime_ms(&self) -> i64 {
+        let (now_ms, boot_ms) = self.now_and_boot_ms();
+        now_ms.saturating_sub(boot_ms)
+    }
+
     /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.
     #[must_use]
     pub fn local_hour(&self, now_ms: i64) -> u32 {

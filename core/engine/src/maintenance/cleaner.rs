@@ -152,6 +152,8 @@ impl Cleaner {
     /// passes records on to another must come before it.
     #[must_use]
     pub fn new(engine: &Arc<Engine>, holds: Vec<Arc<dyn Hold>>) -> Self {
+        let end = engine.log.appended();
+        engine.queues.times().add_moment(end, engine.clock.uptime_ms());
         Self {
             engine: Arc::clone(engine),
             holds,

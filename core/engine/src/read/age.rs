@@ -16,26 +16,21 @@ pub struct Cutoff {
     /// That time, in milliseconds since 1970.
     pub time_ms: i64,
     now_ms: i64,
-    /// Messages from before this time precede a jump of the clock, and are not old enough yet.
-    jump_ms: i64,
+    age_ms: u64,
 }
 
 impl Cutoff {
     /// Returns the cutoff for `age_ms`. `now_ms` is the result of
-    /// [`Cleaner::note_clock_step`](crate::maintenance::cleaner::Cleaner::note_clock_step), and
-    /// `opened_ms` the time at which the store was opened.
+    /// [`Cleaner::note_clock_step`](crate::maintenance::cleaner::Cleaner::note_clock_step).
     #[must_use]
-    pub fn new(engine: &Engine, age_ms: u64, now_ms: i64, opened_ms: i64) -> Self {
+    pub fn new(engine: &Engine, age_ms: u64, now_ms: i64) -> Self {
         let mut time_ms = now_ms.saturating_sub_unsigned(age_ms);
         for step in engine.queues.times().clock_steps.0.iter().rev() {
             if step.time_ms > time_ms {
                 time_ms = time_ms.saturating_sub_unsigned(step.size_ms);
             }
         }
-        // After a jump while the store was closed, the age counts from the opening.
-        let has_waited = opened_ms.min(now_ms) <= time_ms;
-        let jump_ms = if has_waited { i64::MIN } else { time_ms.saturating_sub_unsigned(JUMP_MS) };
-        Self { time_ms, now_ms, jump_ms }
+        Self { time_ms, now_ms, age_ms }
     }
 
     /// Returns the offset of the first message that is too young, or the end of the queue. Also
@@ -53,35 +48,52 @@ impl Cutoff {
             Some((_, store_ms)) => store_ms,
             None => self.now_ms,
         };
-        let old_ms = |offset| -> Result<Option<i64>> {
-            let Some((position, store_ms)) = message_from(engine, queue, offset)? else {
-                return Ok(None);
-            };
-            let time_ms = self.date(engine, position, store_ms)?;
-            Ok(Some(time_ms).filter(|&time_ms| time_ms <= self.time_ms))
+        let is_old = |offset| match message_from(engine, queue, offset)? {
+            Some((position, store_ms)) => self.is_old(engine, position, store_ms),
+            None => Ok(false),
         };
-        let mut last_ms = if end > min { old_ms(end - 1)? } else { None };
         // A message from before the clock was set back, or a lost one, is dated by a later one.
-        if young_ms > self.now_ms || end > min && last_ms.is_none() {
+        if young_ms > self.now_ms || end > min && !is_old(end - 1)? {
             let last = seek(self.time_ms, Boundary::Upper)?.get();
-            last_ms = old_ms(last)?;
-            end = if last_ms.is_some() { (last + 1).clamp(min, max) } else { min };
+            end = if is_old(last)? { (last + 1).clamp(min, max) } else { min };
             young_ms = i64::MIN;
-        }
-        if last_ms.is_some_and(|last_ms| last_ms < self.jump_ms) {
-            return Ok((min, i64::MIN));
         }
         Ok((end, young_ms))
     }
 
+    /// Returns true if a record has reached the age. If its date is unknown or implausible, its age
+    /// counts from the opening, or from the first call that finds it if it is newer than that.
+    fn is_old(&self, engine: &Engine, position: Position, store_ms: i64) -> Result<bool> {
+        let date_ms = self.date(engine, position, store_ms)?;
+        if date_ms.unwrap_or(store_ms) > self.time_ms {
+            return Ok(false);
+        }
+        let end = engine.log.appended();
+        let uptime_ms = engine.clock.uptime_ms();
+        let mut times = engine.queues.times();
+        if let Some(date_ms) = date_ms {
+            let age_ms = self.now_ms.abs_diff(times.clock_steps.correct(position, date_ms));
+            if age_ms <= self.age_ms.saturating_add(JUMP_MS) {
+                return Ok(true);
+            }
+        }
+        let Some(since_ms) = times.existed_since(position) else {
+            times.add_moment(end, uptime_ms);
+            return Ok(self.age_ms == 0);
+        };
+        Ok(since_ms.saturating_add_unsigned(self.age_ms) <= uptime_ms)
+    }
+
     /// Returns the time from which the age of a record counts. Even if the clock was set back, it
     /// is not older than the records before it. After a jump back, it may be much younger than they
-    /// are, and the first record after the correction of the clock dates it.
-    fn date(&self, engine: &Engine, position: Position, store_ms: i64) -> Result<i64> {
+    /// are, and only the first record after the correction of the clock dates it.
+    fn date(&self, engine: &Engine, position: Position, store_ms: i64) -> Result<Option<i64>> {
         let run = engine.queues.times().run_at(position).copied();
-        let Some(run) = run.filter(|run| run.high_ms <= self.now_ms) else { return Ok(store_ms) };
+        let Some(run) = run.filter(|run| run.high_ms <= self.now_ms) else {
+            return Ok(Some(store_ms));
+        };
         if run.high_ms.abs_diff(store_ms) <= JUMP_MS {
-            return Ok(store_ms.max(run.high_ms));
+            return Ok(Some(store_ms.max(run.high_ms)));
         }
         let mut later_ms = None;
         let mut scan = Scan::new(engine.log.snapshot(), run.end);
@@ -96,7 +108,10 @@ impl Cutoff {
                 break;
             }
         }
-        Ok(later_ms.unwrap_or(self.now_ms).max(run.high_ms))
+        match later_ms {
+            Some(later_ms) if later_ms <= self.now_ms => Ok(Some(later_ms.max(run.high_ms))),
+            _ => Ok(None),
+        }
     }
 }
 

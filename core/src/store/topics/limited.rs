@@ -32,7 +32,6 @@ pub struct LimitedTopics {
     pub(super) engine: Arc<Engine>,
     pub(super) journal: Arc<Journal>,
     pub(super) cursors: Arc<Cursors>,
-    opened_ms: i64,
     /// False while `topics` is empty, so that an append need not look there.
     has_limits: AtomicBool,
     /// Held while limits are copied from the journal, for which appends must not wait.
@@ -56,7 +55,6 @@ impl LimitedTopics {
             engine: Arc::clone(engine),
             journal: Arc::clone(journal),
             cursors: Arc::clone(cursors),
-            opened_ms: engine.clock().now_ms(),
             has_limits: AtomicBool::new(false),
             loading: Mutex::default(),
             topics: RwLock::new(BTreeMap::new()),
@@ -143,6 +141,6 @@ impl LimitedTopics {
 
     /// Returns the cutoff for an age, if there is one.
     pub(super) fn cutoff(&self, age_ms: Option<u64>, now_ms: i64) -> Option<Cutoff> {
-        Some(Cutoff::new(&self.engine, age_ms?, now_ms, self.opened_ms))
+        Some(Cutoff::new(&self.engine, age_ms?, now_ms))
     }
 }

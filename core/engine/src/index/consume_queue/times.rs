@@ -18,6 +18,9 @@ const MAX_RUNS: usize = 64;
 /// Maximum number of steps. Beyond it, every second one is removed.
 const MAX_STEPS: usize = 4096;
 
+/// Maximum number of moments. Beyond it, the latest one is replaced.
+const MAX_MOMENTS: usize = 64;
+
 /// A range of the log whose records may be older than a record before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeRun {
@@ -45,6 +48,10 @@ pub struct Times {
     pub(crate) jump: Option<ClockJump>,
     /// The steps of the clock that the monotonic clock has contradicted.
     pub(crate) clock_steps: ClockSteps,
+    /// The end of the log and the uptime at the opening, and whenever a later record was found to
+    /// have no plausible date.
+    #[serde(skip)]
+    moments: Vec<(Position, i64)>,
     /// Positions at which the latest store time increased, in log order, each with that time. A
     /// lookup by time searches between two of them.
     ///
@@ -68,7 +75,16 @@ impl Times {
     #[must_use]
     pub(crate) fn new(end: Position, high_ms: i64, runs: Vec<TimeRun>) -> Self {
         let clock_steps = ClockSteps::default();
-        Self { end, high_ms, runs, jump: None, clock_steps, steps: Vec::new(), min_distance: 0 }
+        Self {
+            end,
+            high_ms,
+            runs,
+            jump: None,
+            clock_steps,
+            moments: Vec::new(),
+            steps: Vec::new(),
+            min_distance: 0,
+        }
     }
 
     /// Returns true if the lists are no longer than this code lets them grow.
@@ -164,6 +180,7 @@ impl Times {
     pub(crate) fn remove_before(&mut self, start: Position) {
         self.runs.retain(|run| run.end > start);
         self.clock_steps.remove_before(start);
+        self.moments.retain(|(end, _)| *end > start);
         self.steps.retain(|(position, _)| *position >= start);
     }
 
@@ -173,6 +190,19 @@ impl Times {
     pub(crate) fn high_before(&self, range: Range<Position>, now_ms: i64) -> Option<i64> {
         let runs = self.runs.iter().filter(|run| run.start < range.end && range.start < run.end);
         runs.map(|run| run.high_ms).filter(|&high_ms| high_ms <= now_ms).max()
+    }
+
+    /// Remembers that the log has reached `end` by an uptime.
+    pub(crate) fn add_moment(&mut self, end: Position, uptime_ms: i64) {
+        self.moments.truncate(MAX_MOMENTS - 1);
+        self.moments.push((end, uptime_ms));
+    }
+
+    /// Returns the earliest uptime at which the record at `position` is known to have existed.
+    #[must_use]
+    pub(crate) fn existed_since(&self, position: Position) -> Option<i64> {
+        let (_, uptime_ms) = self.moments.iter().find(|(end, _)| position < *end)?;
+        Some(*uptime_ms)
     }
 
     /// Returns the run that contains `position`.

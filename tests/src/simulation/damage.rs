@@ -387,7 +387,7 @@ fn corrupt_root_file(world: &mut World) -> Checked {
     let mut all: Vec<_> = all.into_iter().filter(is_used).collect();
     all.push((world.root.join(REPLICATION), 0));
     let (path, len) = all.swap_remove(world.rng.usize(..all.len()));
-    let at = world.rng.u64(..len.clamp(1, 200));
+    let at = choose_byte(world, &path, len)?;
     let truncates = world.processes.is_empty() && world.rng.bool();
     world.note(format!("{} is corrupt at {at}, truncated {truncates}", path.display()));
     if len == 0 {
@@ -400,6 +400,16 @@ fn corrupt_root_file(world: &mut World) -> Checked {
     read_and_close(world, &path)?;
     check_bad_file_is_named(world, &path)?;
     recover_from_bad_file(world, &path)
+}
+
+/// Returns an offset in the header of a file, or near any byte that is in use.
+fn choose_byte(world: &mut World, path: &Path, len: u64) -> Checked<u64> {
+    let bytes = world.mem.read(path)?.unwrap_or_default();
+    let used: Vec<_> = (0..bytes.len()).filter(|&at| bytes[at] != 0).collect();
+    match world.rng.choice(used) {
+        Some(at) if world.rng.bool() => Ok((at as u64).saturating_sub(world.rng.u64(..8))),
+        _ => Ok(world.rng.u64(..len.clamp(1, 200))),
+    }
 }
 
 /// Opens a copy of the store. If that fails, the error and a verification must name the file.
@@ -478,6 +488,10 @@ fn allow_state_of_log(world: &mut World, options: &Options) -> Checked {
     let reader = world.open_on(&world.healthy_disk(), options.clone().read_only(true))?;
     let state = read_state(&reader)?;
     let model = &world.model;
+    for (key, value) in &state {
+        let was_set = model.all_states.iter().any(|old| old.get(key) == Some(value));
+        ensure!(Damage, was_set, "the value of {key} was never set: {value:?}");
+    }
     if !model.has_lost_records && !model.states.contains(&state) {
         let is_writable = reader.disks()?.iter().any(|disk| disk.role == Role::ReadWrite);
         let is_behind = !is_writable && model.recent_states.contains(&state);

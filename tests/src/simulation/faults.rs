@@ -254,7 +254,8 @@ impl World {
     #[must_use]
     pub fn has_met_fault(&self, path: &Path) -> bool {
         let is_related = |victim: &Path| path.starts_with(victim) || victim.starts_with(path);
-        self.is_owner_ending() || self.victims.iter().any(|(_, victim)| is_related(victim))
+        let mut victims = self.victims.iter().filter(|(fault, _)| self.past_faults.contains(fault));
+        self.is_owner_ending() || victims.any(|(_, victim)| is_related(victim))
     }
 
     /// Returns a random mount point that the store uses.

@@ -185,7 +185,7 @@ impl World {
         let has_cause = match error.kind() {
             // The operation that appends to the topic with a quota handles its refusals.
             _ if error.topic().is_some() => false,
-            ErrorKind::Full => self.may_be_full(),
+            ErrorKind::Full => self.may_be_full() && !self.has_room_on_sound_disk(),
             ErrorKind::Offline => self.may_fail() || self.past_faults.contains(&Fault::FrozenDisk),
             ErrorKind::Io | ErrorKind::Poisoned => self.may_fail(),
             _ => false,

@@ -243,6 +243,19 @@ impl World {
         lacks_space || self.may_fail() || self.has_few_maps() || !self.has_writable_disk()
     }
 
+    /// Returns true if nothing has lacked space, and neither the root nor some writable directory
+    /// has met a fault. The faults of other disks do not explain `Full` then.
+    pub fn has_room_on_sound_disk(&self) -> bool {
+        let fillers = [Fault::FullDisk, Fault::FilledByOthers];
+        let was_filled = fillers.iter().any(|fault| self.past_faults.contains(fault));
+        if was_filled || self.has_few_maps() || self.has_met_fault(&self.root) {
+            return false;
+        }
+        let disks = self.processes.first().and_then(|owner| owner.store.disks().ok());
+        let mut disks = disks.iter().flatten();
+        disks.any(|disk| disk.role == Role::ReadWrite && !self.has_met_fault(&disk.path))
+    }
+
     /// Like [`World::has_writable_role`], but a frozen directory that is offline does not count.
     fn has_writable_disk(&self) -> bool {
         let disks = self.processes.first().and_then(|owner| owner.store.disks().ok());

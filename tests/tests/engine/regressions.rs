@@ -526,3 +526,28 @@ fn a_key_index_file_that_cannot_be_created_causes_no_duplicate_entries() {
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }
+
+/// The rebuild took the deleted messages after the corrupt entry for lost ones, and a restore then
+/// put them in the place of others.
+#[test]
+fn a_corrupt_entry_does_not_turn_deleted_messages_into_lost_ones() {
+    for offset in 0..8 {
+        let disk = Arc::new(MemDisk::new());
+        let store = open(&disk, options()).unwrap();
+        let message = Message::new(TOPIC, 0, &[7; 800]);
+        let receipts: Vec<_> = (0..16).map(|_| store.append(&message).unwrap()).collect();
+        store.trim(receipts[8].position).unwrap();
+        let first = store.segments().unwrap()[0].path.parent().unwrap().to_owned();
+        store.close().unwrap();
+        let file = Path::new(ROOT).join("consumequeue/orders/0/00000000000000000000");
+        disk.flip(&file, offset * 20 + 5, 0x10).unwrap();
+        disk.lose(&Path::new(ROOT).join(".spanlog/queues"));
+        open(&disk, options()).unwrap().close().unwrap();
+
+        disk.lose(&first);
+        let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+        store.remove_directory(&first).unwrap();
+        let lost = store.losses().unwrap().remove(0).queues.remove(0).offsets;
+        assert_eq!(lost.start.get()..lost.end.get(), 8..12, "entry {offset}");
+    }
+}

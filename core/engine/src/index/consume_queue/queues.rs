@@ -583,10 +583,20 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
             expired = written;
         }
     })?;
-    // Without deleted messages, the files contain nothing that the log does not.
-    let known = if is_live && expired == first { 0 } else { expired };
+    // Without deleted messages, the files contain nothing that the log does not. After a corrupt
+    // entry, the rest of the deleted messages would count as lost.
+    let is_useless = is_live && (expired == first || steps_back(&files, written)?);
+    let known = if is_useless { 0 } else { expired };
     let max = QueueOffset::new(if is_live { known } else { written });
     Ok(ConsumeQueue::new(topic, id, files, Bounds { min: max, max }, true))
+}
+
+/// Returns true if the entry at `offset` has a lower position than the one before it.
+fn steps_back(files: &EntryFiles, offset: u64) -> Result<bool> {
+    let (Some(before), Some(entry)) = (files.get(offset - 1)?, files.get(offset)?) else {
+        return Ok(false);
+    };
+    Ok(!entry.is_filler() && entry.position < before.position)
 }
 
 /// Returns the end of the last record that the entries point to.

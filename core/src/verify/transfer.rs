@@ -349,8 +349,8 @@ fn check_is_copy(
     Err(Error::new(ErrorKind::Invalid, text).at(target.root()))
 }
 
-/// Returns the ends of the queues of a backup that its source has deleted and forgotten since the
-/// last copy. `source_ms` is the time at which the source has last forgotten topics.
+/// Returns the ends of the queues of a backup that its source has deleted and forgotten.
+/// `source_ms` is the time at which the source has last forgotten topics.
 fn forgotten_by_source(
     source: &Store,
     target: &Store,
@@ -360,9 +360,13 @@ fn forgotten_by_source(
     let Some(source_ms) = source_ms else { return Ok(forgotten) };
     let local = target.local()?;
     // Only a backup has messages that are known to come from a source.
-    if local.journal.read(source_of).unwrap_or_default().is_none()
-        || local.journal.read(forgotten_ms).unwrap_or_default() == Some(source_ms)
-    {
+    let Some(origin) = local.journal.read(source_of).unwrap_or_default() else {
+        return Ok(forgotten);
+    };
+    // Even with the same time, the last update from this store may have loaded the queues before
+    // they were forgotten, and the journal afterwards.
+    let is_new = local.journal.read(forgotten_ms).unwrap_or_default() != Some(source_ms);
+    if !is_new && origin != id_of(source)? {
         return Ok(forgotten);
     }
     // An earlier release has not saved it.
@@ -384,7 +388,7 @@ fn forgotten_by_source(
             None => stored(target, last)?
                 .is_some_and(|(position, time_ms)| position < copied_to && time_ms <= source_ms),
             // No message is left to compare, but one that is later than the copy has begun again.
-            Some(bounds) if queue.bounds.min == end && bounds.min < end => {
+            Some(bounds) if is_new && queue.bounds.min == end && bounds.min < end => {
                 bounds.max < end
                     || stored(source, bounds.min)?.is_some_and(|(_, time_ms)| time_ms > copied_ms)
             }

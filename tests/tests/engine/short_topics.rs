@@ -9,7 +9,7 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
+use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open};
 
@@ -541,6 +541,27 @@ fn a_topic_that_expires_in_a_backup_first_does_not_count_as_forgotten() {
     assert_eq!(count_from(&backup, "reply", 2), 1);
 }
 
+/// The first message of the source is later than the last record of the backup.
+#[test]
+fn a_trimmed_backup_can_be_updated_after_the_clock_was_set_back() {
+    let clock = fixed_clock();
+    let store = Store::open_on(new_disk(), clock.clone(), ROOT, bare_options()).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    exceed_limit(&store);
+    put(&store, "reply");
+    clock.set(clock.now_ms() - 60_000);
+    fill_segment(&store);
+    store.append(&Message::new("reply", 1, b"")).unwrap();
+    copy(&store, &backup).unwrap();
+    backup.trim(backup.watermarks().unwrap().appended).unwrap();
+    copy(&store, &backup).unwrap();
+    // This forgets the other topics.
+    store.delete_topic("none", false).unwrap();
+    let outcome = copy(&store, &backup);
+    known_fault("trimmed-backup-sees-a-reused-name", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
+}
+
 #[test]
 fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
     for step_back_ms in [0, 60_000] {
@@ -555,6 +576,27 @@ fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
         copy(&store, &backup).unwrap();
         assert_eq!(count_from(&backup, "reply", 0), 0);
     }
+}
+
+/// The reader has the queue from the offset table, but no longer finds it among the deleted ones.
+#[test]
+fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    put(&store, "reply");
+    copy(&store, &backup).unwrap();
+    store.delete_topic("reply", false).unwrap();
+    exceed_limit(&store);
+    let slow = Arc::new(FaultDisk::new(disk));
+    let pause = slow.pause(Operation::Map);
+    let opening = std::thread::spawn(move || open(&slow, bare_options().read_only(true)));
+    pause.wait();
+    store.delete_topic("none", false).unwrap();
+    pause.wait();
+    copy(&opening.join().unwrap().unwrap(), &backup).unwrap();
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 0), 0);
 }
 
 /// Only a finished update saves how far the messages of the backup come from its source.

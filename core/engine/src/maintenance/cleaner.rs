@@ -152,7 +152,7 @@ impl Cleaner {
     /// passes records on to another must come before it.
     #[must_use]
     pub fn new(engine: &Arc<Engine>, holds: Vec<Arc<dyn Hold>>) -> Self {
-        let end = engine.log.appended();
+        let end = engine.log.visible().end();
         engine.queues.times().add_moment(end, engine.clock.uptime_ms());
         Self {
             engine: Arc::clone(engine),

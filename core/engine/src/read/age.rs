@@ -68,7 +68,7 @@ impl Cutoff {
         if date_ms.unwrap_or(store_ms) > self.time_ms {
             return Ok(false);
         }
-        let end = engine.log.appended();
+        let end = engine.log.visible().end();
         let uptime_ms = engine.clock.uptime_ms();
         let mut times = engine.queues.times();
         if let Some(date_ms) = date_ms {

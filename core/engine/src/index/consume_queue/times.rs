@@ -192,7 +192,8 @@ impl Times {
         runs.map(|run| run.high_ms).filter(|&high_ms| high_ms <= now_ms).max()
     }
 
-    /// Remembers that the log has reached `end` by an uptime.
+    /// Remembers that the log has reached `end` by an uptime. Requires: that part is acknowledged,
+    /// so that no other record gets one of its positions.
     pub(crate) fn add_moment(&mut self, end: Position, uptime_ms: i64) {
         self.moments.truncate(MAX_MOMENTS - 1);
         self.moments.push((end, uptime_ms));

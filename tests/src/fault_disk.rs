@@ -238,6 +238,7 @@ struct Plan {
     silent_fault: Option<SilentFault>,
     sparse: bool,
     limits: Option<Limits>,
+    failed_flushes: Vec<PathBuf>,
     flushed_after_failure: Option<PathBuf>,
     paused: Option<(Operation, Arc<Barrier>)>,
     /// The clock that flushes advance, and the bytes that they write per millisecond.
@@ -407,6 +408,12 @@ impl FaultDisk {
     #[must_use]
     pub fn fired(&self) -> Vec<Operation> {
         self.plan().fired.clone()
+    }
+
+    /// Returns true if a flush of the file at `path` has failed.
+    #[must_use]
+    pub fn has_failed_flush(&self, path: &Path) -> bool {
+        self.plan().failed_flushes.iter().any(|failed| failed == path)
     }
 
     /// Returns a file that was flushed again after a failed flush, which the engine must never do.
@@ -686,6 +693,8 @@ impl FaultFile {
             self.enter(Operation::Sync).and_then(|()| if is_silent { Ok(()) } else { flush() });
         if outcome.is_err() {
             self.failed.store(true, Ordering::Relaxed);
+            let path = self.path();
+            self.disk.plan().failed_flushes.push(path);
             if !self.disk.is_killed()
                 && let Ok(map) = self.inner.map(Access::Read)
             {

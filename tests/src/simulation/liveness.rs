@@ -33,7 +33,7 @@ pub fn check_appends_resume(world: &mut World) -> Checked {
 }
 
 /// Returns true if a flush has failed for good before the faults ended. The append that learns of
-/// that returns the error of the flush, if no other directory can take its segment.
+/// that returns the error of the flush, if its segment cannot move to another directory.
 fn is_poisoned_by_faults(world: &World, error: &Error) -> Checked<bool> {
     if error.kind() != ErrorKind::Io {
         return Ok(error.kind() == ErrorKind::Poisoned);
@@ -42,7 +42,9 @@ fn is_poisoned_by_faults(world: &World, error: &Error) -> Checked<bool> {
     let is_other = |dir: &Path| error.path().is_some_and(|path| !path.starts_with(dir));
     let mut disks = world.owner().disks()?.into_iter();
     let has_other = disks.any(|disk| disk.role == Role::ReadWrite && is_other(&disk.path));
-    Ok(inspection.poisoned.is_some() && !has_other)
+    // A move has to be recorded there. The store has asked for a reopening since that failure.
+    let lacks_marks = world.processes[0].disk.has_failed_flush(&world.root.join(".spanlog/marks"));
+    Ok(inspection.poisoned.is_some() && (lacks_marks || !has_other))
 }
 
 /// Appends durably. First gives the store a writable directory if the operator has left it none.

@@ -228,12 +228,12 @@ impl LocalReader {
             return Ok(next);
         }
         progress.next = start;
-        progress.reported = start;
         frames.release_unless_covering(start.position);
         // The positions differ only by unused bytes at the end of a segment.
         if start.number <= next.number {
             return Ok(start);
         }
+        progress.reported = start;
         let lost = start.number - next.number;
         let text =
             format!("the queue was full and dropped {lost} records before they were acknowledged");

@@ -551,3 +551,25 @@ fn a_corrupt_entry_does_not_turn_deleted_messages_into_lost_ones() {
         assert_eq!(lost.start.get()..lost.end.get(), 8..12, "entry {offset}");
     }
 }
+
+/// Passing the unused end of a dropped segment counted as a report of its records.
+#[test]
+fn a_rewind_reports_dropped_records_whatever_they_left_of_their_segment() {
+    for len in 4040..4090 {
+        let options = QueueOptions::new().segment_size(4096).capacity(4 * 4096);
+        let options = options.on_full(OnFull::DropOldest).background(false);
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let queue = Queue::open_on(Arc::new(MemDisk::new()), clock, ROOT, options).unwrap();
+        let reader = queue.reader("slow").unwrap();
+        let pop = || reader.pop_many(1, 10_000, Duration::ZERO).map(drop);
+        queue.push(&vec![0; len]).unwrap();
+        pop().unwrap();
+        while queue.stat().unwrap().dropped == 0 {
+            queue.push(&[0; 1000]).unwrap();
+        }
+        let before = pop();
+        reader.rewind().unwrap();
+        let error = before.and_then(|()| pop()).expect_err("the reader learns of the loss");
+        assert_eq!(error.kind(), ErrorKind::Gone, "{len} bytes");
+    }
+}

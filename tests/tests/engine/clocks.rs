@@ -225,6 +225,23 @@ fn a_clock_that_starts_in_1970_does_not_renew_earlier_messages() {
     assert!(deletes(&store));
 }
 
+/// Only the first correction is noticed, and it is ten days too small for the later messages.
+#[test]
+fn a_second_restart_in_1970_does_not_age_messages() {
+    let clock = Arc::new(Clock::manual(10 * DAY_MS));
+    let disk = Arc::new(MemDisk::new());
+    let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
+    clock.set(NOW_MS);
+    append(&store, 0..1);
+    clock.set(60_000);
+    append(&store, 1..60);
+    clock.set(NOW_MS);
+    append(&store, 60..61);
+    assert!(!deletes(&store));
+    clock.advance(4 * DAY_MS);
+    assert!(deletes(&store));
+}
+
 /// Regression test: the next attempt was ten seconds after a time that was years ahead.
 #[test]
 fn a_delivery_that_fails_under_a_wrong_clock_is_tried_again() {

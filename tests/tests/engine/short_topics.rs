@@ -548,6 +548,7 @@ fn a_trimmed_backup_can_be_updated_after_the_clock_was_set_back() {
     let store = Store::open_on(new_disk(), clock.clone(), ROOT, bare_options()).unwrap();
     let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
     exceed_limit(&store);
+    clock.advance(60_000);
     put(&store, "reply");
     clock.set(clock.now_ms() - 60_000);
     fill_segment(&store);
@@ -555,6 +556,7 @@ fn a_trimmed_backup_can_be_updated_after_the_clock_was_set_back() {
     copy(&store, &backup).unwrap();
     backup.trim(backup.watermarks().unwrap().appended).unwrap();
     copy(&store, &backup).unwrap();
+    clock.advance(120_000);
     // This forgets the other topics.
     store.delete_topic("none", false).unwrap();
     let outcome = copy(&store, &backup);
@@ -581,22 +583,32 @@ fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
 /// The reader has the queue from the offset table, but no longer finds it among the deleted ones.
 #[test]
 fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
-    let disk = new_disk();
-    let store = open(&disk, bare_options()).unwrap();
-    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
-    put(&store, "reply");
-    copy(&store, &backup).unwrap();
-    store.delete_topic("reply", false).unwrap();
-    exceed_limit(&store);
-    let slow = Arc::new(FaultDisk::new(disk));
-    let pause = slow.pause(Operation::Map);
-    let opening = std::thread::spawn(move || open(&slow, bare_options().read_only(true)));
-    pause.wait();
-    store.delete_topic("none", false).unwrap();
-    pause.wait();
-    copy(&opening.join().unwrap().unwrap(), &backup).unwrap();
-    copy(&store, &backup).unwrap();
-    assert_eq!(count_from(&backup, "reply", 0), 0);
+    for knows_deletion in [false, true] {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        put(&store, "reply");
+        copy(&store, &backup).unwrap();
+        store.delete_topic("reply", false).unwrap();
+        if knows_deletion {
+            copy(&store, &backup).unwrap();
+        }
+        exceed_limit(&store);
+        let slow = Arc::new(FaultDisk::new(disk));
+        let pause = slow.pause(Operation::Map);
+        let opening = std::thread::spawn(move || open(&slow, bare_options().read_only(true)));
+        pause.wait();
+        store.delete_topic("none", false).unwrap();
+        pause.wait();
+        let outcome = copy(&opening.join().unwrap().unwrap(), &backup);
+        if knows_deletion {
+            known_fault("backup-fails-beside-forgetting", outcome.is_ok());
+        } else {
+            outcome.unwrap();
+        }
+        copy(&store, &backup).unwrap();
+        assert_eq!(count_from(&backup, "reply", 0), 0);
+    }
 }
 
 /// Only a finished update saves how far the messages of the backup come from its source.
@@ -700,6 +712,20 @@ fn a_backup_misses_no_delayed_message_of_an_older_store() {
     let is_refused = copy(&restored, &backup).is_err();
     let count = backup.delayed(None, 2).unwrap().len();
     known_fault("older-store-updates-a-backup", is_refused || count == 1);
+}
+
+#[test]
+fn a_trimmed_backup_takes_a_name_again_although_it_has_a_cursor() {
+    let store = with_deleted_topic(&new_disk());
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&store, &backup).unwrap();
+    forget_deleted(&store);
+    store.cursor("reply", "team", CursorOptions::new()).unwrap().close().unwrap();
+    fill_segment(&store);
+    copy(&store, &backup).unwrap();
+    assert_eq!(put(&store, "reply"), 0);
+    backup.trim(backup.watermarks().unwrap().appended).unwrap();
+    known_fault("reused-name-stops-a-backup", copy(&store, &backup).is_ok());
 }
 
 #[test]

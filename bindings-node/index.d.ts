@@ -2439,6 +2439,11 @@ export interface FileSpace {
   keyBytes: number;
   /** The journal, which has the cursors and the state, in bytes. */
   journalBytes: number;
+  /**
+   * What recovery, truncations and repairs have saved, in bytes. Each file is deleted with the
+   * segment at its position, or earlier by hand.
+   */
+  savedBytes: number;
   /** The other files in `.spanlog`, in bytes. Most are reserves for a full disk. */
   otherBytes: number;
 }

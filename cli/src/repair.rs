@@ -30,7 +30,7 @@ and verifies the store again. Possible repairs are:
   - rewrite the progress of the cursors; where it is lost, a cursor restarts at the first message
 
 Truncated and overwritten bytes are saved in .spanlog/saved first. Replaced files are moved to
-DIRECTORY.aside.
+DIRECTORY.aside. Retention deletes both with their segment: move them away to keep them.
 
 Exit code: 0 if the store has no damage left, 1 if the plan was not applied or some damage cannot be
 repaired.

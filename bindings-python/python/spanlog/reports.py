@@ -271,6 +271,8 @@ class FileSpace:
         queue_bytes: The consume queues, with their directories, in bytes.
         key_bytes: The key index, in bytes.
         journal_bytes: The journal, which has the cursors and the state, in bytes.
+        saved_bytes: What recovery, truncations and repairs have saved, in bytes. Each file is
+            deleted with the segment at its position, or earlier by hand.
         other_bytes: The other files in `.spanlog`, in bytes. Most are reserves for a full disk.
     """
 
@@ -278,6 +280,7 @@ class FileSpace:
     queue_bytes: int
     key_bytes: int
     journal_bytes: int
+    saved_bytes: int
     other_bytes: int
 
 

@@ -21,9 +21,9 @@ acknowledged ones that its leader lacks, for example after a forced promotion. T
 it, and truncate at the position that `spanlog replication` has shown. No other process may have the
 store open, not even for reading.
 
-The removed records are saved in .spanlog/saved first; `spanlog import` appends them again. Their
-positions and queue offsets are reused, and cursors move back. The indexes are rebuilt, which reads
-the whole log.
+The removed records are saved in .spanlog/saved first; `spanlog import` appends them again, until
+retention deletes them with their first segment. Their positions and queue offsets are reused, and
+cursors move back. The indexes are rebuilt, which reads the whole log.
 
 In JSON the output is one object: range, records (those known to be acknowledged), root, applied.";
 

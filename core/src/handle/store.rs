@@ -356,7 +356,8 @@ impl Store {
     }
 
     /// Truncates the log of the closed store at `root`, so that it ends at `position`. A record
-    /// must begin there. The removed records are saved in `.spanlog/saved` first.
+    /// must begin there. The removed records are saved in `.spanlog/saved` first, where they stay
+    /// as long as the segment at `position`.
     ///
     /// Their positions and queue offsets will be assigned again, and cursors move back. Requires:
     /// no batch holds one of these records, and no process reads the store. The indexes are

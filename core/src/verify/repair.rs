@@ -422,7 +422,8 @@ impl RepairPlan {
     fn repair_journal(&self, path: &Path) -> Result<Option<PathBuf>> {
         let disk = self.survey.disk.as_ref();
         let Some(bytes) = read_bytes(disk, path)? else { return Ok(None) };
-        let saved = save_file(disk, JOURNAL, &bytes, &self.survey.saved_dir())?;
+        let dir = self.survey.saved_dir();
+        let saved = save_file(disk, &self.survey.snapshot, JOURNAL, &bytes, &dir)?;
         let is_valid = |key: &str, value: &[u8]| {
             key < CURSORS || decode_value(&mut Default::default(), key, value).is_some()
         };

@@ -137,10 +137,13 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     for dir in &world.dirs {
         segments.extend(files(world.mem.as_ref(), dir));
     }
-    // What a repair has set aside belongs to the operator.
-    segments.retain(|(path, _)| !path.iter().any(|name| name == "aside"));
     ensure!(Space, segments.len() == 1, "segments are left: {segments:?}");
     let root = world.root.clone();
+    let mut saved = files(world.mem.as_ref(), &root.join(".spanlog/saved"));
+    for dir in &world.dirs {
+        saved.extend(files(world.mem.as_ref(), &dir.with_extension("aside")));
+    }
+    ensure!(Space, saved.is_empty(), "saved files are left: {saved:?}");
     let mut expired = Vec::new();
     for (path, _) in files(world.mem.as_ref(), &root.join("index")) {
         let header = world.mem.read(&path)?.unwrap_or_default();
@@ -166,13 +169,14 @@ fn check_all_files_are_charged(world: &World) -> Checked {
     for mount in world.mounts() {
         used += world.mem.space(&mount)?.used;
     }
-    // What a repair has saved or set aside belongs to the operator, as does a removed directory.
+    let mut folders = vec![world.root.clone()];
+    for dir in &world.dirs {
+        folders.extend([dir.clone(), dir.with_extension("aside")]);
+    }
+    // A removed directory belongs to the operator.
     for mount in world.mounts() {
         for (path, len) in files(world.mem.as_ref(), &mount) {
-            let is_aside = path.iter().any(|name| name.to_string_lossy().ends_with("aside"));
-            let is_saved = path.starts_with(world.root.join(".spanlog/saved"));
-            let is_own = world.dirs.iter().chain([&world.root]).any(|dir| path.starts_with(dir));
-            if is_aside || is_saved || !is_own {
+            if !folders.iter().any(|folder| path.starts_with(folder)) {
                 used = used.saturating_sub(len.next_multiple_of(4096));
             }
         }

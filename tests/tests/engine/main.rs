@@ -38,6 +38,7 @@ mod reopening;
 mod repair;
 mod replication;
 mod reserved_offsets;
+mod saved_files;
 mod short_topics;
 mod sick_disks;
 mod simulation;

@@ -3,9 +3,21 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::disk::{Disk, PRIVATE_DIR, store_dir_exists};
-use crate::error::Result;
-use crate::files::segment::name::parse_segment_name;
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, store_dir_exists};
+use crate::error::{ErrorKind, Result};
+use crate::files::segment::name::{parse_saved_name, segment_name};
+
+/// The unit in which file systems usually allocate space.
+const BLOCK_BYTES: u64 = 4096;
+
+/// A file in `.spanlog/saved`, or a segment file that was set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SavedFile {
+    pub(super) path: PathBuf,
+    pub(super) position: Position,
+    /// The space that it takes.
+    pub(super) bytes: u64,
+}
 
 /// Moves a file durably out of its segment directory, to one of [`aside_dirs`], and returns its new
 /// path.
@@ -61,18 +73,44 @@ pub fn find_aside(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
     Ok(None)
 }
 
-/// Returns the files of a segment directory that were set aside, each with its position and its
-/// original path.
+/// Returns the files of a segment directory that were set aside under their own names, each with
+/// its position and its original path.
 pub(crate) fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
     let mut files = Vec::new();
-    for aside in aside_dirs(dir) {
-        if disk.stat(&aside)?.is_none() {
-            continue;
+    for file in list_aside(disk, dir)? {
+        let name = segment_name(file.position);
+        if file.path.ends_with(&name) {
+            files.push((file.position, dir.join(name)));
         }
-        for entry in disk.list(&aside)? {
-            if let Some(base) = parse_segment_name(&entry.name) {
-                files.push((base, dir.join(entry.name)));
-            }
+    }
+    Ok(files)
+}
+
+/// Returns the files that were set aside from the segment directory `dir`.
+pub(super) fn list_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<SavedFile>> {
+    let [beside, inside] = aside_dirs(dir);
+    let mut files = list_saved(disk, &beside, 1)?;
+    files.extend(list_saved(disk, &inside, 2)?);
+    Ok(files)
+}
+
+/// Returns the saved files in `dir`. The store has created the last `depth` components of its path.
+pub(super) fn list_saved(disk: &dyn Disk, dir: &Path, depth: usize) -> Result<Vec<SavedFile>> {
+    let mut files = Vec::new();
+    match store_dir_exists(disk, dir, depth) {
+        Ok(true) => {}
+        Ok(false) => return Ok(files),
+        // The store saves nothing through a symbolic link.
+        Err(error) if error.kind() == ErrorKind::Invalid => return Ok(files),
+        Err(error) => return Err(error),
+    }
+    for entry in disk.list(dir)? {
+        if entry.kind == EntryKind::File
+            && let Some(position) = parse_saved_name(&entry.name)
+        {
+            let path = dir.join(&entry.name);
+            let bytes = entry.allocated.next_multiple_of(BLOCK_BYTES);
+            files.push(SavedFile { path, position, bytes });
         }
     }
     Ok(files)

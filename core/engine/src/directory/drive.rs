@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::base::sync::Mutex;
+use crate::directory::aside::{SavedFile, list_aside};
 use crate::directory::health::{Health, Sickness, Symptom};
 use crate::directory::leftovers::{Leftovers, Removal};
 use crate::directory::registry::parse_label;
@@ -95,6 +96,8 @@ struct State {
     /// The last known length of its file with the blocks for new segments, or 0.
     reserved_bytes: u64,
     reserve: ReserveFile,
+    /// The files that were set aside. `None` until a check has looked for them.
+    files_aside: Option<Vec<SavedFile>>,
 }
 
 /// Whether [`State::reserved_bytes`] is current.
@@ -183,6 +186,7 @@ impl Drive {
         state.identity = Some(identity);
         state.is_lock_confirmed = false;
         state.reserve = ReserveFile::Unknown;
+        state.files_aside = None;
     }
 
     /// Returns true if the directory is online, and no earlier call or file is in the way.
@@ -281,6 +285,33 @@ impl Drive {
         match stat {
             Some(stat) if stat.kind == EntryKind::File && stat.canonical == path => Ok(stat.len),
             _ => Ok(0),
+        }
+    }
+
+    /// Returns the files that were set aside as of the last check, or none if it is offline.
+    pub(super) fn files_aside(&self) -> Vec<SavedFile> {
+        let state = self.state.lock();
+        match &state.files_aside {
+            Some(files) if state.health.sickness.is_none() => files.clone(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Records that one of those files was deleted.
+    pub(super) fn forget_file_aside(&self, file: &SavedFile) {
+        if let Some(files) = &mut self.state.lock().files_aside {
+            files.retain(|other| other != file);
+        }
+    }
+
+    /// Looks for those files, unless none is left. An open store sets none aside.
+    fn find_files_aside(&self) {
+        if self.state.lock().files_aside.as_ref().is_some_and(Vec::is_empty) {
+            return;
+        }
+        match list_aside(self, &self.path) {
+            Ok(files) => self.state.lock().files_aside = Some(files),
+            Err(error) => log::debug!("cannot list the files that were set aside: {error}"),
         }
     }
 
@@ -442,6 +473,9 @@ impl Drive {
         let is_unknown = self.state.lock().reserve == ReserveFile::Unknown;
         if space.is_ok() && (is_unknown || self.machine.is_read_only) {
             drop(self.change_reserve(|| Ok(())));
+        }
+        if space.is_ok() {
+            self.find_files_aside();
         }
         self.state.lock().is_identifying = false;
         let space = match space {

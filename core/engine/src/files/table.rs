@@ -9,7 +9,7 @@ use super::{
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
-use crate::files::segment::name::{parse_segment_file, parse_segment_name};
+use crate::files::segment::name::{parse_saved_name, parse_segment_file, parse_segment_name};
 
 /// The content of a file. Code that decodes files matches all kinds, so that none is forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -241,10 +241,7 @@ impl StoreFile {
         match self.kind {
             FileKind::Segment => parse_segment_file(name).is_some(),
             FileKind::ConsumeQueue => parse_segment_name(name).is_some(),
-            FileKind::Saved => {
-                let base = name.split(['-', '.']).next().unwrap_or(name);
-                parse_segment_name(base).is_some()
-            }
+            FileKind::Saved => parse_saved_name(name).is_some(),
             // The time of its creation.
             FileKind::KeyIndex => {
                 name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit())

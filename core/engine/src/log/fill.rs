@@ -154,10 +154,18 @@ pub fn save_bytes(
     Ok(path)
 }
 
-/// Saves `bytes`, the content of the file `name`, durably in a new file in `dir`. Returns its path.
-pub fn save_file(disk: &dyn Disk, name: &str, bytes: &[u8], dir: &Path) -> Result<PathBuf> {
+/// Saves `bytes`, the content of the file `name`, durably in a new file in `dir`, which is kept as
+/// long as the last segment. Returns its path.
+pub fn save_file(
+    disk: &dyn Disk,
+    snapshot: &SegmentList,
+    name: &str,
+    bytes: &[u8],
+    dir: &Path,
+) -> Result<PathBuf> {
     disk.make_dir(dir)?;
-    let path = unused_path(disk, dir, Position::ZERO, name)?;
+    let position = snapshot.last().map_or(Position::ZERO, |last| last.base());
+    let path = unused_path(disk, dir, position, name)?;
     disk.replace(&path, bytes)?;
     Ok(path)
 }

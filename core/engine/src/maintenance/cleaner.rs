@@ -629,6 +629,7 @@ impl Cleaner {
         if let Err(error) = self.release_queues() {
             log::debug!("cannot delete the files of empty queues yet: {error}");
         }
+        self.release_saved_files();
         if is_persisted {
             return trimmed.map(|()| reports);
         }

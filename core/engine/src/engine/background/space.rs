@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::counters::count;
 use crate::base::offsets::Position;
 use crate::directory::retention::Pressure;
-use crate::directory::{Meter, SegmentReserve};
+use crate::directory::{Meter, SavedFiles, SegmentReserve};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
@@ -157,6 +157,9 @@ pub struct FileSpace {
     pub key_bytes: u64,
     /// The journal, which has the cursors and the state, in bytes.
     pub journal_bytes: u64,
+    /// What recovery, truncations and repairs have saved, in bytes. Each file is deleted with the
+    /// segment at its position, or earlier by hand.
+    pub saved_bytes: u64,
     /// The other files in `.spanlog`, in bytes. Most are reserves for a full disk.
     pub other_bytes: u64,
 }
@@ -164,12 +167,13 @@ pub struct FileSpace {
 impl FileSpace {
     /// Returns the name and the bytes of each kind.
     #[must_use]
-    pub fn kinds(&self) -> [(&'static str, u64); 5] {
+    pub fn kinds(&self) -> [(&'static str, u64); 6] {
         [
             ("log", self.log_bytes),
             ("queues", self.queue_bytes),
             ("keys", self.key_bytes),
             ("journal", self.journal_bytes),
+            ("saved", self.saved_bytes),
             ("other", self.other_bytes),
         ]
     }
@@ -190,6 +194,7 @@ pub fn file_space(engine: &Engine) -> FileSpace {
         log_bytes: snapshot.segments().iter().map(|one| one.allocated_bytes()).sum(),
         queue_bytes: engine.queues.file_bytes() + directory_bytes,
         key_bytes: engine.keys.file_bytes(),
+        saved_bytes: SavedFiles::of(&engine.directories).bytes(),
         other_bytes: SegmentReserve::of(&engine.directories).bytes_outside_root(),
         ..FileSpace::default()
     };

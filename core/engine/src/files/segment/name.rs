@@ -56,6 +56,12 @@ pub fn parse_segment_name(name: &str) -> Option<Position> {
     name.parse().ok().map(Position::new).filter(|&base| base <= Position::MAX_STORED)
 }
 
+/// Returns the position with which the name of a saved file begins, or that of a segment file that
+/// was set aside.
+pub(crate) fn parse_saved_name(name: &str) -> Option<Position> {
+    parse_segment_name(name.split(['-', '.']).next()?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,8 @@
 //! Fits the files that retention never deletes to a capacity that was changed: the last segment,
-//! the reserved one, and the last files of the indexes. Also deletes the files of empty queues.
+//! the reserved one, and the last files of the indexes. Also deletes the files of empty queues,
+//! and the saved files of deleted segments.
 
-use crate::directory::{SegmentReserve, queue_file_len_for};
+use crate::directory::{SavedFiles, SegmentReserve, queue_file_len_for};
 use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
 use crate::index::consume_queue::{INDEX_ENTRY_BYTES, release, shorten};
@@ -40,6 +41,9 @@ impl Cleaner {
         if self.engine.log.status.is(LogState::ReadOnly) || self.engine.is_closed() {
             return;
         }
+        if self.release_saved_files() {
+            self.engine.probe();
+        }
         let steps = [
             Self::release_queues,
             Self::fit_reserve,
@@ -66,6 +70,11 @@ impl Cleaner {
         Checkpointer::new(&self.engine)
             .release_queues()
             .inspect_err(|_| release::set_emptied(queues))
+    }
+
+    /// Returns true if saved files are deleted, because the log has passed their positions.
+    pub(super) fn release_saved_files(&self) -> bool {
+        SavedFiles::of(&self.engine.directories).remove_before(self.engine.log.start())
     }
 
     /// Returns true if a reserve of more than one segment is reduced, because the capacity has no
@@ -146,7 +155,7 @@ impl Cleaner {
         if self.check_leading().is_err() {
             return Ok(false);
         }
-        if self.keeps_too_many_queues() {
+        if self.only_segment_keeps_too_much() {
             log.end_segment(Purpose::FreesOldest)?;
         } else if !log.end_oversized_segment()? {
             return Ok(false);
@@ -155,14 +164,22 @@ impl Cleaner {
         Ok(true)
     }
 
-    /// Returns true if space is needed, and the files of many queues depend on the only segment.
-    /// Appends prevent that, unless the store is reopened often or its queues are used again.
-    fn keeps_too_many_queues(&self) -> bool {
+    /// Returns true if space is needed, and long saved files or the files of many queues depend on
+    /// the only segment. Appends prevent the latter, unless the store is reopened often or its
+    /// queues are used again.
+    fn only_segment_keeps_too_much(&self) -> bool {
         let engine = &self.engine;
+        let directories = &engine.directories;
         let snapshot = engine.log.snapshot();
         let [only] = snapshot.segments() else { return false };
+        if !directories.is_full() && !self.needs_force() {
+            return false;
+        }
+        let saved_bytes = SavedFiles::of(directories).bytes_in(only.base()..only.end());
+        if saved_bytes >= directories.segment_limit() {
+            return true;
+        }
         only.base() < engine.log.appended()
-            && (engine.directories.is_full() || self.needs_force())
             && are_too_many_queues(engine, release::count_with_messages(&engine.queues) as u64)
     }
 }

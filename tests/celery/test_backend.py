@@ -13,7 +13,9 @@ from celery.app.task import Context
 from celery.exceptions import BackendStoreError, ChordError, TimeoutError
 from conftest import PATIENCE, wait_until
 from kombu.exceptions import OperationalError
+from kombu.utils.encoding import ensure_bytes
 from spanlog.celery import results
+from spanlog.celery.backend import Backend
 
 from celery import chord
 
@@ -213,6 +215,28 @@ def test_late_retries_do_not_hide_the_outcome(tmp_path, monkeypatch, outcome, is
             assert backend.get_task_meta("task", cache=False)["status"] == outcome
         backend.set("moves the waiting results", b"")
         assert backend.wait_for("task", timeout=0)["status"] == outcome
+
+
+def test_results_pass_through_set_and_get_of_a_subclass(store, app, monkeypatch):
+    """Such a subclass may encrypt them, so the backend cannot read the states in its values."""
+
+    class Reversing(Backend):
+        def set(self, key, value):
+            super().set(key, ensure_bytes(value)[::-1])
+
+        def mget(self, keys):
+            return [value and value[::-1] for value in super().mget(keys)]
+
+    backend = Reversing(app, url=app.backend.url)
+    backend.mark_as_started("task")
+    backend.mark_as_retry("task", OSError())
+    assert backend.get_task_meta("task", cache=False)["status"] == "RETRY"
+    backend.mark_as_done("task", 42)
+    assert b'"SSECCUS"' in store.query(results.TOPIC, "celery-task-meta-task")[0].body
+    with monkeypatch.context() as patch:
+        patch.setattr(backend, "_get_task_meta_for", lambda _: {"status": "PENDING"})
+        backend.mark_as_retry("task", OSError())
+    assert backend.get_result("task") == 42
 
 
 def test_corrupt_old_state_does_not_stop_a_task_that_is_retried(store, app):

@@ -12,6 +12,7 @@ import math
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
+from contextvars import ContextVar
 from typing import Any
 
 from celery import states
@@ -24,7 +25,7 @@ from kombu.utils.encoding import ensure_bytes
 
 from .. import errors
 from .._spanlog import Store
-from .results import Results, open_reserve
+from .results import Results, Stage, open_reserve
 from .stores import SharedStore, logger, open_store
 
 # A caller that begins to wait also gets the unfinished states of this time.
@@ -40,6 +41,8 @@ _HELD = b">"
 _MAX_JOURNAL_BYTES = 3 * (128 << 20)
 # The limit is lower in a small store, whose capacity they need. An empty journal is below this.
 _MIN_JOURNAL_BYTES = 3 << 19
+
+_state_being_set: ContextVar[str | None] = ContextVar("state_being_set", default=None)
 
 _OnMessage = Callable[[Any], object]
 
@@ -70,7 +73,7 @@ class Backend(KeyValueStoreBackend):
             shared = open_store(self.url or "", options)
             if not shared.store.options()["key_index"]:
                 logger.warning("the store has no key index: each lookup of a result reads its log")
-            self._opened = (shared, Results(shared.store, self._is_ready))
+            self._opened = (shared, Results(shared.store))
             self._checked_ttl = 0.0
         return self._opened
 
@@ -105,20 +108,21 @@ class Backend(KeyValueStoreBackend):
         with self._use_results() as results:
             return results.get(keys)
 
-    def _is_ready(self, value: bytes) -> bool:
-        return self.decode(value)["status"] in states.READY_STATES
+    def _set_with_state(self, key: str, value: bytes | str, state: str) -> None:
+        """Calls `set`, which a subclass may override, but which Celery does not give the state."""
+        token = _state_being_set.set(state)
+        try:
+            self.set(key, value)
+        finally:
+            _state_being_set.reset(token)
 
     def set(self, key: str, value: bytes | str) -> None:
-        self._set_with_state(key, value, None)
-
-    def _set_with_state(self, key: str, value: bytes | str, state: str | None) -> None:
         ttl = self.expires or math.inf
         with _storing(), self._use_results() as results:
             if ttl > self._checked_ttl:
                 results.warn_if_retention_is_shorter(ttl)
                 self._checked_ttl = ttl
-            # Celery stores this state after it has sent the next attempt, which may end first.
-            results.set(key, ensure_bytes(value), ttl, is_provisional=state == states.RETRY)
+            results.set(key, ensure_bytes(value), ttl, _stage_being_set())
 
     def delete(self, key: str) -> None:
         with _storing(), self._use_results() as results:
@@ -391,6 +395,14 @@ class Backend(KeyValueStoreBackend):
             return [result for *_, result in parts]
         nested = result_from_tuple(self.decode(header), self.app)
         return _nest(nested, {task_id: result for _, task_id, _, result in parts})
+
+
+def _stage_being_set() -> Stage:
+    state = _state_being_set.get()
+    # Celery stores this state after it has sent the next attempt, which may end first.
+    if state == states.RETRY:
+        return Stage.PROVISIONAL
+    return Stage.FINAL if state in states.READY_STATES else Stage.ORDINARY
 
 
 @contextlib.contextmanager

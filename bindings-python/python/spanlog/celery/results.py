@@ -17,6 +17,7 @@ jobs, waits in the table, and moves to the log before a new one.
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
 import math
 import struct
@@ -76,25 +77,34 @@ _COPY_BYTES = 192
 
 _is_reserve_open = ContextVar("is_reserve_open", default=False)
 
-_HEADER = struct.Struct(">16sd")
+_HEADER = struct.Struct(">16sdB")
 _UNITS = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
 _UNITS |= {"kB": 10**3, "MB": 10**6, "GB": 10**9, "TB": 10**12, "B": 1}
+
+
+class Stage(enum.IntEnum):
+    """Decides whether a value hides the earlier one of its key."""
+
+    ORDINARY = 0
+    # It hides all but a final one.
+    PROVISIONAL = 1
+    FINAL = 2
 
 
 class _Value(NamedTuple):
     body: bytes
     # In seconds since 1970.
     expires: float
-    is_provisional: bool = False
+    stage: Stage = Stage.ORDINARY
 
     def encode(self) -> bytes:
         """Returns an entry of the table. It begins with the id of the message that replaces it."""
-        return _HEADER.pack(uuid.uuid4().bytes, self.expires) + self.body
+        return _HEADER.pack(uuid.uuid4().bytes, self.expires, self.stage) + self.body
 
     @classmethod
     def decode(cls, entry: bytes) -> tuple[str, Self]:
-        id_, expires = _HEADER.unpack_from(entry)
-        return id_.hex(), cls(entry[_HEADER.size :], expires)
+        id_, expires, stage = _HEADER.unpack_from(entry)
+        return id_.hex(), cls(entry[_HEADER.size :], expires, Stage(stage))
 
 
 def _size(option: str) -> int:
@@ -117,6 +127,10 @@ def _body(message: Message, find: Callable[[str], Message | None]) -> bytes | No
             return None
         parts.append(part.body)
     return b"".join([*parts, message.body])
+
+
+def _stage(message: Message) -> Stage:
+    return Stage(int(message.properties.get("stage", Stage.ORDINARY)))
 
 
 def _has_expired(message: Message) -> bool:
@@ -215,14 +229,10 @@ class Reserve:
 
 
 class Results:
-    """Reads and writes the values in a store. Any number of threads and processes may do so.
+    """Reads and writes the values in a store. Any number of threads and processes may do so."""
 
-    `is_final` returns True for the values that no provisional one may hide.
-    """
-
-    def __init__(self, store: Store, is_final: Callable[[bytes], bool]) -> None:
+    def __init__(self, store: Store) -> None:
         self.store = store
-        self._is_final = is_final
         options = store.options()
         self._part_bytes = min(
             _MAX_PART_BYTES, _size(options["max_body"]), _size(options["segment_size"]) // 2
@@ -252,7 +262,7 @@ class Results:
         message = find(key)
         if message is None or _has_expired(message):
             return None
-        if "provisional" in message.properties and (final := self._find_final(key)):
+        if _stage(message) is Stage.PROVISIONAL and (final := self._find_final(key)):
             return final
         return _body(message, find)
 
@@ -263,9 +273,10 @@ class Results:
             for count in (2, _MAX_LATE_VALUES + 1):
                 found = self.store.query(TOPIC, key, max_messages=count)
                 for message in found:
-                    if "provisional" not in message.properties:
-                        body = None if _has_expired(message) else _body(message, self._find)
-                        return body if body is not None and self._is_final(body) else None
+                    if _stage(message) is Stage.ORDINARY or _has_expired(message):
+                        return None
+                    if _stage(message) is Stage.FINAL:
+                        return _body(message, self._find)
                 if len(found) < count:
                     break
         return None
@@ -304,14 +315,14 @@ class Results:
         if self.get([key]) != [None]:
             self._write(quote(key), _Value(b"", 0.0))
 
-    def set(self, key: str, body: bytes, ttl: float, *, is_provisional: bool = False) -> None:
+    def set(self, key: str, body: bytes, ttl: float, stage: Stage = Stage.ORDINARY) -> None:
         """Raises TooLargeError, or FullError if neither the log nor the table has room."""
-        self._set(quote(key), body, ttl, is_provisional)
+        self._set(quote(key), body, ttl, stage)
 
     def hold(self, holder: str, body: bytes, ttl: float) -> str:
         """Like `set`, for a value that no lack of space deletes. Returns its key."""
         key = f"{holder}:{uuid.uuid4().hex}"
-        self._set(key, body, ttl)
+        self._set(key, body, ttl, Stage.ORDINARY)
         return key
 
     def release(self, holder: str) -> None:
@@ -320,13 +331,13 @@ class Results:
             self._replace_waiting(key, entry, None, math.inf)
         self.store.cancel(_HELD_TOPIC, holder)
 
-    def _set(self, key: str, body: bytes, ttl: float, is_provisional: bool = False) -> None:
+    def _set(self, key: str, body: bytes, ttl: float, stage: Stage) -> None:
         if len(body) > self._part_bytes:
             # A value that is nearly as large as the store would displace its own parts.
             limit = self.share_of_capacity(8, _MAX_VALUE_BYTES)
             if len(body) > limit:
                 raise TooLargeError(f"the value has {len(body)} bytes, expected at most {limit}")
-        end = self._write(key, _Value(body, time.time() + ttl, is_provisional))
+        end = self._write(key, _Value(body, time.time() + ttl, stage))
         if end is not None and end >= self._checked_position + _CHECK_BYTES:
             self._checked_position = end
             # The value is stored, and retention may delete the record that this reads.
@@ -352,8 +363,8 @@ class Results:
 
     def _append(self, key: str, value: _Value, id_: str | None = None) -> int:
         properties = {"expires": f"{value.expires:.3f}"}
-        if value.is_provisional:
-            properties["provisional"] = "1"
+        if value.stage is not Stage.ORDINARY:
+            properties["stage"] = str(value.stage.value)
         topic = TOPIC
         holders = []
         delay = None
@@ -393,7 +404,7 @@ class Results:
 
     def _add_waiting(self, key: str, value: _Value) -> bool:
         """Returns False if the value is too long, or too many values wait."""
-        if value.is_provisional:
+        if value.stage is Stage.PROVISIONAL:
             # It is dropped, because the table has only one value for a key.
             return True
         key = _WAITING + key

@@ -264,7 +264,6 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let start = world.model.start;
     let ended_reuses = world.model.ended_reuses.len();
-    let forgotten = world.model.forgotten_topics.len();
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
     let was_interrupted = backup.was_interrupted;
     backup.was_interrupted = !matches!(copied, Ok(Ok(())));
@@ -303,16 +302,6 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         {
             world.note(format!("  {error}"));
             return Err(Stop::KnownFault("reused-name-stops-a-backup"));
-        }
-        Err(error)
-            if error.kind() == ErrorKind::Invalid
-                && world.model.forgotten_topics.len() > forgotten =>
-        {
-            world.note(format!("  {error}"));
-            let source = world.options.clone().read_only(true);
-            let source = world.open_on(&world.healthy_disk(), source)?;
-            Guarantee::Backup.require("update the backup again", copy(&source, &target))?;
-            return Err(Stop::KnownFault("backup-fails-beside-forgetting"));
         }
         outcome => outcome?,
     }

@@ -580,7 +580,7 @@ fn a_backup_learns_of_a_deletion_that_its_source_has_forgotten() {
     }
 }
 
-/// The reader has the queue from the offset table, but no longer finds it among the deleted ones.
+/// The opening has the queue from the offset table, but no longer finds it among the deleted ones.
 #[test]
 fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
     for knows_deletion in [false, true] {
@@ -600,12 +600,10 @@ fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
         pause.wait();
         store.delete_topic("none", false).unwrap();
         pause.wait();
-        let outcome = copy(&opening.join().unwrap().unwrap(), &backup);
-        if knows_deletion {
-            known_fault("backup-fails-beside-forgetting", outcome.is_ok());
-        } else {
-            outcome.unwrap();
-        }
+        let reader = opening.join().unwrap().unwrap();
+        assert_eq!(reader.bounds("reply", 0).unwrap(), None);
+        copy(&reader, &backup).unwrap();
+        assert_eq!(count_from(&backup, "reply", 0), 0);
         copy(&store, &backup).unwrap();
         assert_eq!(count_from(&backup, "reply", 0), 0);
     }

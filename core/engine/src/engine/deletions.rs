@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::QueueOffset;
+use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::losses::{LossList, lost_gaps};
@@ -120,6 +121,26 @@ fn save_deletions(engine: &Engine, ends: &BTreeMap<(String, u32), u64>) -> Resul
     let ends = ends.iter().map(|(key, &end)| (key.clone(), QueueOffset::new(end))).collect();
     let bytes = OffsetTable::of_ends(engine.log.appended(), &ends).encode();
     engine.disk.replace(&deletions_path(engine), &bytes)
+}
+
+/// Returns the saved list of deleted topics, unless it is missing or corrupt.
+pub(crate) fn read_deletions(disk: &dyn Disk, root: &Path) -> Result<Option<OffsetTable>> {
+    let bytes = disk.read(&private_dir(root).join(DELETIONS))?;
+    Ok(bytes.and_then(|bytes| OffsetTable::decode(&bytes)))
+}
+
+/// Fails with `Gone` if the writing process has forgotten a topic during a read-only opening, which
+/// began with the list `deleted`. The opening may have read the offsets and the records of that
+/// topic, but not its deletion.
+pub(crate) fn check_none_forgotten(engine: &Engine, deleted: &OffsetTable) -> Result<()> {
+    let loaded = engine.queues.deletions();
+    for (name, bounds) in &deleted.queues {
+        if loaded.get(name).copied().unwrap_or(0) < bounds.max.get() {
+            let text = format!("topic {} was forgotten while the store was being opened", name.0);
+            return Err(Error::new(ErrorKind::Gone, text).at(&deletions_path(engine)));
+        }
+    }
+    Ok(())
 }
 
 /// Loads the deletions of a store that is being opened, and limits them to the ends of the

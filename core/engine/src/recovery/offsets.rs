@@ -6,8 +6,8 @@
 //! deleted topics. The result is saved in the floors before any of that evidence is overwritten.
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::engine::deletions::read_deletions;
 use crate::error::Result;
-use crate::files::{DELETIONS, private_dir};
 use crate::index::checkpoint::{Floors, OffsetTable};
 use crate::options::OnDamage;
 use crate::recovery::scan::Recovery;
@@ -97,8 +97,7 @@ impl Survey {
 
     /// Returns the highest offsets in the saved tables, unless they follow from the log.
     fn saved_ends(&self, end: Position) -> Result<NextOffsets> {
-        let deletions = self.disk.read(&private_dir(&self.root).join(DELETIONS))?;
-        let deletions = deletions.and_then(|bytes| OffsetTable::decode(&bytes));
+        let deletions = read_deletions(self.disk.as_ref(), &self.root)?;
         let mut ends = NextOffsets::new();
         let tables = self.offset_table.iter().chain(&self.floors).chain(&deletions);
         for table in tables.filter(|table| self.applies(table, end)) {

@@ -16,7 +16,7 @@ use crate::directory::{Removal, SavedWatermarks, with_reserve};
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::changes::Unlogged;
-use crate::engine::deletions::recover_deletions;
+use crate::engine::deletions::{check_none_forgotten, read_deletions, recover_deletions};
 use crate::engine::expirations::load_expirations;
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
@@ -103,7 +103,13 @@ fn open_read_only<T>(
     let root = find_root(disk.as_ref(), root, options)?;
     ignoring_bad_files(view, &root, || {
         retry_reading(|| {
-            Survey::checked(&disk, clock, &root, options)?.recover(clock, &mut false, load)
+            let deleted = read_deletions(disk.as_ref(), &root)?;
+            let survey = Survey::checked(&disk, clock, &root, options)?;
+            let opened = survey.recover(clock, &mut false, load)?;
+            if let Some(deleted) = deleted {
+                check_none_forgotten(&opened.engine, &deleted)?;
+            }
+            Ok(opened)
         })
     })
 }

@@ -27,7 +27,9 @@ const AFTER_HELP: &str = "\
 Examples:
   spanlog import --root /data/other all.jsonl
   spanlog read --root /data/log --json | spanlog import --root /data/other -
-  spanlog import --root /data/log /data/log/.spanlog/saved/00000000000000004096-0.records
+  spanlog import --root /data/log 00000000000000004096-0.records
+
+Move a file out of .spanlog/saved before you import it: it counts in the capacity of that store.
 
 Each line is one message in the format of `spanlog read --json`. The fields topic and queue are
 required. Body, tags, keys, properties, flags, born time and born host are imported. Queue offset,

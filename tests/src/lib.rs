@@ -9,7 +9,8 @@
 //! * [`shortage`] tests a process that runs out of descriptors, memory or threads for a while.
 //! * [`small_store`] is a store for tests that corrupt it. [`machine`] has simulated disks for it,
 //!   and [`mounts`] are small real file systems.
-//! * [`known_faults`] lets a test expect a fault that is not fixed yet.
+//! * [`known_faults`] lets a test expect a fault that is not fixed yet. [`warnings`] collects
+//!   what a store logs.
 //! * [`rounds`] controls how often randomized tests repeat; [`sleeping`] starts threads that wait.
 //!
 //! This crate is never published. Unlike the engine it may use the file system, threads, the clock
@@ -33,6 +34,7 @@ pub mod shortage;
 pub mod simulation;
 pub mod sleeping;
 pub mod small_store;
+pub mod warnings;
 
 use std::path::Path;
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Capacity;
+use spanlog_engine::engine::background::charged_bytes;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::deletions::latest_store_ms;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -182,7 +183,7 @@ impl State {
         if capacity == 0 || half <= granted {
             return Ok(half);
         }
-        let others = engine.store_bytes().saturating_sub(2 * file.half_bytes() as u64);
+        let others = charged_bytes(engine).saturating_sub(2 * file.half_bytes() as u64);
         // Ample spare room is not worth refusing appends.
         let segment_len = engine.directories().segment_limit();
         let used_bytes = others + 2 * half as u64;

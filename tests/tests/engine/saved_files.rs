@@ -6,9 +6,9 @@ use std::sync::Arc;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{RepairPlan, Verification};
-use spanlog::{Message, Options, Position, Store};
+use spanlog::{ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
-use spanlog_tests::small_store::{ROOT, append, files, fixed_clock, open, options};
+use spanlog_tests::small_store::{ROOT, append, check, files, fixed_clock, open, options};
 
 const MIB: u64 = 1 << 20;
 const SEGMENT_BYTES: u64 = 4096;
@@ -139,6 +139,43 @@ fn a_file_that_was_never_a_segment_of_the_log_is_left_to_the_operator() {
     assert_eq!(saved_bytes(&store), 0);
     store.trim(store.watermarks().unwrap().appended).unwrap();
     assert!(exists(&disk, &aside));
+}
+
+#[test]
+fn a_file_that_an_operator_has_renamed_is_kept() {
+    for (disk, path) in [with_file_aside(), with_saved_bytes()] {
+        let renamed = PathBuf::from(format!("{}.keep", path.display()));
+        disk.rename(&path, &renamed).unwrap();
+        let store = open(&disk, options()).unwrap();
+        store.trim(store.watermarks().unwrap().appended).unwrap();
+        assert!(exists(&disk, &renamed));
+    }
+}
+
+/// An opening accepts that the first segments are missing, and cleaning would then delete the file.
+#[test]
+fn the_first_segment_outlives_an_interrupted_repair() {
+    let (disk, paths) = closed_store();
+    let aside = paths[0].parent().unwrap().with_extension("aside");
+    disk.make_dir(&aside).unwrap();
+    disk.rename(&paths[0], &aside.join(paths[0].file_name().unwrap())).unwrap();
+    assert_eq!(open(&disk, options()).unwrap_err().kind(), ErrorKind::Offline);
+    repair(&disk);
+    check(&open(&disk, options()).unwrap(), 0..80);
+}
+
+/// An earlier store at the same path, or an earlier truncation, may have left it.
+#[test]
+fn a_saved_file_past_the_end_of_the_log_costs_no_message() {
+    let (disk, _) = closed_store();
+    disk.make_dir(Path::new("/d0.aside")).unwrap();
+    let path = PathBuf::from(format!("/d0.aside/{:020}", 1000 * SEGMENT_BYTES));
+    disk.replace(&path, &vec![1; 10 << 20]).unwrap();
+    let store = open(&disk, options().capacity(8 * MIB)).unwrap();
+    assert_eq!(saved_bytes(&store), 10 * MIB);
+    append(&store, 80..120);
+    clean(&store);
+    check(&store, 0..120);
 }
 
 /// Retention never deletes the last segment, which would keep the store full for good.

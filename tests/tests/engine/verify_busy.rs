@@ -1,4 +1,5 @@
-//! A verification finds no damage in a healthy store that changes between any two of its calls.
+//! A verification or a read-only store raises no alarm about a healthy store that changes between
+//! any two of its calls.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,11 +7,16 @@ use std::thread;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::read::KeyQuery;
 use spanlog::repair::Verification;
-use spanlog::{Message, Options, Position, Store};
+use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
-use spanlog_tests::small_store::{ROOT, TOPIC, body, files, fixed_clock, open, options};
+use spanlog_tests::small_store::{
+    ROOT, TOPIC, bare_options, body, files, fixed_clock, open, options,
+};
+use spanlog_tests::warnings::with_warnings;
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
 
@@ -21,8 +27,8 @@ struct Disks {
 }
 
 /// Returns an open store with several segments and index files, all in its checkpoint.
-fn busy_store() -> (Disks, Store) {
-    let mem = Arc::new(MemDisk::new());
+fn busy_store(limits: Limits) -> (Disks, Store) {
+    let mem = Arc::new(MemDisk::with_limits(limits));
     let of_store = Arc::new(FaultDisk::new(mem.clone()));
     let options = options().move_rate(0).index_slots(Some(4)).index_entries(Some(20));
     let store = open(&of_store, options).unwrap();
@@ -38,26 +44,59 @@ fn busy_store() -> (Disks, Store) {
     (Disks { mem, of_store }, store)
 }
 
-fn verify(disk: &FaultDisk) -> spanlog::Result<Verification> {
+/// Verifies the store, and returns its findings if it seems damaged.
+fn verify(disk: &FaultDisk) -> Result<Vec<String>> {
     let mut verification =
         Verification::on(Arc::new(disk.clone()), fixed_clock(), ROOT, &Options::new())?;
     verification.run()?;
-    Ok(verification)
+    if verification.is_sound() {
+        return Ok(Vec::new());
+    }
+    Ok(verification.findings().iter().map(|finding| format!("{finding:?}")).collect())
 }
 
-/// Verifies a new store for each call of the verification, and changes it just before that call.
+/// Opens the store read-only, looks up its last message in both indexes, and returns its alarms.
+fn open_and_read(disk: &FaultDisk) -> Result<Vec<String>> {
+    let (outcome, mut alarms) = with_warnings(|| -> Result<bool> {
+        let reader = open(&Arc::new(disk.clone()), bare_options().read_only(true))?;
+        let batch = reader.read(TOPIC, 0, QueueOffset::new(64), ReadLimits::new())?;
+        assert_eq!(*batch.iter().next().unwrap().decode()?.body()?, *body(64).as_bytes());
+        assert_eq!(reader.query(TOPIC, "64", &KeyQuery::new())?.len(), 1);
+        reader.refresh()?;
+        reader.queues()?;
+        Ok(reader.recovery().rebuilt_queues)
+    });
+    if outcome? {
+        alarms.push("the queues were rebuilt".into());
+    }
+    Ok(alarms)
+}
+
 fn check_change_at_each_call(change: fn(&Disks, &Store)) {
-    let (disks, _store) = busy_store();
+    check_observer(Limits::DEFAULT, verify, change);
+    check_observer(Limits::DEFAULT, open_and_read, change);
+    // The files of many queues are opened on first use.
+    check_observer(Limits { few_queues: 1, ..Limits::DEFAULT }, open_and_read, change);
+}
+
+/// Observes a new store for each call of `observe`, and changes it just before that call.
+fn check_observer(
+    limits: Limits,
+    observe: fn(&FaultDisk) -> Result<Vec<String>>,
+    change: fn(&Disks, &Store),
+) {
+    let (disks, _store) = busy_store(limits);
     let undisturbed = FaultDisk::new(disks.mem);
-    verify(&undisturbed).unwrap();
+    observe(&undisturbed).unwrap();
+    let mut alarms = Vec::new();
     for operation in [Operation::List, Operation::Open, Operation::Read, Operation::Label] {
         for earlier_calls in 0..undisturbed.count(operation) {
-            let (disks, store) = busy_store();
+            let (disks, store) = busy_store(limits);
             let disk = FaultDisk::new(disks.mem.clone());
             let mut paused = disk.pause(operation);
-            let verifier = thread::spawn({
+            let observer = thread::spawn({
                 let disk = disk.clone();
-                move || verify(&disk)
+                move || observe(&disk)
             });
             paused.wait();
             for _ in 0..earlier_calls {
@@ -68,11 +107,13 @@ fn check_change_at_each_call(change: fn(&Disks, &Store)) {
             }
             change(&disks, &store);
             paused.wait();
-            let when = format!("after {earlier_calls} calls of {operation:?}");
-            let verified = verifier.join().unwrap().unwrap_or_else(|why| panic!("{when}: {why}"));
-            assert!(verified.is_sound(), "{when}: {:?}", verified.findings());
+            let found = observer.join().unwrap().unwrap_or_else(|error| vec![error.to_string()]);
+            for alarm in found {
+                alarms.push(format!("after {earlier_calls} calls of {operation:?}: {alarm}"));
+            }
         }
     }
+    assert!(alarms.is_empty(), "{alarms:#?}");
 }
 
 fn trim(_: &Disks, store: &Store) {

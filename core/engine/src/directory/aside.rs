@@ -5,10 +5,8 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, store_dir_exists};
 use crate::error::{ErrorKind, Result};
+use crate::files::BLOCK_BYTES;
 use crate::files::segment::name::{parse_saved_name, segment_name};
-
-/// The unit in which file systems usually allocate space.
-const BLOCK_BYTES: u64 = 4096;
 
 /// A file in `.spanlog/saved`, or a segment file that was set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]

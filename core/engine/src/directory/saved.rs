@@ -10,6 +10,7 @@ use crate::directory::Directories;
 use crate::directory::aside::{SavedFile, list_saved};
 use crate::error::Result;
 use crate::files::{SAVED, private_dir};
+use crate::options::Role;
 
 /// The saved files of an open store. Thread-safe.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +49,7 @@ impl<'a> SavedFiles<'a> {
         }
         for (id, file) in self.aside() {
             if file.position < start
+                && drives.registry().find(id).is_some_and(|row| row.role != Role::ReadOnly)
                 && let Some(drive) = drives.drive(id)
                 && drive.is_ready()
                 && is_removed(&file, drives.remove_path(id, &file.path))

@@ -57,6 +57,9 @@ pub(crate) const KEYS: &str = "index";
 /// The saved watermarks, under `.spanlog/`.
 pub(crate) const WATERMARKS: &str = "marks";
 
+/// Space that a directory or the last part of a file takes.
+pub(crate) const BLOCK_BYTES: u64 = 4096;
+
 /// The offset table, under `.spanlog/`.
 pub(crate) const OFFSET_TABLE: &str = "queues";
 

@@ -72,6 +72,10 @@ impl Survey {
         }
         let defers = self.can_defer_queues(offset_table);
         match self.queues.resume(&offset_table.queues, self.first_base(), defers) {
+            Err(error) if needs_rebuild(&error) && self.is_overtaken() => {
+                let text = "the writing process has deleted files while the store was being opened";
+                return Err(Error::new(ErrorKind::Gone, text).at(&self.root));
+            }
             Err(error) if needs_rebuild(&error) => {
                 log::warn!("rebuilding the consume queues: {error}");
                 return Ok(None);

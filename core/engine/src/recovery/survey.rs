@@ -421,6 +421,22 @@ impl Survey {
         }
     }
 
+    /// Returns true if the store is being opened read-only, and the writing process has deleted
+    /// segments or rewritten the queues since the survey. Files may seem to be missing then.
+    pub(super) fn is_overtaken(&self) -> bool {
+        if !self.options.read_only {
+            return false;
+        }
+        if let Some(before) = &self.watermarks
+            && let Ok(Some(now)) = self.read_watermarks()
+            && before.start < now.start
+        {
+            return true;
+        }
+        let queue_file_len = self.directories.registry().queue_file_len;
+        self.read_queue_file_len().is_some_and(|now| now < queue_file_len)
+    }
+
     /// Returns the path of the saved watermarks.
     pub fn watermarks_path(&self) -> PathBuf {
         private_dir(&self.root).join(WATERMARKS)

@@ -124,6 +124,21 @@ fn a_backup_succeeds_beside_retention() {
     known_fault("backup-fails-beside-retention", copy.step().is_ok());
 }
 
+/// Nothing tells the program that it has opened a backup, so it delivers what is due.
+#[test]
+fn a_backup_can_be_updated_after_a_program_has_opened_it() {
+    let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    store.append(&Message::new(TOPIC, 0, b"later").delay(DAY)).unwrap();
+    let disk = Arc::new(MemDisk::new());
+    let backup = open_backup(&disk, ROOT);
+    copy(&store, &backup).unwrap();
+    backup.close().unwrap();
+    let opened = open_at(&disk, bare_options(), NOW_MS + 2 * DAY_MS).unwrap();
+    while opened.run(Task::Deliver).unwrap() == Next::Again {}
+    opened.close().unwrap();
+    known_fault("opened-backup-stops-updates", copy(&store, &open_backup(&disk, ROOT)).is_ok());
+}
+
 /// The direction that once restored the store must not stay open after the store has changed.
 #[test]
 fn a_copy_does_not_roll_back_a_restored_store() {

@@ -10,7 +10,7 @@ use spanlog::{Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::sleeping::spawn_sleeping;
-use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, open, options};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, check, open, options};
 
 /// No message gets older than a second before its flush. Without a thread that flushes, the
 /// throttle does not pause a writer but makes it flush, which a test can see without a real clock.
@@ -111,4 +111,25 @@ fn the_first_deletion_opens_only_the_queues_of_deleted_messages() {
     let opened = disk.count(Operation::Open) - before;
     assert_eq!(store.bounds("first", 0).unwrap().unwrap().min.get(), 4);
     known_fault("first-deletion-opens-every-queue", opened < u64::from(QUEUES / 2));
+}
+
+/// Only the log shows the reader that the queue is empty.
+#[test]
+fn a_reader_does_not_read_the_log_for_a_queue_that_has_lost_its_files() {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    store.append(&Message::new("brief", 0, b"one")).unwrap();
+    append(&store, 0..1200);
+    store.run(Task::Checkpoint).unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let reader = open(&disk, bare_options().read_only(true).max_maps(8)).unwrap();
+    // This releases the mapping of the other queue.
+    check(&reader, 0..1200);
+    store.delete_topic("brief", false).unwrap();
+    store.trim(store.segments().unwrap()[1].base).unwrap();
+    let before = disk.count(Operation::Map);
+    reader.refresh().unwrap();
+    reader.queues().unwrap();
+    assert!(store.segments().unwrap().len() > 40);
+    known_fault("released-queue-slows-a-reader", disk.count(Operation::Map) - before < 20);
 }

@@ -29,7 +29,7 @@ pub use flush::{flush_step, keep_pace};
 pub use index::index_step;
 pub(crate) use notify::{rearm_waiter, set_event};
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
-pub use space::{FileSpace, file_space, index_bytes, probe_step};
+pub use space::{FileSpace, charged_bytes, file_space, index_bytes, probe_step};
 pub(crate) use space::{are_too_many_queues, limit_new_queues};
 pub use threads::{ROUND_INTERVAL, Workers, spawn};
 

@@ -13,8 +13,8 @@ use crate::directory::{Meter, SavedFiles, SegmentReserve};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
-use crate::files::{JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
-use crate::index::consume_queue::{BLOCK_BYTES, file_bytes_before, release};
+use crate::files::{BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
+use crate::index::consume_queue::{file_bytes_before, release};
 use crate::log::{LogState, Purpose};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
@@ -46,16 +46,7 @@ const MIN_SEGMENT_QUEUES: u64 = 64;
 
 impl Meter for Engine {
     fn charged_bytes(&self) -> u64 {
-        let mut bytes = self.store_bytes();
-        // Only the leader can end a segment. If a follower refused the rest of its last one, it
-        // could never delete it.
-        if self.log.status.is(LogState::Following)
-            && let Some(last) = self.log.snapshot().last()
-        {
-            let excess = last.allocated_bytes().saturating_sub(self.directories.segment_limit());
-            bytes = bytes.saturating_sub(excess);
-        }
-        bytes
+        charged_bytes(self)
     }
 
     fn deletable_index_bytes(&self, device: u64) -> u64 {
@@ -183,6 +174,24 @@ impl FileSpace {
     pub fn total_bytes(&self) -> u64 {
         self.kinds().iter().fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
     }
+}
+
+/// Returns the part of [`Engine::store_bytes`] that counts in the capacity. The rest could keep the
+/// store full for good.
+#[must_use]
+pub fn charged_bytes(engine: &Engine) -> u64 {
+    let saved = SavedFiles::of(&engine.directories);
+    let bytes = engine.store_bytes();
+    if !engine.log.status.is(LogState::Following) {
+        // Cleaning cannot reach these files before the log does.
+        return bytes.saturating_sub(saved.bytes_in(engine.segments_end()..Position::MAX_STORED));
+    }
+    // A follower needs room for all records of its leader, also for those that it has saved.
+    let bytes = bytes.saturating_sub(saved.bytes());
+    // Only the leader can end a segment. If a follower refused the rest of its last one, it could
+    // never delete it.
+    let last_bytes = engine.log.snapshot().last().map_or(0, |last| last.allocated_bytes());
+    bytes.saturating_sub(last_bytes.saturating_sub(engine.directories.segment_limit()))
 }
 
 /// Returns the parts of [`Engine::store_bytes`].

@@ -13,6 +13,9 @@ const MAX_POSITION: u64 = i64::MAX.unsigned_abs();
 /// The extension of a segment file that was moved, while its old file may still exist.
 const MOVING: &str = "moving";
 
+/// The extensions of the files in `.spanlog/saved`.
+const SAVED_KINDS: [&str; 3] = ["records", "bytes", "journal"];
+
 /// Returns true if `path` has the extension of a segment that is being moved.
 pub(crate) fn is_moving(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == MOVING)
@@ -56,10 +59,18 @@ pub fn parse_segment_name(name: &str) -> Option<Position> {
     name.parse().ok().map(Position::new).filter(|&base| base <= Position::MAX_STORED)
 }
 
-/// Returns the position with which the name of a saved file begins, or that of a segment file that
-/// was set aside.
+/// Returns the position in the name of a saved file, `POSITION-N.KIND`, or of a segment file that
+/// was set aside, `POSITION` or `POSITION.N`. A file that an operator has renamed has none.
 pub(crate) fn parse_saved_name(name: &str) -> Option<Position> {
-    parse_segment_name(name.split(['-', '.']).next()?)
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
+    let (stem, extension) = name.split_once('.').unwrap_or((name, "0"));
+    match stem.split_once('-') {
+        Some((position, number)) if is_number(number) && SAVED_KINDS.contains(&extension) => {
+            parse_segment_name(position)
+        }
+        None if is_number(extension) || extension == MOVING => parse_segment_name(stem),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

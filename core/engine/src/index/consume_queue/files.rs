@@ -81,6 +81,15 @@ pub(crate) struct QueueStorage {
 }
 
 impl QueueStorage {
+    /// Returns the level at which the rebuild of one queue is logged. A read-only store also needs
+    /// one if nothing is wrong, after the writing process has deleted the files.
+    pub(super) fn rebuild_level(&self) -> log::Level {
+        match self.access {
+            Access::Read => log::Level::Debug,
+            Access::Write => log::Level::Warn,
+        }
+    }
+
     /// Creates the parameters that all queues of a store share.
     pub(crate) fn new(
         disk: Arc<dyn Disk>,

@@ -10,6 +10,7 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::disk::{Access, EntryKind, FileSystem, is_inaccessible, list_if_exists};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::BLOCK_BYTES;
 use crate::files::{BATCH_QUEUES, is_unreadable};
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
@@ -20,9 +21,6 @@ use crate::index::consume_queue::queue::{
 use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
 use crate::record::{MessageView, is_directory_name};
-
-/// Space that a directory or the last part of a file takes.
-pub(crate) const BLOCK_BYTES: u64 = 4096;
 
 /// Number of queues that a store with many opens at once, to notice if all files are missing.
 const SAMPLED_QUEUES: usize = 16;
@@ -649,7 +647,7 @@ fn open_found(
         match queues.open_files(&topic, id) {
             Ok(files) => drop(queues.table.insert(make(&topic, id, files)?)),
             Err(error) if needs_rebuild(&error) => {
-                log::warn!("rebuilding the queue: {error}");
+                log::log!(queues.storage.rebuild_level(), "rebuilding the queue: {error}");
                 match discard(queues, &topic, id) {
                     // Its entries stay in memory, as after any failed write.
                     Err(error) if is_inaccessible(&error) => log::debug!("{error}"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::base::offsets::Position;
 use crate::directory::retention::{Capacity, Directory};
 use crate::disk::lacks_space;
+use crate::engine::background::charged_bytes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::state::Counts;
@@ -87,7 +88,7 @@ impl Cleaner {
         if policy.capacity == 0 || least.refuses(&policy) {
             return Err(error);
         }
-        let bytes = needed.saturating_sub(engine.store_bytes());
+        let bytes = needed.saturating_sub(charged_bytes(engine));
         let claimed = &engine.directories.shortage().claimed_bytes;
         claimed.fetch_add(bytes, Ordering::Relaxed);
         let mut outcome = Err(error);

@@ -139,7 +139,7 @@ impl Queues {
             outcome => return outcome,
         };
         if queue.needs_no_files() {
-            log::warn!("discarding the files of the queue: {damage}");
+            log::log!(self.storage.rebuild_level(), "discarding the files of the queue: {damage}");
             return self.replace_files(queue, &BTreeMap::new(), &(start..start));
         }
         if let Some((failed_ms, error)) = &*failed
@@ -147,7 +147,7 @@ impl Queues {
         {
             return Err(rebuild_error(queue, error));
         }
-        log::warn!("rebuilding the queue: {damage}");
+        log::log!(self.storage.rebuild_level(), "rebuilding the queue: {damage}");
         let mut bad = Vec::new();
         for other in self.all() {
             if Arc::ptr_eq(&other, queue) || other.has_bad_files(start) {

@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{
-    check_ownership, claim_links, find_aside, is_given, lock_directories, set_aside, split_lists,
+    check_ownership, claim_links, is_given, lock_directories, replace_segment_file, set_aside,
+    split_lists,
 };
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -200,9 +201,8 @@ impl RepairPlan {
             actions: Vec::new(),
             unrepairable: Vec::new(),
         };
-        let aside = survey.files_aside()?;
         for finding in verification.findings() {
-            plan.add(finding, &aside);
+            plan.add(finding);
         }
         let has_missing = plan
             .unrepairable
@@ -217,9 +217,8 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    /// Adds the action for a finding. `aside` are the segment files that an earlier repair set
-    /// aside, each with its start position and original path.
-    fn add(&mut self, finding: &Finding, aside: &[(Position, PathBuf)]) {
+    /// Adds the action for a finding.
+    fn add(&mut self, finding: &Finding) {
         let survey = Arc::clone(&self.survey);
         let path = finding.path.clone();
         let range = finding.range.clone().unwrap_or_default();
@@ -228,7 +227,7 @@ impl RepairPlan {
             _ if !finding.is_repairable => return self.unrepairable.push(finding.clone()),
             FindingKind::Missing if survey.is_lost(&range) => return,
             FindingKind::Missing if survey.is_complete() && !range.is_empty() => {
-                return self.add_missing(range, aside);
+                RepairAction::Abandon { range }
             }
             FindingKind::Record if self.can_pad(&range) => RepairAction::Pad { path, range },
             FindingKind::TornTail => RepairAction::TruncateTail { path, range },
@@ -250,20 +249,6 @@ impl RepairPlan {
         self.actions.push(action);
         if changes_log {
             self.actions.push(RepairAction::RebuildQueues);
-        }
-    }
-
-    /// Handles segments that are missing although all directories are online. Either an interrupted
-    /// repair has set them aside, or they are lost.
-    fn add_missing(&mut self, range: Range<Position>, aside: &[(Position, PathBuf)]) {
-        let len_bytes = self.survey.snapshot.last().map_or(0, |last| last.len_bytes());
-        let aside = aside.iter().filter(|(base, _)| range.contains(base));
-        let restored =
-            aside.map(|(_, path)| RepairAction::Resize { path: path.clone(), len_bytes });
-        let before = self.actions.len();
-        self.actions.extend(restored);
-        if self.actions.len() == before {
-            self.actions.push(RepairAction::Abandon { range });
         }
     }
 
@@ -478,23 +463,15 @@ fn parts<'a>(
 /// Bytes that are copied at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Replaces a file with a copy of length `len`, and returns the path of the old file. An
-/// interrupted repair may have set the old file aside already.
+/// Replaces a file with a copy of length `len`, and returns the path of the old file.
 fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
     let dir = path.parent().expect("a segment file is in a directory");
-    let aside = find_aside(disk, path)?;
-    let old = disk.open(aside.as_deref().unwrap_or(path), Access::Read)?;
+    let old = disk.open(path, Access::Read)?;
     let used = used_bytes(old.as_ref())?.min(len);
     let new = create_segment_file(disk, dir, len, used, len)?;
     copy(old.as_ref(), new.as_ref(), used)?;
     new.sync()?;
-    let aside = match aside {
-        Some(aside) => aside,
-        None => set_aside(disk, path)?,
-    };
-    new.link(path)?;
-    disk.sync_dir(dir)?;
-    Ok(aside)
+    replace_segment_file(disk, path, new.as_ref())
 }
 
 fn copy(from: &dyn File, to: &dyn File, len: u64) -> Result<()> {

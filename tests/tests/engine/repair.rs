@@ -12,6 +12,7 @@ use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{
     CursorOptions, Error, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
+use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, append, bare_options, files, fixed_clock, numbers, open, options, survivors, try_append,
@@ -336,21 +337,34 @@ fn a_failed_repair_can_be_repeated() {
     assert!(failures > 10, "{failures} repairs failed");
 }
 
-/// A repair was interrupted after it had moved a truncated segment and before the new file had its
-/// name. The segment and its messages were missing from then on.
+/// The segment must never be missing: an opening would accept that of the first one, and cleaning
+/// would then delete the file that was set aside.
 #[test]
 fn an_interrupted_repair_can_be_resumed() {
     let original = TestStore::closed();
-    let path = Path::new("/d1/00000000000000004096");
-    let disk = original.copy();
-    disk.truncate(path, 3000).unwrap();
-    let moved_to = Path::new("/d1.aside");
-    disk.make_dir(moved_to).unwrap();
-    disk.rename(path, &moved_to.join("00000000000000004096")).unwrap();
-    repair(&disk, "interrupted");
-    let found = survivors(&open(&disk, bare_options()).unwrap());
-    let expected = original.unaffected(path, &(3000..4096));
-    assert!(expected.iter().all(|number| found.numbers.contains(number)), "{found:?}");
+    for path in ["/d0/00000000000000000000", "/d1/00000000000000004096"].map(Path::new) {
+        for nth in 1.. {
+            let mem = original.copy();
+            mem.truncate(path, 3000).unwrap();
+            let disk = Arc::new(FaultDisk::new(mem.clone()));
+            let mut verification =
+                Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
+            verification.run().unwrap();
+            let plan = RepairPlan::of(&verification).unwrap();
+            disk.fail_from(nth);
+            if plan.apply().is_ok() {
+                break;
+            }
+            for disk in [mem.kill(), mem.crash(&mut || false)].map(Arc::new) {
+                let names = [path.to_owned(), path.with_extension("moving")];
+                assert!(names.iter().any(|name| disk.stat(name).unwrap().is_some()), "call {nth}");
+                repair(&disk, &format!("interrupted at call {nth}"));
+                let found = survivors(&open(&disk, bare_options()).unwrap());
+                let expected = original.unaffected(path, &(3000..4096));
+                assert!(expected.iter().all(|number| found.numbers.contains(number)), "{found:?}");
+            }
+        }
+    }
 }
 
 /// The key index is rebuilt. The valid part of the cursors' journal is kept, and the file is saved.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{RepairPlan, Verification};
-use spanlog::{ErrorKind, Message, Options, Position, Store};
+use spanlog::{Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{ROOT, append, check, files, fixed_clock, open, options};
 
@@ -152,18 +152,6 @@ fn a_file_that_an_operator_has_renamed_is_kept() {
     }
 }
 
-/// An opening accepts that the first segments are missing, and cleaning would then delete the file.
-#[test]
-fn the_first_segment_outlives_an_interrupted_repair() {
-    let (disk, paths) = closed_store();
-    let aside = paths[0].parent().unwrap().with_extension("aside");
-    disk.make_dir(&aside).unwrap();
-    disk.rename(&paths[0], &aside.join(paths[0].file_name().unwrap())).unwrap();
-    assert_eq!(open(&disk, options()).unwrap_err().kind(), ErrorKind::Offline);
-    repair(&disk);
-    check(&open(&disk, options()).unwrap(), 0..80);
-}
-
 /// An earlier store at the same path, or an earlier truncation, may have left it.
 #[test]
 fn a_saved_file_past_the_end_of_the_log_costs_no_message() {
@@ -202,7 +190,8 @@ fn a_saved_file_that_cannot_be_deleted_is_left_to_a_later_round() {
     // Only the segment of the file was ended for it.
     assert_eq!(store.watermarks().unwrap().start, Position::new(16 * MIB));
     assert!(saved_bytes(&store) > 9 * MIB);
-    disk.set_conditions(Conditions::default());
     store.append(&Message::new("jobs", 0, b"tea")).unwrap();
+    disk.set_conditions(Conditions::default());
+    store.clean(None).unwrap();
     assert_eq!(saved_bytes(&store), 0);
 }

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::disk::{Disk, EntryKind, PRIVATE_DIR, store_dir_exists};
+use crate::disk::{Disk, EntryKind, File, PRIVATE_DIR, store_dir_exists};
 use crate::error::{ErrorKind, Result};
 use crate::files::BLOCK_BYTES;
-use crate::files::segment::name::{parse_saved_name, segment_name};
+use crate::files::segment::name::{MOVING, parse_saved_name};
 
 /// A file in `.spanlog/saved`, or a segment file that was set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +34,22 @@ pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
     Ok(moved)
 }
 
+/// Replaces the segment file at `path` with `new`, which is durable and has no name. Sets the old
+/// file aside, and returns its new path.
+///
+/// The new file is linked first, under the name of a moved segment. So after an interruption, the
+/// next opening completes the replacement, and no file that was set aside is an only copy.
+pub fn replace_segment_file(disk: &dyn Disk, path: &Path, new: &dyn File) -> Result<PathBuf> {
+    let dir = path.parent().expect("a segment file has a parent directory");
+    let moving = path.with_extension(MOVING);
+    new.link(&moving)?;
+    disk.sync_dir(dir)?;
+    let aside = set_aside(disk, path)?;
+    disk.rename(&moving, path)?;
+    disk.sync_dir(dir)?;
+    Ok(aside)
+}
+
 /// Moves a file to `to`, or to a similar name if that one is taken.
 fn move_into(disk: &dyn Disk, path: &Path, to: &Path) -> Result<PathBuf> {
     let dir = to.parent().expect("the destination has a parent directory");
@@ -53,35 +69,6 @@ pub fn aside_dirs(dir: &Path) -> [PathBuf; 2] {
     let mut beside = dir.as_os_str().to_owned();
     beside.push(".aside");
     [beside.into(), dir.join(PRIVATE_DIR).join("aside")]
-}
-
-/// Returns the path to which the segment file `path` was set aside, if it was and no other file has
-/// replaced it.
-pub fn find_aside(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
-    if disk.stat(path)?.is_some() {
-        return Ok(None);
-    }
-    let dir = path.parent().expect("a segment file has a parent directory");
-    let name = path.file_name().expect("a segment file has a name");
-    for moved in aside_dirs(dir).map(|aside| aside.join(name)) {
-        if disk.stat(&moved)?.is_some() {
-            return Ok(Some(moved));
-        }
-    }
-    Ok(None)
-}
-
-/// Returns the files of a segment directory that were set aside under their own names, each with
-/// its position and its original path.
-pub(crate) fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
-    let mut files = Vec::new();
-    for file in list_aside(disk, dir)? {
-        let name = segment_name(file.position);
-        if file.path.ends_with(&name) {
-            files.push((file.position, dir.join(name)));
-        }
-    }
-    Ok(files)
 }
 
 /// Returns the files that were set aside from the segment directory `dir`.

@@ -37,7 +37,7 @@ mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
 pub use allocate::Allocator;
-pub use aside::{aside_dirs, find_aside, set_aside};
+pub use aside::{aside_dirs, replace_segment_file, set_aside};
 pub use configure::{Joined, SavedOptions, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use drives::Drives;
@@ -58,7 +58,6 @@ pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;
 
 pub(crate) use allocate::Limit;
-pub(crate) use aside::files_aside;
 pub(crate) use change::ChangeGuard;
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};

@@ -20,7 +20,7 @@ use crate::files::{DELETIONS, private_dir, with_remedy};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::condition::group_of;
 use crate::index::consume_queue::forget;
-use crate::log::LogState;
+use crate::log::{LogState, is_replicated};
 use crate::options::OnDamage;
 
 /// Decodes the file at `path`.
@@ -55,8 +55,7 @@ impl Engine {
 pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<String>> {
     let Engine { log, queues, waiting, .. } = engine;
     // Another node may still have the records, and could not index offset 0 after them.
-    let is_replicated = log.acks.are_required() || log.status.is(LogState::Following);
-    if is_replicated {
+    if is_replicated(log) {
         return Ok(BTreeSet::new());
     }
     let mut topics = forget::forgettable(queues, kept);

@@ -60,6 +60,7 @@ pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy};
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use relocate::{Relocation, finish_move};
+pub(crate) use replica::is_replicated;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
 pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

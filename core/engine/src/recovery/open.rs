@@ -159,12 +159,8 @@ impl Survey {
             self.inventory.check_not_emptied(saved.start..saved.flushed)?;
             // Missing first segments are normal, because RocketMQ deletes them. In a node they are
             // an error: as the leader, it would make its followers delete their copies.
-            let is_node = self.acknowledged.is_some();
-            if missing.is_none()
-                && !is_read_only
-                && saved.start < self.first_base()
-                && (is_node || self.is_first_segment_aside()?)
-            {
+            let is_node = self.acknowledged.is_some() && !is_read_only;
+            if missing.is_none() && is_node && saved.start < self.first_base() {
                 missing = Some(saved.start..self.first_base());
             }
         }
@@ -174,13 +170,6 @@ impl Survey {
             .with_advice("the option allow_offline opens the store without them")
             .at(&self.root)
             .with_range(gap.start.get()..gap.end.get()))
-    }
-
-    /// Returns true if an interrupted repair has set the segment before the first one aside.
-    /// Cleaning would delete that file if the log began after it.
-    fn is_first_segment_aside(&self) -> Result<bool> {
-        let len = self.directories.segment_len();
-        Ok(self.files_aside()?.iter().any(|(base, _)| *base + len == self.first_base()))
     }
 
     /// Recovers the store. Sets `is_whole` if the store was closed cleanly and there is nothing to

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    files_aside, holds_segments, is_lost, read_registry, refuse_dledger_root,
-    refuse_segment_directory, split_lists, with_reserve,
+    holds_segments, is_lost, read_registry, refuse_dledger_root, refuse_segment_directory,
+    split_lists, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -400,17 +400,6 @@ impl Survey {
             return false;
         };
         !registry.directories.is_empty() && self.directories.drives().offline().is_empty()
-    }
-
-    /// Returns the segment files that a repair set aside, each with its start position and original
-    /// path.
-    pub fn files_aside(&self) -> Result<Vec<(Position, PathBuf)>> {
-        let mut files = Vec::new();
-        let registry = self.directories.registry();
-        for directory in registry.directories.iter().filter(|directory| directory.is_online()) {
-            files.extend(files_aside(self.disk.as_ref(), &directory.path)?);
-        }
-        Ok(files)
     }
 
     /// Reads the saved watermarks, which an open store may have changed since the survey.

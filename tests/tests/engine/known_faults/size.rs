@@ -10,7 +10,9 @@ use spanlog::{Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::sleeping::spawn_sleeping;
-use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, check, open, options};
+use spanlog_tests::small_store::{
+    NOW_MS, ROOT, TOPIC, append, bare_options, numbers, open, options,
+};
 
 /// No message gets older than a second before its flush. Without a thread that flushes, the
 /// throttle does not pause a writer but makes it flush, which a test can see without a real clock.
@@ -118,18 +120,26 @@ fn the_first_deletion_opens_only_the_queues_of_deleted_messages() {
 fn a_reader_does_not_read_the_log_for_a_queue_that_has_lost_its_files() {
     let mem = Arc::new(MemDisk::new());
     let store = open(&mem, options()).unwrap();
-    store.append(&Message::new("brief", 0, b"one")).unwrap();
-    append(&store, 0..1200);
+    append(&store, 0..30);
+    let end = store.append(&Message::new("brief", 0, b"one")).unwrap().end;
+    append(&store, 30..1200);
     store.run(Task::Checkpoint).unwrap();
     let disk = Arc::new(FaultDisk::new(mem));
     let reader = open(&disk, bare_options().read_only(true).max_maps(8)).unwrap();
     // This releases the mapping of the other queue.
-    check(&reader, 0..1200);
+    let read_all = || assert!(numbers(&reader, 0).unwrap().len() > 300);
+    read_all();
+    let count_mappings = || {
+        let before = disk.count(Operation::Map);
+        reader.refresh().unwrap();
+        reader.queues().unwrap();
+        disk.count(Operation::Map) - before
+    };
+    assert!(store.trim(end).unwrap().get() > 0);
+    assert!(count_mappings() < 20, "another deletion is cheap");
+    read_all();
     store.delete_topic("brief", false).unwrap();
-    store.trim(store.segments().unwrap()[1].base).unwrap();
-    let before = disk.count(Operation::Map);
-    reader.refresh().unwrap();
-    reader.queues().unwrap();
+    store.trim(end + 4096).unwrap();
     assert!(store.segments().unwrap().len() > 40);
-    known_fault("released-queue-slows-a-reader", disk.count(Operation::Map) - before < 20);
+    known_fault("released-queue-slows-a-reader", count_mappings() < 20);
 }

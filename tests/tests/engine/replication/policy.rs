@@ -255,19 +255,24 @@ fn a_follower_with_a_small_capacity_keeps_up_with_segments_of_any_size() {
 
 /// After a corrupt record, a node saves the rest of its log, and receives those records again.
 #[test]
-fn the_saved_records_of_a_follower_leave_room_for_those_of_its_leader() {
-    let machines = pair().map(|machine| machine.with(&LARGE));
+fn the_saved_records_of_a_node_leave_room_for_those_of_its_group() {
+    let machines = group::<2>().map(|machine| machine.with(&LARGE));
     let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
     put(&leader).unwrap();
     wait_for_copy(&follower, &leader);
     let saved = Path::new(ROOT).join(".spanlog/saved/00000000000000000000-0.records");
     machines[1].disk.make_dir(saved.parent().unwrap()).unwrap();
     machines[1].disk.write(&saved, &vec![1; 10 << 20]);
     configure(&follower, "capacity=8MiB").unwrap();
-    let metrics = follower.metrics().unwrap();
-    assert_eq!((metrics.files.saved_bytes, metrics.is_full), (10 << 20, false));
     (0..50).for_each(|_| put(&leader).unwrap());
     wait_for_copy(&follower, &leader);
+    elect(&follower, 2, &[&leader]);
+    let metrics = follower.metrics().unwrap();
+    assert_eq!(metrics.capacity_bytes, Some(8 << 20));
+    assert_eq!((metrics.files.saved_bytes, metrics.is_full), (10 << 20, false));
+    put(&follower).unwrap();
+    follower.clean(None).unwrap();
     assert_eq!(start(&follower), Position::ZERO);
 }
 

@@ -350,6 +350,17 @@ fn a_cancellation_whose_owner_ends_does_not_report_that_it_found_nothing() {
     assert_eq!(error, ErrorKind::Unresponsive);
 }
 
+/// A second deletion would also delete what was appended after the first.
+#[test]
+fn a_deletion_whose_owner_ends_is_not_repeated() {
+    let dir = tempdir().unwrap();
+    let owner = open(&dir);
+    owner.append(&Message::new("replies", 0, b"old")).unwrap();
+    let delete = |client: &Store| kind(client.delete_topic("replies", false));
+    let error = with_ending_owner(dir.path(), owner, "replies", true, delete);
+    assert_eq!(error, ErrorKind::Unresponsive);
+}
+
 #[test]
 fn no_call_fails_because_the_owner_closes_the_store() {
     for _ in 0..10 {

@@ -15,7 +15,7 @@ use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
 use crate::files::{BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
 use crate::index::consume_queue::{file_bytes_before, release};
-use crate::log::{LogState, Purpose};
+use crate::log::{LogState, Purpose, is_replicated};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -180,17 +180,21 @@ impl FileSpace {
 /// store full for good.
 #[must_use]
 pub fn charged_bytes(engine: &Engine) -> u64 {
-    let saved = SavedFiles::of(&engine.directories);
-    let bytes = engine.store_bytes();
-    if !engine.log.status.is(LogState::Following) {
-        // Cleaning cannot reach these files before the log does.
-        return bytes.saturating_sub(saved.bytes_in(engine.segments_end()..Position::MAX_STORED));
+    let log = &engine.log;
+    let space = file_space(engine);
+    let bytes = space.total_bytes().saturating_sub(space.saved_bytes);
+    // A node receives the records that it has saved again, and needs their room for that.
+    if space.saved_bytes > 0 && !is_replicated(log) {
+        // Cleaning frees no other saved files.
+        let saved = SavedFiles::of(&engine.directories);
+        return bytes.saturating_add(saved.bytes_in(log.start()..engine.segments_end()));
     }
-    // A follower needs room for all records of its leader, also for those that it has saved.
-    let bytes = bytes.saturating_sub(saved.bytes());
+    if !log.status.is(LogState::Following) {
+        return bytes;
+    }
     // Only the leader can end a segment. If a follower refused the rest of its last one, it could
     // never delete it.
-    let last_bytes = engine.log.snapshot().last().map_or(0, |last| last.allocated_bytes());
+    let last_bytes = log.snapshot().last().map_or(0, |last| last.allocated_bytes());
     bytes.saturating_sub(last_bytes.saturating_sub(engine.directories.segment_limit()))
 }
 

@@ -11,7 +11,7 @@ const NAME_DIGITS: usize = 20;
 const MAX_POSITION: u64 = i64::MAX.unsigned_abs();
 
 /// The extension of a segment file that was moved, while its old file may still exist.
-const MOVING: &str = "moving";
+pub(crate) const MOVING: &str = "moving";
 
 /// The extensions of the files in `.spanlog/saved`.
 const SAVED_KINDS: [&str; 3] = ["records", "bytes", "journal"];
@@ -60,7 +60,7 @@ pub fn parse_segment_name(name: &str) -> Option<Position> {
 }
 
 /// Returns the position in the name of a saved file, `POSITION-N.KIND`, or of a segment file that
-/// was set aside, `POSITION` or `POSITION.N`. A file that an operator has renamed has none.
+/// was set aside, `POSITION` or `POSITION.N`.
 pub(crate) fn parse_saved_name(name: &str) -> Option<Position> {
     let is_number = |text: &str| text.parse::<u64>().is_ok();
     let (stem, extension) = name.split_once('.').unwrap_or((name, "0"));

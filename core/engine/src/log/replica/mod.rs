@@ -10,3 +10,10 @@ pub use acknowledged_file::read_acknowledged;
 pub use acks::{Acks, Term};
 pub use raw::{RawLog, not_the_end};
 pub use suspects::{Suspect, Suspects};
+
+use crate::log::{Log, LogState};
+
+/// Returns true if other nodes have the same log, or have had it.
+pub(crate) fn is_replicated(log: &Log) -> bool {
+    log.acks.are_required() || log.status.is(LogState::Following)
+}

@@ -2550,7 +2550,7 @@ export interface Inspection {
   storeBytes: number;
   /** That space by kind of file. */
   files: FileSpace;
-  /** The option `capacity`, which limits `storeBytes`, if it is set. */
+  /** The option `capacity`, if it is set. It limits `storeBytes`, apart from some saved files. */
   capacityBytes?: number;
   /** The part of `storeBytes` that the entries of the indexes take. They are in the root. */
   indexBytes: number;
@@ -2709,7 +2709,7 @@ export interface Metrics {
   storeBytes: number;
   /** That space by kind of file. */
   files: FileSpace;
-  /** The option `capacity`, which limits `storeBytes`, if it is set. */
+  /** The option `capacity`, if it is set. It limits `storeBytes`, apart from some saved files. */
   capacityBytes?: number;
   /** Number of messages that were ever appended to queues. */
   appendedMessages: number;

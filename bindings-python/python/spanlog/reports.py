@@ -374,7 +374,8 @@ class Inspection:
         store_bytes: Space that the files of the store take, in bytes. The holes of segments do not
             count.
         files: That space by kind of file.
-        capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
+        capacity_bytes: The option `capacity`, if it is set. It limits `store_bytes`, apart from
+            some saved files.
         index_bytes: The part of `store_bytes` that the entries of the indexes take. They are in the
             root.
         root_disk: The disk of the root. It has no segments, unless a directory has the same
@@ -548,7 +549,8 @@ class Metrics:
         store_bytes: Space that the files of the store take, in bytes. The holes of segments do not
             count.
         files: That space by kind of file.
-        capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
+        capacity_bytes: The option `capacity`, if it is set. It limits `store_bytes`, apart from
+            some saved files.
         appended_messages: Number of messages that were ever appended to queues.
         appended_bytes: Number of bytes that were ever appended to the log, including the padding of
             segments.

@@ -148,7 +148,7 @@ pub struct Inspection {
     pub store_bytes: u64,
     /// That space by kind of file.
     pub files: FileSpace,
-    /// The option `capacity`, which limits `store_bytes`, if it is set.
+    /// The option `capacity`, if it is set. It limits `store_bytes`, apart from some saved files.
     pub capacity_bytes: Option<u64>,
     /// The part of `store_bytes` that the entries of the indexes take. They are in the root.
     pub index_bytes: u64,
@@ -190,7 +190,7 @@ pub struct Metrics {
     pub store_bytes: u64,
     /// That space by kind of file.
     pub files: FileSpace,
-    /// The option `capacity`, which limits `store_bytes`, if it is set.
+    /// The option `capacity`, if it is set. It limits `store_bytes`, apart from some saved files.
     pub capacity_bytes: Option<u64>,
     /// Number of messages that were ever appended to queues.
     pub appended_messages: u64,

@@ -12,8 +12,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{
-    check_ownership, claim_links, is_given, lock_directories, replace_segment_file, set_aside,
-    split_lists,
+    check_ownership, claim_links, is_given, lock_directories, set_aside, split_lists,
 };
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -187,7 +186,7 @@ impl RepairPlan {
     /// of the log is missing, unless the options allow offline directories.
     ///
     /// # Errors
-    /// `Invalid` if the verification is not complete, or an error of listing a directory.
+    /// `Invalid` if the verification is not complete.
     pub fn of(verification: &Verification) -> Result<Self> {
         let (survey, last_ms) = verification
             .outcome()
@@ -463,21 +462,42 @@ fn parts<'a>(
 /// Bytes that are copied at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Replaces a file with a copy of length `len`, and returns the path of the old file.
+/// Replaces a file with a copy of length `len`, and returns the path at which the old one is saved.
+///
+/// The old file keeps its name until the last step. So an interrupted repair can be repeated, and
+/// a file that was set aside, which cleaning deletes, is never an only copy.
 fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
     let dir = path.parent().expect("a segment file is in a directory");
+    // It is no name of a segment, but one that a file keeps when it is set aside.
+    let temporary = path.with_extension("0");
+    if disk.stat(&temporary)?.is_some() {
+        disk.remove(&temporary)?;
+    }
     let old = disk.open(path, Access::Read)?;
+    let saved = disk.create(dir, old.len_bytes())?;
+    copy(old.as_ref(), saved.as_ref(), old.len_bytes())?;
+    saved.sync()?;
+    saved.link(&temporary)?;
+    let aside = set_aside(disk, &temporary)?;
     let used = used_bytes(old.as_ref())?.min(len);
     let new = create_segment_file(disk, dir, len, used, len)?;
     copy(old.as_ref(), new.as_ref(), used)?;
     new.sync()?;
-    replace_segment_file(disk, path, new.as_ref())
+    new.link(&temporary)?;
+    disk.rename_over(&temporary, path)?;
+    disk.sync_dir(dir)?;
+    Ok(aside)
 }
 
+/// Copies the first `len` bytes into a file of zeros. Holes stay holes.
 fn copy(from: &dyn File, to: &dyn File, len: u64) -> Result<()> {
     let mut chunk = vec![0; usize::try_from(CHUNK_BYTES.min(len)).expect("at most 1 MiB")];
     let mut at = 0;
-    while at < len {
+    while at < len
+        && let Some(data) = from.next_data(at)?
+        && data < len
+    {
+        at = data;
         let count = usize::try_from(CHUNK_BYTES.min(len - at)).expect("at most 1 MiB");
         from.read_at(at, &mut chunk[..count])?;
         to.write_at(at, &chunk[..count])?;

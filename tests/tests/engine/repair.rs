@@ -356,9 +356,11 @@ fn an_interrupted_repair_can_be_resumed() {
                 break;
             }
             for disk in [mem.kill(), mem.crash(&mut || false)].map(Arc::new) {
-                let names = [path.to_owned(), path.with_extension("moving")];
-                assert!(names.iter().any(|name| disk.stat(name).unwrap().is_some()), "call {nth}");
+                assert!(disk.stat(path).unwrap().is_some(), "call {nth}");
                 repair(&disk, &format!("interrupted at call {nth}"));
+                assert!(disk.stat(&path.with_extension("0")).unwrap().is_none(), "call {nth}");
+                let aside = files(disk.as_ref(), &path.parent().unwrap().with_extension("aside"));
+                assert!(aside.iter().any(|(_, len)| *len == 3000), "call {nth}: {aside:?}");
                 let found = survivors(&open(&disk, bare_options()).unwrap());
                 let expected = original.unaffected(path, &(3000..4096));
                 assert!(expected.iter().all(|number| found.numbers.contains(number)), "{found:?}");

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::disk::{Disk, EntryKind, File, PRIVATE_DIR, store_dir_exists};
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, store_dir_exists};
 use crate::error::{ErrorKind, Result};
 use crate::files::BLOCK_BYTES;
-use crate::files::segment::name::{MOVING, parse_saved_name};
+use crate::files::segment::name::parse_saved_name;
 
 /// A file in `.spanlog/saved`, or a segment file that was set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,22 +32,6 @@ pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
     };
     disk.sync_dir(dir)?;
     Ok(moved)
-}
-
-/// Replaces the segment file at `path` with `new`, which is durable and has no name. Sets the old
-/// file aside, and returns its new path.
-///
-/// The new file is linked first, under the name of a moved segment. So after an interruption, the
-/// next opening completes the replacement, and no file that was set aside is an only copy.
-pub fn replace_segment_file(disk: &dyn Disk, path: &Path, new: &dyn File) -> Result<PathBuf> {
-    let dir = path.parent().expect("a segment file has a parent directory");
-    let moving = path.with_extension(MOVING);
-    new.link(&moving)?;
-    disk.sync_dir(dir)?;
-    let aside = set_aside(disk, path)?;
-    disk.rename(&moving, path)?;
-    disk.sync_dir(dir)?;
-    Ok(aside)
 }
 
 /// Moves a file to `to`, or to a similar name if that one is taken.

@@ -37,7 +37,7 @@ mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
 pub use allocate::Allocator;
-pub use aside::{aside_dirs, replace_segment_file, set_aside};
+pub use aside::{aside_dirs, set_aside};
 pub use configure::{Joined, SavedOptions, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use drives::Drives;

@@ -11,7 +11,7 @@ const NAME_DIGITS: usize = 20;
 const MAX_POSITION: u64 = i64::MAX.unsigned_abs();
 
 /// The extension of a segment file that was moved, while its old file may still exist.
-pub(crate) const MOVING: &str = "moving";
+const MOVING: &str = "moving";
 
 /// The extensions of the files in `.spanlog/saved`.
 const SAVED_KINDS: [&str; 3] = ["records", "bytes", "journal"];

@@ -505,7 +505,7 @@ def test_most_tasks_do_not_ask_the_store_for_its_space(app, monkeypatch):
 
 def test_expired_waiting_result_moves_without_its_body(tmp_path):
     with small_app(tmp_path) as (_, store):
-        values = results.Results(store, is_final=bool)
+        values = results.Results(store)
         with backlog(store):
             values.set("task", bytes(5000), ttl=0)
         values.set("next", b"next", DAY)
@@ -529,7 +529,7 @@ def test_parts_of_a_waiting_result_are_moved_once(tmp_path, monkeypatch):
 
 def test_result_that_is_too_long_to_wait_is_offered_to_the_log(tmp_path, monkeypatch):
     with spanlog.Store(tmp_path / "store", capacity="512MiB") as store:
-        values = results.Results(store, is_final=bool)
+        values = results.Results(store)
         assert values._add_waiting("short", results._Value(b"", 0.0))
         # Space returns just after the backend has asked.
         monkeypatch.setattr(spanlog.Store, "wait_space", lambda *_, **__: False)
@@ -551,7 +551,7 @@ def test_slow_process_does_not_move_a_waiting_result_over_a_newer_one(tmp_path, 
         with backlog(store):
             app.backend.set("task", b"started" * 1000)
         assert store.scan_state("celery/waiting/")
-        slow = results.Results(store, is_final=bool)
+        slow = results.Results(store)
         append = slow._append
 
         def append_late(*arguments):

@@ -474,15 +474,16 @@ fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
         disk.remove(&temporary)?;
     }
     let old = disk.open(path, Access::Read)?;
+    // Neither file has a name before both have their space, so a full disk keeps neither.
+    let used = used_bytes(old.as_ref())?.min(len);
+    let new = create_segment_file(disk, dir, len, used, len)?;
+    copy(old.as_ref(), new.as_ref(), used)?;
+    new.sync()?;
     let saved = disk.create(dir, old.len_bytes())?;
     copy(old.as_ref(), saved.as_ref(), old.len_bytes())?;
     saved.sync()?;
     saved.link(&temporary)?;
     let aside = set_aside(disk, &temporary)?;
-    let used = used_bytes(old.as_ref())?.min(len);
-    let new = create_segment_file(disk, dir, len, used, len)?;
-    copy(old.as_ref(), new.as_ref(), used)?;
-    new.sync()?;
     new.link(&temporary)?;
     disk.rename_over(&temporary, path)?;
     disk.sync_dir(dir)?;
@@ -500,7 +501,10 @@ fn copy(from: &dyn File, to: &dyn File, len: u64) -> Result<()> {
         at = data;
         let count = usize::try_from(CHUNK_BYTES.min(len - at)).expect("at most 1 MiB");
         from.read_at(at, &mut chunk[..count])?;
-        to.write_at(at, &chunk[..count])?;
+        // Not every file system reports its holes.
+        if chunk[..count].iter().any(|&byte| byte != 0) {
+            to.write_at(at, &chunk[..count])?;
+        }
         at += count as u64;
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{RepairPlan, Verification};
-use spanlog::{Message, Options, Position, Store};
+use spanlog::{ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{ROOT, append, check, files, fixed_clock, open, options};
 
@@ -150,6 +150,20 @@ fn a_file_that_an_operator_has_renamed_is_kept() {
         store.trim(store.watermarks().unwrap().appended).unwrap();
         assert!(exists(&disk, &renamed));
     }
+}
+
+/// No cleaning could delete it, because the store does not open.
+#[test]
+fn a_repair_that_finds_no_space_saves_no_file() {
+    let (disk, paths) = closed_store();
+    disk.truncate(&paths[1], 3000).unwrap();
+    let used = || disk.space(Path::new("/")).unwrap().used;
+    let before = used();
+    disk.set_capacity(Path::new("/"), before + SEGMENT_BYTES);
+    let mut verification = Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
+    verification.run().unwrap();
+    let error = RepairPlan::of(&verification).unwrap().apply().unwrap_err();
+    assert_eq!((error.kind(), used()), (ErrorKind::Full, before));
 }
 
 /// An earlier store at the same path, or an earlier truncation, may have left it.

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, sum_bytes};
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::{Entries, Entry};
-use crate::cursor::moved::Piece;
+use crate::cursor::moved::{Piece, missing_records};
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
 use crate::cursor::state::CursorState;
 
@@ -34,7 +34,7 @@ pub struct UnfinishedJobs {
     pub from: u64,
     /// Earlier ones, which were delivered.
     pub pending: BTreeSet<u64>,
-    /// The offsets of the copies of those that have left the queue, in order.
+    /// The offsets of the copies of those that the queue does not have, in order.
     pub copies: Vec<Range<u64>>,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Unfinished<'a> {
     }
 
     /// Returns the unfinished jobs of a queue, among which all from `end` on count.
-    pub fn jobs(&self, queue: &ConsumeQueue, end: u64) -> UnfinishedJobs {
+    pub fn jobs(&self, engine: &Engine, queue: &ConsumeQueue, end: u64) -> Result<UnfinishedJobs> {
         let mut jobs = UnfinishedJobs { from: end, pending: BTreeSet::new(), copies: Vec::new() };
         for (_, state) in &self.cursors {
             if let Some(progress) = state.queues.get(&queue.id()) {
@@ -144,6 +144,9 @@ impl<'a> Unfinished<'a> {
                 let mut moved = progress.moved_below(progress.moved.originals_from(bounds));
                 moved.extend(progress.moved_ahead(bounds.max.get()));
                 jobs.copies.extend(moved.iter().filter_map(Piece::copies));
+                for piece in progress.moved_below(bounds.max.get()) {
+                    jobs.copies.extend(copies_in_gaps(engine, queue, &piece)?);
+                }
                 jobs.from = jobs.from.min(progress.next());
                 jobs.pending.extend(progress.pending().range(..end).map(|(offset, _)| offset));
             } else if !state.fixed_queues {
@@ -160,8 +163,23 @@ impl<'a> Unfinished<'a> {
             }
             is_joined
         });
-        jobs
+        Ok(jobs)
     }
+}
+
+/// Returns the copies of those messages of `piece` that are within the bounds of their queue, but
+/// have no entry there. A backup has such gaps if its source deleted originals between two updates.
+fn copies_in_gaps(engine: &Engine, queue: &ConsumeQueue, piece: &Piece) -> Result<Vec<Range<u64>>> {
+    let mut copies = Vec::new();
+    let Some(first_copy) = piece.copy else { return Ok(copies) };
+    for offset in missing_records(engine, queue, piece.offsets.clone())? {
+        // The entry of a record on a lost disk still has its length.
+        if sum_bytes(queue, offset..offset + 1)? == 0 {
+            let copy = first_copy + (offset - piece.offsets.start);
+            copies.push(copy..copy + 1);
+        }
+    }
+    Ok(copies)
 }
 
 fn of_topic<'a>(entries: &'a Entries, topic: &str) -> impl Iterator<Item = &'a Arc<Entry>> {

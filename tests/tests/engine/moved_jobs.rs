@@ -218,6 +218,29 @@ fn a_backup_has_the_moved_jobs() {
 }
 
 /// The backup has the original of the first job, and only a copy of the second one.
+/// Seed 13900551. The backup has the first and the last original, and only a copy of the other one.
+#[test]
+fn a_quota_counts_moved_jobs_whose_originals_a_backup_never_got() {
+    let (_, store) = new_store(options());
+    let (_, backup) = new_store(options().deliver(false));
+    let update = || {
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    };
+    let _cursor = workers(&store);
+    put(&store, &["a"]);
+    update();
+    put(&store, &["b"]);
+    pass(&store);
+    put(&store, &["c"]);
+    update();
+    let bytes = store.topic_usage(Some(TOPIC), 1).unwrap()[0].counted_bytes;
+    assert_eq!(backup.topic_usage(Some(TOPIC), 1).unwrap()[0].counted_bytes, bytes);
+    backup.set_topic_limits(TOPIC, None, bytes + 1).unwrap();
+    let error = backup.append(&Message::new(TOPIC, 0, b"")).unwrap_err();
+    assert_eq!((error.kind(), error.topic()), (ErrorKind::Full, Some(TOPIC)));
+}
+
 #[test]
 fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {
     let (_, store) = new_store(options());

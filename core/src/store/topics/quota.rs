@@ -138,8 +138,10 @@ impl LocalStore {
         let young: Vec<_> = queues.iter().map(|queue| first_young(engine, queue, cutoff)).collect();
         let cursors = self.cursors.of_topic(name)?;
         let unfinished = Unfinished::lock(&cursors, name);
-        let pairs = queues.iter().zip(young);
-        let counted: Vec<_> = pairs.map(|(queue, young)| unfinished.jobs(queue, young)).collect();
+        let mut counted = Vec::new();
+        for (queue, young) in queues.iter().zip(young) {
+            counted.push(unfinished.jobs(engine, queue, young)?);
+        }
         drop(unfinished);
         // Afterwards, so that a job that fails meanwhile counts as one of the two.
         let (letters, letter_bytes) = measure_letters(engine, &cursors, name, sum_bytes)?;

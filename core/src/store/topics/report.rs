@@ -142,7 +142,7 @@ impl LocalStore {
         for queue in queues {
             let young = first_young(&self.engine, queue, cutoff);
             let unfinished = Unfinished::lock(cursors, name);
-            let counted = unfinished.jobs(queue, young);
+            let counted = unfinished.jobs(&self.engine, queue, young)?;
             let slowest = unfinished.slowest(queue);
             drop(unfinished);
             let bounds = queue.bounds();

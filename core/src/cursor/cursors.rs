@@ -448,8 +448,9 @@ impl Cursors {
     }
 
     /// Removes the expired dead letters that retention does not find in their topics.
-    fn expire_letters(&self, entries: &[Arc<Entry>]) {
+    pub fn expire_letters(&self) {
         let engine = &self.engine;
+        let entries = &self.all().unwrap_or_default();
         let holding = entries.iter().filter(|entry| entry.state().holds());
         let held: BTreeSet<_> = holding.map(|entry| &*entry.topic).collect();
         for entry in entries {
@@ -498,7 +499,7 @@ fn no_cursor(topic: &str, name: &str) -> Error {
 impl Hold for Cursors {
     fn catch_up(&self) {
         self.has_wasted_copies.store(false, Ordering::Relaxed);
-        self.expire_letters(&self.all().unwrap_or_default());
+        self.expire_letters();
         self.release_room();
         self.reserve_room();
     }

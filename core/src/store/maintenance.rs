@@ -30,8 +30,7 @@ impl LocalStore {
     }
 
     pub(crate) fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
-        self.engine.check_writable()?;
-        self.limited.expire_all(self.cleaner.note_clock_step());
+        self.expire_messages()?;
         self.cleaner.clean(retention)
     }
 
@@ -41,11 +40,18 @@ impl LocalStore {
         max_segments: usize,
     ) -> Result<CleanPlan> {
         if max_segments > 0 {
-            self.engine.check_writable()?;
-            self.limited.expire_all(self.cleaner.note_clock_step());
+            self.expire_messages()?;
         }
         let (plan, _) = self.cleaner.clean_round(retention, max_segments)?;
         Ok(plan)
+    }
+
+    /// Lets the messages expire that would otherwise wait for the background step.
+    fn expire_messages(&self) -> Result<()> {
+        self.engine.check_writable()?;
+        self.limited.expire_all(self.cleaner.note_clock_step());
+        self.cursors.expire_letters();
+        Ok(())
     }
 
     pub(crate) fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {

@@ -214,6 +214,16 @@ fn dead_jobs_without_letters_expire() {
     }
 }
 
+/// Seed 14001551. A program without background steps, or `spanlog clean`, has no other way.
+#[test]
+fn a_requested_cleaning_lets_dead_jobs_without_letters_expire() {
+    let world = failed_on_a_full_disk(10);
+    world.clock.advance(25 * HOUR_MS);
+    world.free_disk();
+    world.store.clean(None).unwrap();
+    assert_eq!((world.counts(), world.letters()), ([0; 4], 0));
+}
+
 /// Seed 9601024. The time of a cursor follows the wall clock while the store is closed.
 #[test]
 fn an_implausible_clock_only_delays_the_expiry_of_dead_jobs() {

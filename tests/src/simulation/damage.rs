@@ -7,7 +7,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::Role;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options};
@@ -483,7 +482,7 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
 }
 
 /// Accepts the state that is left after the journal was destroyed, if the log may lack changes:
-/// their records were lost or deleted, or no directory could take them.
+/// their records were lost or deleted, or nothing was appended after them.
 fn allow_state_of_log(world: &mut World, options: &Options) -> Checked {
     let reader = world.open_on(&world.healthy_disk(), options.clone().read_only(true))?;
     let state = read_state(&reader)?;
@@ -493,8 +492,7 @@ fn allow_state_of_log(world: &mut World, options: &Options) -> Checked {
         ensure!(Damage, was_set, "the value of {key} was never set: {value:?}");
     }
     if !model.has_lost_records && !model.states.contains(&state) {
-        let is_writable = reader.disks()?.iter().any(|disk| disk.role == Role::ReadWrite);
-        let is_behind = !is_writable && model.recent_states.contains(&state);
+        let is_behind = model.recent_states.contains(&state);
         if model.start == 0 && !is_behind {
             return Ok(());
         }

@@ -203,6 +203,19 @@ fn the_state_is_rebuilt_from_the_other_disks() {
     known_fault("lost-root-forgets-state", value.is_some());
 }
 
+/// Seed 14001507. Only the next append copies a change to the log.
+#[test]
+fn state_that_was_set_after_the_last_append_is_rebuilt() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
+    let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
+    known_fault("lost-root-forgets-state", value.is_some());
+}
+
 #[test]
 fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
     let disk = Arc::new(MemDisk::new());

@@ -27,6 +27,9 @@ Examples:
   spanlog clean --root /data/log --min-age 0s --apply     # deletes all but the last segment
   spanlog clean --root /data/log --before 2147483648 --apply
 
+With --apply, dead letters and topics with a shorter retention expire first, which may free more
+segments than the plan has shown.
+
 Expired segments are deleted at any hour, oldest first. Other segments are deleted only if all disks
 are above the threshold `force`. The last segment and unfinished jobs are never deleted, and delayed
 and prepared messages are moved to the end of the log. The command works while a program shares the

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
@@ -447,8 +448,9 @@ impl Cursors {
         self.make_durable()
     }
 
-    /// Removes the expired dead letters that retention does not find in their topics.
-    pub fn expire_letters(&self) {
+    /// Removes the expired dead letters that retention does not find in their topics. They are
+    /// kept for `least` if that is longer than the retention of the store.
+    pub fn expire_letters(&self, least: Duration) {
         let engine = &self.engine;
         let entries = &self.all().unwrap_or_default();
         let holding = entries.iter().filter(|entry| entry.state().holds());
@@ -456,7 +458,7 @@ impl Cursors {
         for entry in entries {
             let topic = dead_letter_topic(&entry.name);
             let limits = self.journal.read(|values| Limits::of(values, &topic)).unwrap_or_default();
-            let most_ms = millis(engine.policy().retention);
+            let most_ms = millis(engine.policy().retention.max(least));
             let retention_ms = most_ms.min(limits.retention_ms.unwrap_or(most_ms));
             // A cursor of that topic is promised every letter.
             if !held.contains(&*topic) {
@@ -499,7 +501,7 @@ fn no_cursor(topic: &str, name: &str) -> Error {
 impl Hold for Cursors {
     fn catch_up(&self) {
         self.has_wasted_copies.store(false, Ordering::Relaxed);
-        self.expire_letters();
+        self.expire_letters(Duration::ZERO);
         self.release_room();
         self.reserve_room();
     }

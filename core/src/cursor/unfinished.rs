@@ -36,6 +36,8 @@ pub struct UnfinishedJobs {
     pub pending: BTreeSet<u64>,
     /// The offsets of the copies of those that the queue does not have, in order.
     pub copies: Vec<Range<u64>>,
+    /// The number of moved jobs in gaps of the queue, which are looked up one by one.
+    pub visited: usize,
 }
 
 impl CursorsByTopic {
@@ -137,7 +139,8 @@ impl<'a> Unfinished<'a> {
 
     /// Returns the unfinished jobs of a queue, among which all from `end` on count.
     pub fn jobs(&self, engine: &Engine, queue: &ConsumeQueue, end: u64) -> Result<UnfinishedJobs> {
-        let mut jobs = UnfinishedJobs { from: end, pending: BTreeSet::new(), copies: Vec::new() };
+        let mut jobs =
+            UnfinishedJobs { from: end, pending: BTreeSet::new(), copies: Vec::new(), visited: 0 };
         for (_, state) in &self.cursors {
             if let Some(progress) = state.queues.get(&queue.id()) {
                 let bounds = queue.bounds();
@@ -145,7 +148,9 @@ impl<'a> Unfinished<'a> {
                 moved.extend(progress.moved_ahead(bounds.max.get()));
                 jobs.copies.extend(moved.iter().filter_map(Piece::copies));
                 for piece in progress.moved_below(bounds.max.get()) {
-                    jobs.copies.extend(copies_in_gaps(engine, queue, &piece)?);
+                    let found = copies_in_gaps(engine, queue, &piece)?;
+                    jobs.visited += found.len();
+                    jobs.copies.extend(found);
                 }
                 jobs.from = jobs.from.min(progress.next());
                 jobs.pending.extend(progress.pending().range(..end).map(|(offset, _)| offset));

@@ -30,7 +30,7 @@ impl LocalStore {
     }
 
     pub(crate) fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {
-        self.expire_messages()?;
+        self.expire_messages(retention)?;
         self.cleaner.clean(retention)
     }
 
@@ -40,17 +40,17 @@ impl LocalStore {
         max_segments: usize,
     ) -> Result<CleanPlan> {
         if max_segments > 0 {
-            self.expire_messages()?;
+            self.expire_messages(retention)?;
         }
         let (plan, _) = self.cleaner.clean_round(retention, max_segments)?;
         Ok(plan)
     }
 
     /// Lets the messages expire that would otherwise wait for the background step.
-    fn expire_messages(&self) -> Result<()> {
+    fn expire_messages(&self, retention: Option<Duration>) -> Result<()> {
         self.engine.check_writable()?;
         self.limited.expire_all(self.cleaner.note_clock_step());
-        self.cursors.expire_letters();
+        self.cursors.expire_letters(retention.unwrap_or_default());
         Ok(())
     }
 

@@ -218,8 +218,13 @@ fn dead_jobs_without_letters_expire() {
 #[test]
 fn a_requested_cleaning_lets_dead_jobs_without_letters_expire() {
     let world = failed_on_a_full_disk(10);
-    world.clock.advance(25 * HOUR_MS);
     world.free_disk();
+    // Neither a shorter nor a longer retention in the call may cost them early.
+    for (hours, retention) in [(1, Duration::ZERO), (24, 48 * HOUR)] {
+        world.clock.advance(hours * HOUR_MS);
+        world.store.clean(Some(retention)).unwrap();
+        assert_eq!(world.store.cursors().unwrap()[0].counts.dead, 10);
+    }
     world.store.clean(None).unwrap();
     assert_eq!((world.counts(), world.letters()), ([0; 4], 0));
 }

@@ -217,7 +217,6 @@ fn a_backup_has_the_moved_jobs() {
     check_reopened(&restored);
 }
 
-/// The backup has the original of the first job, and only a copy of the second one.
 /// Seed 13900551. The backup has the first and the last original, and only a copy of the other one.
 #[test]
 fn a_quota_counts_moved_jobs_whose_originals_a_backup_never_got() {
@@ -241,6 +240,7 @@ fn a_quota_counts_moved_jobs_whose_originals_a_backup_never_got() {
     assert_eq!((error.kind(), error.topic()), (ErrorKind::Full, Some(TOPIC)));
 }
 
+/// The backup has the original of the first job, and only a copy of the second one.
 #[test]
 fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {
     let (_, store) = new_store(options());

@@ -148,7 +148,7 @@ impl LocalStore {
         items = items.saturating_add(usize::try_from(letters).unwrap_or(MAX_CHEAP_ITEMS));
         bytes += letter_bytes;
         for (queue, jobs) in queues.iter().zip(&counted) {
-            items += 1 + jobs.pending.len() + jobs.copies.len();
+            items += 1 + jobs.pending.len() + jobs.copies.len() + jobs.visited;
             bytes += moved_bytes(engine, &jobs.copies)?;
             bytes += bytes_of(queue, jobs, |offsets| {
                 if offsets.end.saturating_sub(offsets.start) < MIN_CACHED_MESSAGES {

@@ -27,9 +27,6 @@ Examples:
   spanlog clean --root /data/log --min-age 0s --apply     # deletes all but the last segment
   spanlog clean --root /data/log --before 2147483648 --apply
 
-With --apply, dead letters and topics with a shorter retention expire first, which may free more
-segments than the plan has shown.
-
 Expired segments are deleted at any hour, oldest first. Other segments are deleted only if all disks
 are above the threshold `force`. The last segment and unfinished jobs are never deleted, and delayed
 and prepared messages are moved to the end of the log. The command works while a program shares the
@@ -39,8 +36,8 @@ store.
 cursor holds are kept, and so are all after them, so the plan is an upper bound.
 
 In JSON the output is one object: deleted, bytes, start, root, applied, and without --before
-decisions (each with base, len_bytes, allocated_bytes, last_store_ms, held, deletes, reason, text,
-path).";
+may_delete_more (than this plan, with --apply) and decisions (each with base, len_bytes,
+allocated_bytes, last_store_ms, held, deletes, reason, text, path).";
 
 /// The number of segments that are deleted between two looks at signals.
 const STEP_SEGMENTS: usize = 32;
@@ -82,7 +79,7 @@ pub fn run(args: &CleanArgs, output: &mut Output) -> Outcome<()> {
         round.print_decisions(args.apply, output)?;
     }
     let text = summary(args.apply, round.deleted, round.bytes(), round.start);
-    args.apply.report(&root, round.to_json(), format_args!("\n{text}"), output)
+    args.apply.report(&root, round.to_json(args.apply), format_args!("\n{text}"), output)
 }
 
 fn summary(apply: Apply, deleted: usize, bytes: u64, start: Position) -> String {
@@ -176,7 +173,7 @@ impl Round {
         deleted.map(|decision| decision.allocated_bytes).sum()
     }
 
-    fn to_json(&self) -> serde_json::Value {
+    fn to_json(&self, apply: Apply) -> serde_json::Value {
         let decision = |decision: &SegmentDecision| {
             let mut row = json!(decision);
             let file = self.files.get(&decision.base);
@@ -187,20 +184,40 @@ impl Round {
             "deleted": self.deleted,
             "bytes": self.bytes(),
             "start": self.start,
+            "may_delete_more": !apply.is_given && self.why_incomplete().is_some(),
             "decisions": self.plan.decisions.iter().map(decision).collect::<Vec<_>>(),
         })
     }
 
     fn print_decisions(&self, apply: Apply, output: &mut Output) -> Outcome<()> {
         self.table().write(output)?;
-        let hint = match self.plan.obstacle() {
-            Some(Reason::KeptForParked) if !apply.is_given => {
-                Some("with --apply, the command moves these messages, and deletes more")
-            }
+        if !apply.is_given
+            && let Some(hint) = self.why_incomplete()
+        {
+            output.line(format_args!("hint: {hint}"))?;
+        }
+        let way_out = match self.plan.obstacle() {
+            Some(Reason::KeptForParked) if !apply.is_given => None,
             Some(Reason::KeptYoung { .. }) | None => None,
             Some(reason) => reason.way_out(),
         };
-        hint.map_or(Ok(()), |hint| output.line(format_args!("hint: {hint}")))
+        way_out.map_or(Ok(()), |hint| output.line(format_args!("hint: {hint}")))
+    }
+
+    /// Returns why `--apply` may delete more than the plan shows. Only the writer knows how much.
+    fn why_incomplete(&self) -> Option<&'static str> {
+        match self.plan.obstacle()? {
+            Reason::KeptForParked => {
+                Some("with --apply, the command moves these messages, and deletes more")
+            }
+            Reason::KeptForCursor { .. } => {
+                Some("with --apply, the command moves these jobs if they are few, and deletes more")
+            }
+            Reason::KeptForLeader => {
+                Some("if this node is the leader or a slave of RocketMQ, --apply may delete more")
+            }
+            _ => None,
+        }
     }
 
     fn table(&self) -> Table {

@@ -80,6 +80,7 @@ fn clean_moves_parked_messages_without_delivering_them() {
         let lines = "0123456789".repeat(1000) + "\n";
         cli.run_with("append --topic other --lines", lines.repeat(15).as_bytes()).text();
         assert!(cli.run("clean --min-age 0s").text().contains("hint: "));
+        assert!(cli.run("clean --min-age 0s --json").text().contains(r#""may_delete_more":true"#));
         assert_eq!(cli.run(line).object()["start"], 131_072, "{line}");
         assert_eq!(cli.run("parked delayed --json").objects().len(), 1, "{line}");
     }

@@ -29,8 +29,10 @@ use crate::cursor::room::{Schedule, reserve_for_backlog, with_less_detail};
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
-use crate::cursor::unwritten::{expire_unwritten, remove_unwritten};
-use crate::cursor::vacate::{FewJobs, LastMove, expire_moved_letters, forget_lost_copies};
+use crate::cursor::unwritten::{expire_unwritten, remove_expired, remove_unwritten};
+use crate::cursor::vacate::{
+    FewJobs, LastMove, end_of_expired_letters, expire_moved_letters, forget_lost_copies,
+};
 use crate::cursor::view::DelayedCounts;
 use crate::journal::{Claim, Journal, Limits, source_of};
 
@@ -452,21 +454,75 @@ impl Cursors {
     /// kept for `least` if that is longer than the retention of the store.
     pub fn expire_letters(&self, least: Duration) {
         let engine = &self.engine;
-        let entries = &self.all().unwrap_or_default();
-        let holding = entries.iter().filter(|entry| entry.state().holds());
-        let held: BTreeSet<_> = holding.map(|entry| &*entry.topic).collect();
-        for entry in entries {
-            let topic = dead_letter_topic(&entry.name);
-            let limits = self.journal.read(|values| Limits::of(values, &topic)).unwrap_or_default();
-            let most_ms = millis(engine.policy().retention.max(least));
-            let retention_ms = most_ms.min(limits.retention_ms.unwrap_or(most_ms));
-            // A cursor of that topic is promised every letter.
-            if !held.contains(&*topic) {
-                expire_unwritten(engine, entry, retention_ms);
+        for (entry, retention) in self.letter_retentions(self.all().unwrap_or_default(), least) {
+            if let Some(retention_ms) = retention.unwritten_ms {
+                expire_unwritten(engine, &entry, retention_ms);
             }
-            if let Err(error) = expire_moved_letters(engine, entry, retention_ms) {
+            if let Err(error) = expire_moved_letters(engine, &entry, retention.moved_ms) {
                 log::debug!("the dead letters of cursor {} cannot expire yet: {error}", entry.name);
             }
+        }
+    }
+
+    /// Returns copies of the cursors that [`Cursors::expire_letters`] would change, as it would
+    /// leave them. They must not be saved.
+    pub(super) fn preview_expiry(&self, least: Duration) -> Vec<Arc<Entry>> {
+        let engine = &self.engine;
+        let entries = self.all_current().unwrap_or_default();
+        let mut copies = Vec::new();
+        for (entry, retention) in self.letter_retentions(entries, least) {
+            let end = end_of_expired_letters(engine, &entry, retention.moved_ms).unwrap_or(0);
+            if end == 0 && entry.state().letters_due_ms.is_none() {
+                continue;
+            }
+            let mut state = entry.state().clone();
+            let mut has_changed = false;
+            if let Some(retention_ms) = retention.unwritten_ms {
+                has_changed = remove_expired(engine, &entry, &mut state, retention_ms).is_some();
+            }
+            if !state.is_redriving && state.dead_from < end {
+                state.dead_from = end;
+                has_changed = true;
+            }
+            if has_changed {
+                let journal = Arc::clone(&self.journal);
+                copies.push(Arc::new(Entry::new(journal, &entry.topic, &entry.name, state)));
+            }
+        }
+        copies
+    }
+
+    /// Returns each cursor with the retention of its dead letters. `entries` are all cursors.
+    fn letter_retentions(
+        &self,
+        entries: Vec<Arc<Entry>>,
+        least: Duration,
+    ) -> Vec<(Arc<Entry>, LetterRetention)> {
+        let holding = entries.iter().filter(|entry| entry.state().holds());
+        let held: BTreeSet<_> = holding.map(|entry| entry.topic.to_string()).collect();
+        let most_ms = millis(self.engine.policy().retention.max(least));
+        let topics: Vec<_> = entries.iter().map(|entry| dead_letter_topic(&entry.name)).collect();
+        // In a read-only store, each call may load the whole journal.
+        let all = self
+            .journal
+            .read(|values| topics.iter().map(|topic| Limits::of(values, topic)).collect());
+        let all: Vec<_> = all.unwrap_or_default();
+        let mut retentions = Vec::new();
+        for ((entry, topic), limits) in entries.into_iter().zip(topics).zip(all) {
+            let moved_ms = most_ms.min(limits.retention_ms.unwrap_or(most_ms));
+            // A cursor of that topic is promised every letter.
+            let unwritten_ms = if held.contains(&topic) { None } else { Some(moved_ms) };
+            retentions.push((entry, LetterRetention { moved_ms, unwritten_ms }));
+        }
+        retentions
+    }
+
+    /// Indexes the log, so that the cursors hold the messages that were just appended. Returns the
+    /// position of a record that cannot be indexed, if there is one.
+    fn index_for_holders(&self) -> Option<Position> {
+        match self.engine.index_appended() {
+            Ok(_) => None,
+            Err(_) => Some(self.engine.indexed()),
         }
     }
 
@@ -493,6 +549,13 @@ impl Cursors {
     }
 }
 
+/// The ages at which the dead letters of a cursor expire, in milliseconds.
+struct LetterRetention {
+    moved_ms: u64,
+    /// For dead jobs without letters. `None` if they are kept.
+    unwritten_ms: Option<u64>,
+}
+
 /// Returns the error for a cursor that does not exist.
 fn no_cursor(topic: &str, name: &str) -> Error {
     Error::new(ErrorKind::Invalid, format!("topic {topic} has no cursor {name}"))
@@ -515,11 +578,7 @@ impl Hold for Cursors {
     /// it has not acknowledged durably: a power failure sets it back to that record.
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
-        // Otherwise the cursors would not hold messages that were just appended.
-        let stuck_at = match engine.index_appended() {
-            Ok(_) => None,
-            Err(_) => Some(engine.indexed()),
-        };
+        let stuck_at = self.index_for_holders();
         let Ok(mut entries) = self.all_current() else {
             return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
         };
@@ -543,6 +602,21 @@ impl Hold for Cursors {
                 _ => Needs::all(entry),
             };
             holders.extend(needs.holders(engine, entry, stuck_at));
+        }
+        holders
+    }
+
+    fn preview_holders(&self, retention: Duration) -> Vec<Holder> {
+        let engine = &self.engine;
+        let mut holders = self.holders();
+        for copy in self.preview_expiry(retention) {
+            let (topic, cursor) = copy.key();
+            let reason = Reason::KeptForCursor { topic, cursor };
+            if holders.iter().any(|holder| holder.reason == reason) {
+                holders.retain(|holder| holder.reason != reason);
+                let needs = Needs::of(engine, &copy, copy.state());
+                holders.extend(needs.holders(engine, &copy, self.index_for_holders()));
+            }
         }
         holders
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
@@ -102,6 +103,11 @@ impl Needs {
         let dead_from = state.dead_from;
         state.moved_letters.remove(0..dead_from);
         entry.save_if_own(&mut state)?;
+        Ok(Self::of(engine, entry, state))
+    }
+
+    /// Returns the needs of a cursor with this `state`, whether that is saved or not.
+    pub fn of(engine: &Engine, entry: &Entry, state: MutexGuard<'_, CursorState>) -> Self {
         let mut queues = BTreeMap::new();
         for (&id, progress) in state.queues.iter() {
             let min =
@@ -111,7 +117,7 @@ impl Needs {
         let settings = state.without_queues();
         drop(state);
         // Afterwards, so that a job that fails meanwhile is needed as one of the two.
-        Ok(Self { settings, queues, letters: first_letters(engine, entry) })
+        Self { settings, queues, letters: first_letters(engine, entry) }
     }
 
     /// Returns what the cursor keeps: the log from the first message that it needs, or all of it if

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::MutexGuard;
@@ -91,6 +92,15 @@ impl Cursors {
     /// Like [`Cursors::all_current`], for [`Unfinished::lock`].
     pub fn by_topic(&self) -> Result<CursorsByTopic> {
         self.with_current(|entries| CursorsByTopic(entries.clone()))
+    }
+
+    /// Like [`Cursors::by_topic`], as [`Cursors::expire_letters`] would leave them.
+    pub fn by_topic_after_expiry(&self, least: Duration) -> Result<CursorsByTopic> {
+        let mut cursors = self.by_topic()?;
+        for copy in self.preview_expiry(least) {
+            cursors.0.insert(copy.key(), copy);
+        }
+        Ok(cursors)
     }
 }
 

@@ -42,16 +42,7 @@ pub fn remove_unwritten(
 /// of them would stay so for good.
 pub fn expire_unwritten(engine: &Engine, entry: &Entry, retention_ms: u64) {
     let mut state = entry.state();
-    if state.letters_due_ms.is_none() {
-        return;
-    }
-    let now_ms = state.time.update(engine.clock());
-    let has_jumped = date_after_jump(engine, &mut state, now_ms);
-    let end_ms = now_ms.saturating_sub_unsigned(retention_ms);
-    let count = remove_unwritten(engine, entry, &mut state, end_ms);
-    if count == 0 && !has_jumped {
-        return;
-    }
+    let Some(count) = remove_expired(engine, entry, &mut state, retention_ms) else { return };
     let outcome = entry.save(&mut state);
     drop(state);
     let Entry { topic, name, .. } = entry;
@@ -63,6 +54,23 @@ pub fn expire_unwritten(engine: &Engine, entry: &Entry, retention_ms: u64) {
     if let Err(error) = outcome {
         log::debug!("cannot save cursor {name} yet: {error}");
     }
+}
+
+/// The part of [`expire_unwritten`] that changes `state`. Returns the number of expired jobs, or
+/// `None` if there is nothing to save.
+pub fn remove_expired(
+    engine: &Engine,
+    entry: &Entry,
+    state: &mut CursorState,
+    retention_ms: u64,
+) -> Option<u64> {
+    // Only a cursor with such jobs has this time.
+    state.letters_due_ms?;
+    let now_ms = state.time.update(engine.clock());
+    let has_jumped = date_after_jump(engine, state, now_ms);
+    let end_ms = now_ms.saturating_sub_unsigned(retention_ms);
+    let count = remove_unwritten(engine, entry, state, end_ms);
+    if count > 0 || has_jumped { Some(count) } else { None }
 }
 
 /// Lets the dead jobs age from now on whose age is implausible, as retention does with segments:

@@ -421,8 +421,18 @@ fn load(engine: &Engine, entry: &Entry, held: Held) -> Result<(u64, u64)> {
 /// Removes the moved letters that were written `retention_ms` ago or earlier. Their segments are
 /// younger, and the retention of their topic does not find them.
 pub fn expire_moved_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -> Result<()> {
-    if entry.state().moved_letters.is_empty() {
+    let end = end_of_expired_letters(engine, entry, retention_ms)?;
+    let mut state = entry.state();
+    if state.is_redriving || end <= state.dead_from {
         return Ok(());
+    }
+    entry.set_dead_from(&mut state, end)
+}
+
+/// Returns the offset after the last moved dead letter that is `retention_ms` old, or 0.
+pub fn end_of_expired_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -> Result<u64> {
+    if entry.state().moved_letters.is_empty() {
+        return Ok(0);
     }
     let mut end = 0;
     'letters: for piece in pieces(engine, entry, Lane::Letters)? {
@@ -438,11 +448,7 @@ pub fn expire_moved_letters(engine: &Engine, entry: &Entry, retention_ms: u64) -
             end = offset + 1;
         }
     }
-    let mut state = entry.state();
-    if state.is_redriving || end <= state.dead_from {
-        return Ok(());
-    }
-    entry.set_dead_from(&mut state, end)
+    Ok(end)
 }
 
 /// Forgets the copies that were lost or destroyed while their originals are still in the log. The

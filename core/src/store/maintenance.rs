@@ -49,8 +49,9 @@ impl LocalStore {
     /// Lets the messages expire that would otherwise wait for the background step.
     fn expire_messages(&self, retention: Option<Duration>) -> Result<()> {
         self.engine.check_writable()?;
-        self.limited.expire_all(self.cleaner.note_clock_step());
+        // First, because a dead job keeps the later messages of its queue from expiring.
         self.cursors.expire_letters(retention.unwrap_or_default());
+        self.limited.expire_all(self.cleaner.note_clock_step());
         Ok(())
     }
 

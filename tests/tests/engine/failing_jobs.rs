@@ -229,6 +229,23 @@ fn a_requested_cleaning_lets_dead_jobs_without_letters_expire() {
     assert_eq!((world.counts(), world.letters()), ([0; 4], 0));
 }
 
+/// `spanlog clean` shows the plan of a read-only store, and `--apply` must not delete more.
+#[test]
+fn a_plan_shows_the_segments_of_dead_jobs_that_are_about_to_expire() {
+    let world = failed_on_a_full_disk(10);
+    world.free_disk();
+    world.store.append(&Message::new("other", 0, &[])).unwrap();
+    world.store.flush().unwrap();
+    world.clock.advance(25 * HOUR_MS);
+    let options = store_options().read_only(true);
+    let reader = Store::open_on(world.disk.clone(), Arc::clone(&world.clock), ROOT, options);
+    let planned = reader.unwrap().clean_round(None, 0).unwrap().delete_count;
+    assert!(planned > 0);
+    assert_eq!(world.store.plan_clean(true).unwrap().delete_count, planned);
+    assert_eq!(world.store.cursors().unwrap()[0].counts.dead, 10);
+    assert_eq!(world.store.clean(None).unwrap().len(), planned);
+}
+
 /// Seed 9601024. The time of a cursor follows the wall clock while the store is closed.
 #[test]
 fn an_implausible_clock_only_delays_the_expiry_of_dead_jobs() {

@@ -567,3 +567,24 @@ fn moved_jobs_count_and_stop_neither_expiry_nor_the_deletion_of_segments() {
     cursor.ack(forgotten).unwrap();
     assert_eq!(fill(&store, "jobs"), 3);
 }
+
+/// `spanlog clean` shows the plan of a read-only store, and `--apply` must not delete more.
+#[test]
+fn a_plan_shows_the_segments_of_messages_that_are_about_to_expire() {
+    let (disk, clock, store) = new_store(bare_options());
+    store.set_topic_limits("brief", Some(MINUTE), 0).unwrap();
+    for topic in ["brief", "lasting"] {
+        for _ in 0..12 {
+            put(&store, topic).unwrap();
+        }
+    }
+    store.flush().unwrap();
+    assert_eq!(store.plan_clean(true).unwrap().delete_count, 0);
+    clock.advance(120_000);
+    let reader = Store::open_on(disk, clock, ROOT, bare_options().read_only(true)).unwrap();
+    let planned = reader.clean_round(None, 0).unwrap().delete_count;
+    assert!(planned > 0);
+    assert_eq!(store.plan_clean(true).unwrap().delete_count, planned);
+    assert_eq!(first(&store, "brief"), 0);
+    assert_eq!(store.clean(None).unwrap().len(), planned);
+}

@@ -110,6 +110,17 @@ pub trait Hold: Send + Sync {
         Position::ZERO
     }
 
+    /// Returns what [`Hold::holders`] would be in a requested round with this `retention`, which
+    /// begins by letting messages expire. Lets none expire.
+    fn preview_holders(&self, _retention: Duration) -> Vec<Holder> {
+        self.holders()
+    }
+
+    /// Likewise for [`Hold::expired_end`], at the time `now_ms`.
+    fn preview_expired_end(&self, _retention: Duration, _now_ms: i64) -> Position {
+        self.expired_end()
+    }
+
     /// Called before each round of the background step selects its segments.
     fn begin_round(&self, _cleaner: &Cleaner, _now_ms: i64) {}
 
@@ -214,7 +225,21 @@ impl Cleaner {
     /// caller requested the round.
     #[must_use]
     pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
-        self.plan_with_holds(&self.engine.policy(), now_ms, manual, Position::ZERO).0
+        let policy = self.engine.policy();
+        if manual {
+            return self.preview(&policy, now_ms);
+        }
+        self.plan_with_holds(&policy, now_ms, false, Position::ZERO).0
+    }
+
+    /// Returns the plan that a requested round would have once its messages have expired.
+    fn preview(&self, options: &Options, now_ms: i64) -> CleanPlan {
+        let retention = options.retention;
+        let time_ms = self.note_clock_step();
+        let ends = self.holds.iter().map(|hold| hold.preview_expired_end(retention, time_ms));
+        let expired_end = ends.max().unwrap_or_default();
+        let holders = || self.collect_holders(|hold| hold.preview_holders(retention));
+        self.decide(options, now_ms, true, Position::ZERO, expired_end, &holders)
     }
 
     /// Runs a requested round, and another one after each that movable records have ended. Returns
@@ -256,8 +281,7 @@ impl Cleaner {
         let retention = retention.unwrap_or(policy.retention);
         let options = Options::clone(&policy).retention(retention).forced_clean(policy.may_force());
         if max_segments == 0 {
-            let (plan, _) = self.plan_with_holds(&options, now_ms, true, Position::ZERO);
-            return Ok((plan, Vec::new()));
+            return Ok((self.preview(&options, now_ms), Vec::new()));
         }
         self.check_leading()?;
         self.engine.log.remove_expired_files()?;
@@ -385,10 +409,14 @@ impl Cleaner {
     /// Returns everything that keeps segments from being deleted. A plan names the first holder
     /// that applies. The last hold comes first, because records end up there.
     fn holders(&self) -> Vec<Holder> {
+        self.collect_holders(|hold| hold.holders())
+    }
+
+    fn collect_holders(&self, of: impl Fn(&dyn Hold) -> Vec<Holder>) -> Vec<Holder> {
         // First, because the holds do not see later records.
         let acknowledged = self.engine.log.acks.acknowledged();
         let unseen = acknowledged.map(|from| Holder::new(Reason::KeptUnacknowledged, from));
-        let lists: Vec<_> = self.holds.iter().map(|hold| hold.holders()).collect();
+        let lists: Vec<_> = self.holds.iter().map(|hold| of(hold.as_ref())).collect();
         lists.into_iter().rev().flatten().chain(unseen).collect()
     }
 
@@ -400,6 +428,20 @@ impl Cleaner {
         now_ms: i64,
         manual: bool,
         trim: Position,
+        holders: &dyn Fn() -> Vec<Holder>,
+    ) -> CleanPlan {
+        let expired_end = self.holds.iter().map(|hold| hold.expired_end()).max();
+        self.decide(options, now_ms, manual, trim, expired_end.unwrap_or_default(), holders)
+    }
+
+    /// Like [`Cleaner::plan_for`], with the given value for [`Hold::expired_end`].
+    fn decide(
+        &self,
+        options: &Options,
+        now_ms: i64,
+        manual: bool,
+        trim: Position,
+        expired_end: Position,
         holders: &dyn Fn() -> Vec<Holder>,
     ) -> CleanPlan {
         let engine = &self.engine;
@@ -441,7 +483,7 @@ impl Cleaner {
             local_hour,
             manual,
             trim,
-            expired_end: self.holds.iter().map(|hold| hold.expired_end()).max().unwrap_or_default(),
+            expired_end,
             leader_start,
             appended: engine.log.appended(),
             options,

@@ -3,18 +3,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use spanlog_engine::base::offsets::Position;
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::{has_expired, outdated_expirations};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, has_expired, outdated_expirations};
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
 use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::read::{Cutoff, MOVED_TOPIC};
 
+use crate::cursor::Unfinished;
 use crate::delay::record::is_parking_topic;
+use crate::journal::Limits;
 use crate::store::topics::limited::{LimitedTopics, Topic};
 
 /// Number of topics whose messages one round searches. Writers may be waiting for it.
@@ -100,6 +104,32 @@ impl LimitedTopics {
         Ok(())
     }
 
+    /// Returns the offsets below which a requested round with this `retention` would hide further
+    /// messages. Also works in a read-only store, which has not loaded the limits.
+    fn preview_expiry(&self, retention: Duration, now_ms: i64) -> Result<NextOffsets> {
+        let engine = &*self.engine;
+        let topics: Vec<_> = self.journal.read(|values| {
+            Limits::all(values).map(|(name, limits)| (name.to_owned(), limits)).collect()
+        })?;
+        let mut ends = NextOffsets::new();
+        if topics.is_empty() {
+            return Ok(ends);
+        }
+        let cursors = self.cursors.by_topic_after_expiry(retention)?;
+        for (name, limits) in topics {
+            let Some(cutoff) = self.cutoff(limits.retention_ms, now_ms) else { continue };
+            engine.index_topic(&name)?;
+            for queue in engine.queues().of_topic(&name) {
+                let Ok((young, _)) = cutoff.first_young(engine, &queue) else { continue };
+                let end = young.min(Unfinished::lock(&cursors, &name).floor(&queue));
+                if queue.bounds().min.get() < end {
+                    ends.insert((name.clone(), queue.id()), QueueOffset::new(end));
+                }
+            }
+        }
+        Ok(ends)
+    }
+
     /// Has the journal forget the expired messages whose segments were deleted.
     fn forget_deleted(&self) -> Result<()> {
         let engine = &*self.engine;
@@ -133,31 +163,54 @@ impl Hold for LimitedTopics {
     }
 
     fn expired_end(&self) -> Position {
-        let engine = &*self.engine;
-        // The queues may lack the messages of an offline directory.
-        if !has_expired(engine.queues()) || !offline_positions(engine).is_empty() {
+        if !has_expired(self.engine.queues()) {
             return Position::ZERO;
         }
-        let snapshot = engine.log().snapshot();
-        let Some(oldest) = snapshot.segments().first() else { return Position::ZERO };
-        // First, because the queues have no later records.
-        let mut end = engine.indexed();
-        for queue in engine.queues().all() {
-            let bounds = queue.bounds();
-            // The records of these topics have holds of their own.
-            let is_held = matches!(queue.topic(), JOURNAL_TOPIC | MOVED_TOPIC)
-                || is_parking_topic(queue.topic());
-            if is_held || bounds.min == bounds.max {
-                continue;
-            }
-            match queue.next_entry(bounds.min.get(), bounds.min.get() + 1) {
-                Ok(Some((_, first))) if first.position >= oldest.end() => {
-                    end = end.min(first.position);
-                }
-                // The message is in the oldest segment, or may be restored to it.
-                _ => return Position::ZERO,
-            }
-        }
-        end
+        end_of_expired(&self.engine, |queue| queue.bounds().min.get())
     }
+
+    fn preview_expired_end(&self, retention: Duration, now_ms: i64) -> Position {
+        let ends = self.preview_expiry(retention, now_ms).unwrap_or_default();
+        if ends.is_empty() {
+            return self.expired_end();
+        }
+        end_of_expired(&self.engine, |queue| {
+            let end = ends.get(&(queue.topic().to_owned(), queue.id()));
+            end.copied().unwrap_or(queue.bounds().min).get()
+        })
+    }
+}
+
+/// Returns a position before which all messages have expired. `first_kept` returns the offset at
+/// which the expired messages of a queue end.
+fn end_of_expired(engine: &Engine, first_kept: impl Fn(&ConsumeQueue) -> u64) -> Position {
+    // The queues may lack the messages of an offline directory.
+    if !offline_positions(engine).is_empty() {
+        return Position::ZERO;
+    }
+    let snapshot = engine.log().snapshot();
+    let Some(oldest) = snapshot.segments().first() else { return Position::ZERO };
+    // First, because the queues have no later records.
+    let mut end = engine.indexed();
+    for queue in engine.queues().all() {
+        let bounds = queue.bounds();
+        // The records of these topics have holds of their own.
+        let is_held =
+            matches!(queue.topic(), JOURNAL_TOPIC | MOVED_TOPIC) || is_parking_topic(queue.topic());
+        if is_held {
+            continue;
+        }
+        let kept = first_kept(&queue);
+        if kept >= bounds.max.get() {
+            continue;
+        }
+        match queue.next_entry(kept, kept + 1) {
+            Ok(Some((_, first))) if first.position >= oldest.end() => {
+                end = end.min(first.position);
+            }
+            // The message is in the oldest segment, or may be restored to it.
+            _ => return Position::ZERO,
+        }
+    }
+    end
 }

@@ -271,6 +271,9 @@ fn the_saved_records_of_a_node_leave_room_for_those_of_its_group() {
     let metrics = follower.metrics().unwrap();
     assert_eq!(metrics.capacity_bytes, Some(8 << 20));
     assert_eq!((metrics.files.saved_bytes, metrics.is_full), (10 << 20, false));
+    let reading = spanlog::Options::new().read_only(true).background(false);
+    let reader = spanlog_tests::small_store::open(&machines[1].disk, reading).unwrap();
+    assert_eq!(reader.inspect().unwrap().refused, None);
     put(&follower).unwrap();
     follower.clean(None).unwrap();
     assert_eq!(start(&follower), Position::ZERO);

@@ -13,7 +13,9 @@ use crate::directory::{Meter, SavedFiles, SegmentReserve};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
-use crate::files::{BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir};
+use crate::files::{
+    ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
+};
 use crate::index::consume_queue::{file_bytes_before, release};
 use crate::log::{LogState, Purpose, is_replicated};
 
@@ -184,7 +186,7 @@ pub fn charged_bytes(engine: &Engine) -> u64 {
     let space = file_space(engine);
     let bytes = space.total_bytes().saturating_sub(space.saved_bytes);
     // A node receives the records that it has saved again, and needs their room for that.
-    if space.saved_bytes > 0 && !is_replicated(log) {
+    if space.saved_bytes > 0 && !is_node(engine) {
         // Cleaning frees no other saved files.
         let saved = SavedFiles::of(&engine.directories);
         return bytes.saturating_add(saved.bytes_in(log.start()..engine.segments_end()));
@@ -196,6 +198,16 @@ pub fn charged_bytes(engine: &Engine) -> u64 {
     // never delete it.
     let last_bytes = log.snapshot().last().map_or(0, |last| last.allocated_bytes());
     bytes.saturating_sub(last_bytes.saturating_sub(engine.directories.segment_limit()))
+}
+
+/// Returns true if the store is replicated, also if another process writes it.
+fn is_node(engine: &Engine) -> bool {
+    if is_replicated(&engine.log) {
+        return true;
+    }
+    // The log of a reader waits for no followers.
+    let path = private_dir(&engine.root).join(ACKNOWLEDGED);
+    engine.options.read_only && matches!(engine.disk.stat(&path), Ok(Some(_)))
 }
 
 /// Returns the parts of [`Engine::store_bytes`].

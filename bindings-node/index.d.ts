@@ -2427,6 +2427,26 @@ export interface DirectoryReport {
   segments: number;
   /** The space that the segments take, in bytes. */
   segmentBytes: number;
+  /**
+   * Why its disk counts as much slower than the others, if it does. Until it recovers, it only
+   * takes segments for which they have no room.
+   */
+  slow?: string;
+  /** Number of reads that its disk has failed since the store was opened. */
+  readErrors: number;
+  /**
+   * Number of writes and flushes that its disk has failed since the store was opened. A lack of
+   * space is not counted.
+   */
+  writeErrors: number;
+  /** The last of these errors, if it is less than a minute old. */
+  recentError?: string;
+  /** Number of flushes of its files since the store was opened. */
+  flushes: number;
+  /** Total duration of these flushes, in microseconds. */
+  flushTimeUs: number;
+  /** Median duration of the last five flushes in microseconds, if there were any. */
+  recentFlushUs?: number;
 }
 
 /** The space that the files of a store take, by kind. */
@@ -2564,7 +2584,7 @@ export interface Inspection {
   queues: QueueReport[];
   /** Ranges of the log that are in offline directories, as positions. */
   offline: Range[];
-  /** The messages that are lost or offline. */
+  /** The messages that are lost or offline. May be empty while the root is offline. */
   losses: Loss[];
   /** Number of files that are mapped into memory. */
   maps: number;
@@ -2758,7 +2778,7 @@ export interface Metrics {
   cursors: CursorReport[];
   /** The directories with their disk usage. */
   directories: DirectoryReport[];
-  /** The disk of the root. */
+  /** The disk of the root. While it is offline, cursors and missing messages may be left out. */
   rootDisk: DirectoryReport;
   /**
    * The 20 largest topics, followed by the 20 others that are closest to their quotas. Empty if the

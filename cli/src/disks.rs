@@ -32,14 +32,15 @@ Tasks (all but the first work while a program runs, if it has opened the store w
 
 Without a subcommand, this changes nothing and works beside any program. It answers even if disks
 are lost or hang, and names the next command for each problem. Only a program that has opened the
-store with `shared` can report that one of its writes hangs or has failed.
+store with `shared` can report its errors and flush times, or that one of its writes hangs.
 
 Exit codes without a subcommand; the first that applies:
   13  a flush failed, and the store must be reopened
-   7  a directory is offline (missing, hanging or failing), or messages are missing
+   7  a directory or the root is offline (missing, hanging or failing), or messages are missing
    5  appends are refused
   17  the program or a disk has not answered within --timeout
-   0  healthy. There can be warnings, for example about messages that were abandoned
+  12  a disk has failed a read or a write within the last minute
+   0  healthy. There can be warnings, for example about a slow disk or abandoned messages
 If the store cannot be read at all, the code is that of the error: see `spanlog --help`.
 
 Disk usage is used / (used + available), as in `df`. The state of a disk is the highest threshold

@@ -26,7 +26,7 @@ pub enum Kind {
     Unreadable,
     /// A flush failed, and the store must be reopened.
     Poisoned,
-    /// A directory is missing, hangs or fails.
+    /// A directory or the root is missing, hangs or fails.
     Offline,
     /// Messages are missing, and the operator has not abandoned them.
     Loss,
@@ -34,12 +34,16 @@ pub enum Kind {
     Refused,
     /// The owner or a disk does not answer.
     Unresponsive,
+    /// A disk that is online has failed a read or a write within the last minute.
+    Failing,
     /// Messages were abandoned. The operator knows, so this and the rest are only warnings.
     Abandoned,
     /// Segments are deleted before they expire, or that frees no space.
     Full,
     /// The disk of the root is above `clean`, and will be full before those of the log.
     RootFilling,
+    /// A disk is much slower than the others.
+    Slow,
     /// Segments should move, but cannot.
     MoveBlocked,
     /// The store neither leads nor follows, or lacks followers or its coordinator.
@@ -54,16 +58,18 @@ pub enum Kind {
 
 impl Kind {
     /// Each kind with its name in JSON and metrics.
-    pub const NAMES: [(Self, &str); 14] = [
+    pub const NAMES: [(Self, &str); 16] = [
         (Self::Unreadable, "unreadable"),
         (Self::Poisoned, "poisoned"),
         (Self::Offline, "offline"),
         (Self::Loss, "loss"),
         (Self::Refused, "refused"),
         (Self::Unresponsive, "unresponsive"),
+        (Self::Failing, "failing"),
         (Self::Abandoned, "abandoned"),
         (Self::Full, "full"),
         (Self::RootFilling, "root_filling"),
+        (Self::Slow, "slow"),
         (Self::MoveBlocked, "move_blocked"),
         (Self::Replication, "replication"),
         (Self::Index, "index"),
@@ -79,7 +85,7 @@ impl Kind {
     /// Returns the kind of error whose exit code reports the problem, or `None` for a warning.
     pub fn error_kind(self) -> Option<ErrorKind> {
         match self {
-            Self::Unreadable => Some(ErrorKind::Io),
+            Self::Unreadable | Self::Failing => Some(ErrorKind::Io),
             Self::Poisoned => Some(ErrorKind::Poisoned),
             Self::Offline | Self::Loss => Some(ErrorKind::Offline),
             Self::Refused => Some(ErrorKind::Full),
@@ -145,10 +151,12 @@ impl Health {
             Ok(reports) => {
                 for directory in &reports.inspection.directories {
                     health.check_directory(directory, reports);
+                    health.check_disk(directory);
                 }
                 health.check_losses(reports);
                 health.check_appends(reports, status.time_ms);
-                health.check_root(reports);
+                health.check_root(&reports.inspection.root_disk);
+                health.check_root_space(reports);
                 health.check_features(reports);
                 if let Some(error) = &reports.failure {
                     health.add_failure(Kind::Incomplete, "a report is incomplete", error);
@@ -236,6 +244,25 @@ impl Health {
         }
     }
 
+    /// Reports a disk that still works, but not well.
+    fn check_disk(&mut self, directory: &DirectoryReport) {
+        if directory.offline.is_some() {
+            return;
+        }
+        let name = directory.path.display();
+        let drain = format!("disks drain {}", quoted(&directory.path));
+        if let Some(error) = &directory.recent_error {
+            self.add(Kind::Failing, format!("the disk of {name} has errors"), error);
+            self.advise("list the damage", "verify");
+            self.advise("move its segments, and replace it", &drain);
+        }
+        if let Some(why) = &directory.slow {
+            self.add(Kind::Slow, format!("{name} is slow"), why);
+            self.advise("the store avoids it, and uses it again once it is fast", "");
+            self.advise("if no other program keeps it busy, replace it", &drain);
+        }
+    }
+
     fn check_losses(&mut self, reports: &Reports) {
         let inspection = &reports.inspection;
         // The messages of a disk that only refuses writes are not missing.
@@ -293,7 +320,18 @@ impl Health {
         }
     }
 
-    fn check_root(&mut self, reports: &Reports) {
+    fn check_root(&mut self, root: &DirectoryReport) {
+        if let Some(why) = &root.offline {
+            self.add(Kind::Offline, "the root is offline", why);
+            self.advise("repair or mount its disk, and then restart the program", "");
+        } else if let Some(error) = &root.recent_error {
+            self.add(Kind::Failing, "the disk of the root has errors", error);
+            self.advise("make a backup while the store can be read", "copy BACKUP");
+            self.advise("then stop the program, and move the root to another disk", "");
+        }
+    }
+
+    fn check_root_space(&mut self, reports: &Reports) {
         let root = &reports.inspection.root_disk;
         let Some(ratio) = root.used_ratio else { return };
         if !is_root_filling(reports) {
@@ -324,7 +362,7 @@ impl Health {
     }
 
     fn advise_on_space(&mut self, reports: &Reports) {
-        // Another disk for segments would not help: see `check_root`.
+        // Another disk for segments would not help: see `check_root_space`.
         if is_root_filling(reports) {
             return self.advise("see what keeps the oldest segments", "clean");
         }

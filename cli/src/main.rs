@@ -2,6 +2,7 @@
 // clippy.toml restricts the use of files, clock and threads in the library, not in the command.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
+mod activity;
 mod append;
 mod args;
 mod bench;

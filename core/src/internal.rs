@@ -27,7 +27,7 @@ pub use crate::timer::{is_interrupted, wait_in_slices};
 /// of the public types that take a disk are hidden, and as unstable as this module.
 pub mod disk {
     pub use spanlog_engine::disk::{
-        Access, Clock, Disk, Entry, EntryKind, File, FileSystem, Lock, Map, MemDisk, OsDisk, Space,
-        Stat,
+        Access, Clock, Disk, Entry, EntryKind, File, FileSystem, Lock, Map, MemDisk, OsDisk,
+        Presence, Space, Stat,
     };
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex, MutexGuard, Weak};
 
 use spanlog::internal::disk::{
-    Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, MemDisk, Space, Stat,
+    Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, MemDisk, Presence, Space, Stat,
 };
 use spanlog::internal::{Limits, Pool};
 use spanlog::{Error, ErrorKind, Result};
@@ -243,6 +243,8 @@ struct Plan {
     paused: Option<(Operation, Arc<Barrier>)>,
     /// The clock that flushes advance, and the bytes that they write per millisecond.
     speed: Option<(Arc<Clock>, u64)>,
+    /// The clock that each flush below one of the paths advances, and by how many milliseconds.
+    latency: Option<(Arc<Clock>, Vec<PathBuf>, i64)>,
     unreadable: Option<PathBuf>,
     conditions: Conditions,
     /// The mappings to which the conditions apply, each with the path of its file.
@@ -382,6 +384,12 @@ impl FaultDisk {
     /// Makes each [`File::sync_range`] advance a manual clock by the time that its bytes take.
     pub fn set_speed(&self, clock: &Arc<Clock>, bytes_per_ms: u64) {
         self.plan().speed = Some((Arc::clone(clock), bytes_per_ms));
+    }
+
+    /// Makes each flush of a file below one of `dirs` advance a manual clock by `time_ms`.
+    pub fn set_latency(&self, clock: &Arc<Clock>, dirs: &[&str], time_ms: i64) {
+        let dirs = dirs.iter().map(PathBuf::from).collect();
+        self.plan().latency = Some((Arc::clone(clock), dirs, time_ms));
     }
 
     /// Removes every planned fault.
@@ -688,6 +696,12 @@ impl FaultFile {
         if self.failed.load(Ordering::Relaxed) {
             self.disk.plan().flushed_after_failure = Some(self.path());
         }
+        let latency = self.disk.plan().latency.clone();
+        if let Some((clock, dirs, time_ms)) = latency
+            && dirs.iter().any(|dir| self.path().starts_with(dir))
+        {
+            clock.advance(time_ms);
+        }
         let is_silent = self.disk.has_silent_fault(SilentFault::Sync);
         let outcome =
             self.enter(Operation::Sync).and_then(|()| if is_silent { Ok(()) } else { flush() });
@@ -737,6 +751,13 @@ impl File for FaultFile {
         self.inner.link(path)?;
         path.clone_into(&mut self.path.lock().unwrap());
         Ok(())
+    }
+
+    fn presence(&self, path: &Path) -> Presence {
+        match self.inner.presence(path) {
+            Presence::Present if self.disk.is_unmounted(path) => Presence::Elsewhere,
+            presence => presence,
+        }
     }
 
     fn map(&self, access: Access) -> Result<Arc<Map>> {

@@ -13,6 +13,9 @@ tests:
       - {series: spanlog_headroom_bytes, values: 9000-1x59 9000-1x59 9000-1x60}
       - {series: spanlog_refused_appends_total, values: 7x90 0x90}
       - {series: spanlog_lost_messages, values: 0x180}
+      - {series: spanlog_root_online, values: 1x180}
+      - {series: 'spanlog_disk_read_errors_total{directory="/a"}', values: 7x90 0x90}
+      - {series: 'spanlog_directory_slow{directory="/a"}', values: 0x60 1x5 0x115}
       - {series: 'spanlog_lag_seconds{cursor="c"}', values: 4000x5 3000x175}
       - {series: spanlog_replication_lag_bytes, values: 1e6x180}
       - {series: 'spanlog_replication_followers{in_sync="false"}', values: 1x5 0x175}
@@ -86,6 +89,10 @@ tests:
       - {series: spanlog_replication_lag_bytes, values: 1e9x20}
       - {series: 'spanlog_replication_followers{in_sync="false"}', values: 1x20}
       - {series: spanlog_replication_epoch, values: 1+1x20}
+      - {series: spanlog_root_online, values: 0x20}
+      - {series: 'spanlog_disk_read_errors_total{directory="/a"}', values: 0 1x19}
+      - {series: 'spanlog_disk_write_errors_total{directory="/b"}', values: 0 1x19}
+      - {series: 'spanlog_directory_slow{directory="/a"}', values: 1x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
@@ -100,3 +107,6 @@ tests:
           - {labels: '{alertname="SpanlogReplicationLag"}', value: 1}
           - {labels: '{alertname="SpanlogFollowerOutOfSync"}', value: 1}
           - {labels: '{alertname="SpanlogFrequentFailovers"}', value: 1}
+          - {labels: '{alertname="SpanlogRootOffline"}', value: 1}
+          - {labels: '{alertname="SpanlogDiskErrors"}', value: 2}
+          - {labels: '{alertname="SpanlogDiskSlow"}', value: 1}

@@ -28,6 +28,31 @@ groups:
           summary: "{{ $labels.directory }} on {{ $labels.instance }} is offline"
           description: The disk is missing, hangs or fails. `spanlog disks` names the next step.
 
+      - alert: SpanlogRootOffline
+        expr: spanlog_root_online == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The root of the store on {{ $labels.instance }} is offline
+          description: Cursors and state cannot be saved, and the program could not start again.
+
+      - alert: SpanlogDiskErrors
+        expr: >-
+          increase(spanlog_disk_read_errors_total[1h]) > 0
+          or increase(spanlog_disk_write_errors_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.directory }} on {{ $labels.instance }} has had errors
+          description: Check the kernel's log, run `spanlog verify`, and plan to replace the disk.
+
+      - alert: SpanlogDiskSlow
+        expr: avg_over_time(spanlog_directory_slow[1h]) > 0.2
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} is much slower than the other disks"
+          description: The store avoids it. `spanlog disks` has the flush times.
+
       - alert: SpanlogMessagesMissing
         expr: spanlog_problems{kind="loss"} > 0
         for: 1m

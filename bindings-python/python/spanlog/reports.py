@@ -245,6 +245,15 @@ class DirectoryReport:
             drained.
         segments: Number of segments.
         segment_bytes: The space that the segments take, in bytes.
+        slow: Why its disk counts as much slower than the others, if it does. Until it recovers, it
+            only takes segments for which they have no room.
+        read_errors: Number of reads that its disk has failed since the store was opened.
+        write_errors: Number of writes and flushes that its disk has failed since the store was
+            opened. A lack of space is not counted.
+        recent_error: The last of these errors, if it is less than a minute old.
+        flushes: Number of flushes of its files since the store was opened.
+        flush_time: Total duration of these flushes, in seconds.
+        recent_flush: Median duration of the last five flushes in seconds, if there were any.
     """
 
     path: str
@@ -260,6 +269,13 @@ class DirectoryReport:
     is_readable: bool
     segments: int
     segment_bytes: int
+    slow: str | None
+    read_errors: int
+    write_errors: int
+    recent_error: str | None
+    flushes: int
+    flush_time: float
+    recent_flush: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -385,7 +401,7 @@ class Inspection:
             first.
         queues: The queues, ordered by topic and number.
         offline: Ranges of the log that are in offline directories, as positions.
-        losses: The messages that are lost or offline.
+        losses: The messages that are lost or offline. May be empty while the root is offline.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
         unfreed: The likely cause if deleting segments frees no space.
@@ -579,7 +595,8 @@ class Metrics:
         moves: The moves of segments between directories.
         cursors: The cursors with their lag.
         directories: The directories with their disk usage.
-        root_disk: The disk of the root.
+        root_disk: The disk of the root. While it is offline, cursors and missing messages may be
+            left out.
         topics: The 20 largest topics, followed by the 20 others that are closest to their quotas.
             Empty if the topics cannot be measured.
         replication: The role and the progress of a store that is replicated.
@@ -1105,6 +1122,7 @@ _TIMES = {
     "hold_age_ms": "hold_age",
     "lag_ms": "lag",
     "last_store_ms": "last_store_time",
+    "recent_flush_us": "recent_flush",
     "retention_ms": "retention",
     "store_ms": "store_time",
     "time_ms": "time",

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use spanlog::report::{CleanPlan, DirectoryReport, Loss, Pressure};
 use spanlog_args::failure::{Failure, Outcome};
 
+use crate::activity;
 use crate::health::{Health, appends_text, refusal};
 use crate::losses;
 use crate::output::{Output, counted};
@@ -61,6 +62,7 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     let mut table = directory_table(&reports.inspection.directories);
     table.row(total_row(&totals));
     table.write(output)?;
+    print_activity(reports, output)?;
     if !reports.topics().is_empty() {
         output.line("")?;
         topics::table(reports.topics()).write(output)?;
@@ -91,6 +93,19 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     output.line(format_args!("health     {}", health.summary()))?;
     print_problems(health, output)?;
     print_losses(&reports.inspection.losses, output)
+}
+
+fn print_activity(reports: &Reports, output: &mut Output) -> Outcome<()> {
+    let rows = activity::rows(reports);
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new(&activity::HEADS);
+    for row in &rows {
+        table.row(row.iter().map(Cell::from));
+    }
+    output.line("")?;
+    table.write(output)
 }
 
 /// Lists the queues that miss messages, if there are any.
@@ -169,7 +184,7 @@ pub fn directory_table(rows: &[DirectoryReport]) -> Table {
             Cell::alarm(used(row.used_ratio), is_high),
             row.available_bytes.map_or("?".into(), |bytes| HumanBytes(bytes).to_string()).into(),
             thresholds.into(),
-            Cell::alarm(state(row), is_high || row.offline.is_some()),
+            Cell::alarm(state(row), is_high || row.offline.is_some() || row.recent_error.is_some()),
             if row.takes_segments { "yes" } else { "no" }.into(),
             row.segments.into(),
             HumanBytes(row.segment_bytes).into(),
@@ -201,6 +216,8 @@ fn used(ratio: Option<f64>) -> String {
 fn state(row: &DirectoryReport) -> String {
     match (&row.offline, row.pressure) {
         (Some(_), _) => "OFFLINE".into(),
+        (None, _) if row.recent_error.is_some() => "FAILING".into(),
+        (None, Pressure::None | Pressure::Clean) if row.slow.is_some() => "slow".into(),
         (None, Pressure::None) => "ok".into(),
         (None, pressure) => format!("above {pressure}"),
     }

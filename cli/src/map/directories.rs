@@ -126,6 +126,12 @@ impl Drawing<'_> {
         if current.is_some_and(|current| current.to == row.path) {
             out += "<span class=\"tag\">receiving</span>";
         }
+        if row.offline.is_none() && row.recent_error.is_some() {
+            out += "<span class=\"tag warning\">failing</span>";
+        }
+        if row.slow.is_some() {
+            out += "<span class=\"tag warning\">slow</span>";
+        }
         if row.offline.is_none() && row.pressure >= Pressure::Force {
             let _ = write!(out, "<span class=\"tag warning\">above {}</span>", row.pressure);
         }

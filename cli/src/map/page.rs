@@ -54,6 +54,7 @@ pub fn page(status: &Status, health: &Health, trend: Option<Trend>) -> String {
     out += &section("figures", "", &part(&|reports| figures(reports, trend)));
     out += &section("moves", "Moves", &part(&tables::moves));
     out += &section("disks", "Disks", &part(&directories::draw));
+    out += &section("activity", "Errors and flush times", &part(&tables::activity));
     out += &section("space", "Space", &part(&tables::space));
     out += &section("topics", "Largest topics", &part(&tables::topics));
     out += &section("losses", "Missing messages", &part(&tables::losses));

@@ -8,6 +8,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use spanlog::report::{CursorReport, FollowerReport, QueueReport};
 
 use super::html::{escape, table};
+use crate::activity;
 use crate::losses;
 use crate::output::counted;
 use crate::replication::{lag_bytes, standing, summary};
@@ -49,6 +50,11 @@ pub fn space(reports: &Reports) -> String {
         rows.push(("oldest segment", first_kept.to_string()));
     }
     table(["subject", "state"], rows.into_iter().map(|(name, text)| [name.to_owned(), text]))
+}
+
+/// Lists the errors and flush times of the disks.
+pub fn activity(reports: &Reports) -> String {
+    table(activity::HEADS, activity::rows(reports).into_iter())
 }
 
 /// Lists the largest topics, and those near their quotas.

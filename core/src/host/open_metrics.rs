@@ -3,7 +3,9 @@
 use std::fmt;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSet, text};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, NoLabelSet, text,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
@@ -57,6 +59,7 @@ impl Collector for Report {
                 if metrics.is_writer {
                     write_counters(out, metrics)?;
                     write_flushes(out, metrics)?;
+                    write_disk_health(out, metrics)?;
                     write_moves(out, &metrics.moves)?;
                     metrics.replication.iter().try_for_each(|one| write_replication(out, one))?;
                 }
@@ -216,16 +219,37 @@ fn write_disks(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.gauges("directory_online", "1 if the directory is online.", online)
 }
 
+fn write_disk_health(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let reads = per_disk(metrics, |disk| disk.read_errors);
+    let writes = per_disk(metrics, |disk| disk.write_errors);
+    let flushes = per_disk(metrics, |disk| disk.flushes);
+    let seconds = per_disk(metrics, |disk| disk.flush_time_us as f64 / 1e6);
+    let slow = per_directory(metrics, |directory| Some(directory.slow.is_some().into()));
+    out.counters("disk_read_errors", "Reads that the disk has failed.", reads)?;
+    out.counters("disk_write_errors", "Writes and flushes that the disk has failed.", writes)?;
+    out.counters("disk_flushes", "Flushes of files on the disk.", flushes)?;
+    out.counters("disk_flush_seconds", "Total duration of these flushes.", seconds)?;
+    out.gauges("directory_slow", "1 if its disk is much slower than the others.", slow)?;
+    out.gauge("root_online", "1 if the root is online.", metrics.root_disk.offline.is_none().into())
+}
+
+/// Returns a sample for each directory, and one for the root.
+fn per_disk<T>(metrics: &Metrics, value: fn(&DirectoryReport) -> T) -> Vec<Sample<T>> {
+    let disks = metrics.directories.iter().chain([&metrics.root_disk]);
+    disks.map(|disk| directory_sample(disk, value(disk))).collect()
+}
+
+fn directory_sample<T>(directory: &DirectoryReport, value: T) -> Sample<T> {
+    Sample { labels: vec![("directory", directory.path.to_string_lossy().into_owned())], value }
+}
+
 /// Omits the directories for which `value` returns `None`.
 fn per_directory(
     metrics: &Metrics,
     value: fn(&DirectoryReport) -> Option<u64>,
 ) -> Vec<Sample<u64>> {
-    let samples = metrics.directories.iter().filter_map(|directory| {
-        let labels = vec![("directory", directory.path.to_string_lossy().into_owned())];
-        Some(Sample { labels, value: value(directory)? })
-    });
-    samples.collect()
+    let directories = metrics.directories.iter();
+    directories.filter_map(|one| Some(directory_sample(one, value(one)?))).collect()
 }
 
 fn write_queue(out: &mut Output<'_>, stat: &QueueStat) -> fmt::Result {
@@ -258,6 +282,20 @@ impl Output<'_> {
     fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         metric.encode_counter::<NoLabelSet, _, u64>(&value, None)
+    }
+
+    fn counters<T: EncodeCounterValue>(
+        &mut self,
+        name: &str,
+        help: &str,
+        samples: Vec<Sample<T>>,
+    ) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for sample in samples {
+            let mut series = metric.encode_family(&sample.labels)?;
+            series.encode_counter::<NoLabelSet, _, u64>(&sample.value, None)?;
+        }
+        Ok(())
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {

@@ -63,6 +63,22 @@ pub struct DirectoryReport {
     pub segments: usize,
     /// The space that the segments take, in bytes.
     pub segment_bytes: u64,
+    /// Why its disk counts as much slower than the others, if it does. Until it recovers, it only
+    /// takes segments for which they have no room.
+    pub slow: Option<String>,
+    /// Number of reads that its disk has failed since the store was opened.
+    pub read_errors: u64,
+    /// Number of writes and flushes that its disk has failed since the store was opened. A lack of
+    /// space is not counted.
+    pub write_errors: u64,
+    /// The last of these errors, if it is less than a minute old.
+    pub recent_error: Option<String>,
+    /// Number of flushes of its files since the store was opened.
+    pub flushes: u64,
+    /// Total duration of these flushes, in microseconds.
+    pub flush_time_us: u64,
+    /// Median duration of the last five flushes in microseconds, if there were any.
+    pub recent_flush_us: Option<u64>,
 }
 
 /// State of a segment.
@@ -162,7 +178,7 @@ pub struct Inspection {
     pub queues: Vec<QueueReport>,
     /// Ranges of the log that are in offline directories, as positions.
     pub offline: Vec<Range<Position>>,
-    /// The messages that are lost or offline.
+    /// The messages that are lost or offline. May be empty while the root is offline.
     pub losses: Vec<Loss>,
     /// Number of files that are mapped into memory.
     pub maps: usize,
@@ -237,7 +253,7 @@ pub struct Metrics {
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.
     pub directories: Vec<DirectoryReport>,
-    /// The disk of the root.
+    /// The disk of the root. While it is offline, cursors and missing messages may be left out.
     pub root_disk: DirectoryReport,
     /// The 20 largest topics, followed by the 20 others that are closest to their quotas. Empty if
     /// the topics cannot be measured.

@@ -7,13 +7,17 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{Access, Disk, File, Limits, MapWriter, WriteGauge, open_or_take_over};
+use spanlog_engine::directory::Directories;
+use spanlog_engine::disk::{
+    Access, Disk, EntryKind, File, Limits, MapWriter, Presence, WriteGauge, open_or_take_over,
+    vanished,
+};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::JOURNAL_SUCCESSOR;
+use spanlog_engine::files::{JOURNAL_SUCCESSOR, discard};
 
 use crate::journal::content::{Content, Loaded};
 use crate::journal::format::{Change, MAX_HALF_BYTES, Moment, header, put_change, put_frame};
@@ -31,6 +35,8 @@ pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
 #[derive(Debug)]
 pub(super) struct JournalFile {
     disk: Arc<dyn Disk>,
+    /// Those of the open store that has the file, if there is one.
+    pub directories: Weak<Directories>,
     limits: Limits,
     pub sizing: Sizing,
     path: PathBuf,
@@ -79,6 +85,7 @@ impl JournalFile {
     pub fn open(disk: &Arc<dyn Disk>, path: &Path, end: Moment) -> Result<(Self, Content)> {
         let mut this = Self {
             disk: Arc::clone(disk),
+            directories: Weak::new(),
             limits: disk.limits(),
             sizing: Sizing::new(disk.limits()),
             path: path.to_owned(),
@@ -286,6 +293,7 @@ impl JournalFile {
         }
         let start = half as u64;
         image.write(self.number + 1, file.as_ref(), start, self.limits)?;
+        self.check_root()?;
         let temporary = self.link_temporary(file.as_ref())?;
         let renamed = self.disk.rename_over(&temporary, &self.path);
         // The file may have been renamed in spite of an error.
@@ -318,13 +326,29 @@ impl JournalFile {
         self.written += 1;
     }
 
+    /// Fails if the root was deleted. A new file could replace the journal of another store then.
+    fn check_root(&self) -> Result<()> {
+        match self.directories.upgrade() {
+            Some(directories) => directories.drives().check_root(),
+            None => Ok(()),
+        }
+    }
+
     /// Replaces the file durably, with enough space for further changes.
     pub fn replace(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
         let image = Image::of(content);
         let half = half_for(image, self.sizing, &self.path)?;
         // There will be no older half to which recovery could return.
         flush_log(content.moment.position);
-        let old_inode = self.inode()?;
+        self.check_root()?;
+        let old_inode = match self.disk.stat(&self.path)? {
+            // No file can be renamed over a directory.
+            Some(stat) if stat.kind == EntryKind::Directory => {
+                discard(self.disk.as_ref(), &self.path)?;
+                None
+            }
+            found => found.map(|stat| stat.inode),
+        };
         let old = self.file.take();
         if let Err(error) = self.install(image, half) {
             // The file may have been replaced nevertheless.
@@ -398,6 +422,14 @@ impl JournalFile {
         content: &Content,
         flush_log: FlushLog<'_>,
     ) -> Result<Option<(Arc<dyn File>, u64)>> {
+        if let Some(file) = &self.file
+            && file.presence(&self.path) != Presence::Present
+        {
+            log::warn!("writing the journal again: {}", vanished(&self.path));
+            // If the root was moved, there will be no new file, and this one is still its journal.
+            drop(file.sync());
+            self.abandon();
+        }
         if self.is_stale || self.file.is_none() && self.flushed < self.written {
             self.start_half(content, flush_log)?;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
@@ -68,6 +69,7 @@ impl State {
         let (mut file, content) =
             JournalFile::open(engine.disk(), &journal_path(engine.root()), end_of_log(engine))?;
         file.sizing.capacity = engine.policy().capacity;
+        file.directories = Arc::downgrade(engine.directories());
         let incoming = Incoming::at(content.moment.next);
         Ok(Self { content, file: Some(file), incoming, ..Self::default() })
     }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{GAUGE_PERIOD_MS, is_out_of_resources};
+use spanlog_engine::disk::{File, GAUGE_PERIOD_MS, Presence, is_out_of_resources, vanished};
 use spanlog_engine::engine::background::{Next, keep_pace};
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::LogState;
@@ -199,6 +199,7 @@ impl RecordQueue {
             self.fail(&format!("cannot flush the meta page: {error}"));
             return Err(error);
         }
+        self.check_meta_presence(file.as_ref())?;
         self.meta.lock().set_synced(version);
         if !file.overwrites_in_place() {
             self.directories.reserve().refill();
@@ -212,8 +213,15 @@ impl RecordQueue {
         let mut meta = self.meta.lock();
         self.write_meta(&mut meta, false)?;
         let needs_sync = meta.needs_sync();
+        let file = meta.file()?;
         drop(meta);
-        if needs_sync { self.sync_meta(false) } else { Ok(()) }
+        if needs_sync { self.sync_meta(false) } else { self.check_meta_presence(file.as_ref()) }
+    }
+
+    /// Fails if the next opening would not find `file`, which is that of the meta page.
+    fn check_meta_presence(&self, file: &dyn File) -> Result<()> {
+        let path = self.meta_path();
+        if file.presence(&path) == Presence::Present { Ok(()) } else { Err(vanished(&path)) }
     }
 
     /// Poisons the queue because of `cause`, and records that in the meta page if possible. After a

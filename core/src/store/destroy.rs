@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
     Policy, Registry, aside_dirs, check_labels, check_ownership, claim_links, default_directory,
-    is_given, is_labeled_for, lock_directories, read_registry, refuse_segment_directory,
-    remove_segment_reserve, remove_unnamed_files, resolve, select_given, write_registry,
+    follow_labels, is_given, is_labeled_for, lock_directories, read_registry,
+    refuse_segment_directory, remove_segment_reserve, remove_unnamed_files, resolve, select_given,
+    write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -101,8 +102,9 @@ fn keep_usable(
     disk: &dyn Disk,
     root: &Path,
     options: &Options,
-    registry: Option<&mut Registry>,
+    mut registry: Option<&mut Registry>,
 ) -> Result<Vec<PathBuf>> {
+    follow_labels(disk, registry.as_deref_mut())?;
     let default = default_directory(root);
     let requested = select_given(disk, root, &options.for_engine(), registry.as_deref())?;
     let mut usable = Vec::new();
@@ -159,7 +161,8 @@ fn not_found(root: &Path) -> Error {
 
 /// Returns the store's segment directories, after checking that all its directories belong to it.
 fn directories(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Vec<PathBuf>> {
-    let registry = read_registry(disk, root)?;
+    let mut registry = read_registry(disk, root)?;
+    follow_labels(disk, registry.as_mut())?;
     let given = select_given(disk, root, &options.for_engine(), registry.as_ref())?;
     if given.is_empty() && !options.directories.is_empty() {
         let text = "none of the given directories belongs to this store: check its root";

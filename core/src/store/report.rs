@@ -1,6 +1,7 @@
 //! Collects the reports and the metrics of a store.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::directory::retention::{Directory, Usage};
@@ -22,6 +23,10 @@ use crate::store::LocalStore;
 /// Returns true for the topics whose records are no messages of the user.
 fn is_private(topic: &str) -> bool {
     matches!(topic, JOURNAL_TOPIC | MOVED_TOPIC)
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 impl LocalStore {
@@ -124,7 +129,7 @@ impl LocalStore {
             segments: self.segments()?,
             queues: self.readable_queues(),
             offline: offline_positions(&self.engine),
-            losses: self.known_losses()?,
+            losses: self.unless_root_fails(self.known_losses())?,
             maps: self.engine.budget().in_use(),
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
             unfreed: self.cleaner.describe_unfreed(),
@@ -135,14 +140,14 @@ impl LocalStore {
     pub(crate) fn metrics(&self) -> Result<Metrics> {
         self.engine.check_open()?;
         let directories = self.disks()?;
-        let cursors = self.cursors()?;
+        let cursors = self.unless_root_fails(self.cursors())?;
         let engine = &self.engine;
         let counters = engine.log().counters();
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
         let queues = engine.queues().all().into_iter().filter(|queue| !is_private(queue.topic()));
         let ends = queues.map(|queue| queue.next());
-        let losses = self.known_losses()?;
+        let losses = self.unless_root_fails(self.known_losses())?;
         let (offline, lost): (Vec<&Loss>, Vec<&Loss>) =
             losses.iter().partition(|loss| loss.is_offline);
         let files = file_space(engine);
@@ -185,6 +190,14 @@ impl LocalStore {
         })
     }
 
+    /// Omits a list that cannot be read while the root is offline, which the report has to show.
+    fn unless_root_fails<T>(&self, list: Result<Vec<T>>) -> Result<Vec<T>> {
+        match list {
+            Err(_) if self.engine.directories().drives().root_failure().is_some() => Ok(Vec::new()),
+            outcome => outcome,
+        }
+    }
+
     /// Returns why the store has to be reopened, if it has.
     fn poisoned(&self) -> Option<String> {
         let log = self.engine.log();
@@ -223,7 +236,9 @@ impl LocalStore {
     }
 
     fn root_disk(&self) -> DirectoryReport {
-        self.directory_report(self.engine.directories().all().pop().expect("the root comes last"))
+        let directories = self.engine.directories();
+        let root = directories.all().pop().expect("the root comes last");
+        self.directory_report(Directory { offline: directories.drives().root_failure(), ..root })
     }
 
     fn directory_reports(&self) -> Vec<DirectoryReport> {
@@ -234,6 +249,7 @@ impl LocalStore {
     fn directory_report(&self, directory: Directory) -> DirectoryReport {
         let snapshot = self.engine.log().snapshot();
         let held = snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
+        let activity = self.engine.directories().drives().activity(&directory);
         DirectoryReport {
             takes_segments: directory.takes_segments,
             is_readable: !directory.is_missing(),
@@ -248,6 +264,13 @@ impl LocalStore {
             available_bytes: directory.usage.map(Usage::available_bytes),
             pressure: directory.pressure,
             offline: directory.offline,
+            slow: directory.slow,
+            read_errors: activity.read_errors,
+            write_errors: activity.write_errors,
+            flushes: activity.flushes,
+            flush_time_us: micros(activity.flush_time),
+            recent_flush_us: activity.recent_flush_time().map(micros),
+            recent_error: activity.recent_error,
         }
     }
 }

@@ -124,7 +124,7 @@ impl Verification {
             return Self::new(store.root(), &options);
         };
         let limit = || Some(local.engine.log().visible());
-        let disk = Arc::clone(local.engine.disk());
+        let disk = local.engine.directories().unmonitored_disk();
         Self::begin(disk, Arc::clone(local.engine.clock()), store.root(), &options, limit)
     }
 

@@ -72,7 +72,7 @@ impl World {
     }
 
     /// Ends all faults, and closes the store or kills its processes. Returns its segments.
-    fn shut_down(&mut self, kills: bool) -> Checked<Vec<SegmentReport>> {
+    pub fn shut_down(&mut self, kills: bool) -> Checked<Vec<SegmentReport>> {
         self.end_faults();
         if self.may_fail() {
             self.close()?;

@@ -8,7 +8,7 @@ use spanlog::internal::disk::{Access, Disk, File, MemDisk};
 
 use super::guarantees::Checked;
 use super::world::{HOUR_MS, UNLIMITED_BYTES, World};
-use super::{damage, listed, maintenance};
+use super::{damage, listed, maintenance, mishaps};
 use crate::fault_disk::{self, Conditions, Failure, SECTOR_BYTES};
 use crate::scheduler::Delay;
 use crate::small_store::files;
@@ -55,6 +55,8 @@ listed! {
         OlderCopy,
         /// One file is corrupt, truncated, missing or not writable.
         BadFile,
+        /// Two disks exchange their mount points, or a file is deleted while it is being written.
+        Mishap,
     }
 }
 
@@ -69,7 +71,7 @@ impl Fault {
         match self {
             Self::PowerFailure => 5,
             Self::Kill | Self::ReplacedDisk => 3,
-            Self::OlderCopy | Self::BadFile | Self::FailingCall => 2,
+            Self::OlderCopy | Self::BadFile | Self::Mishap | Self::FailingCall => 2,
             _ => 1,
         }
     }
@@ -98,6 +100,7 @@ impl Fault {
             | Self::FailingDisk
             | Self::DeadDisk
             | Self::FrozenDisk
+            | Self::SlowDisk
             | Self::UnmountedDisk
             | Self::ReadOnlyDisk => world.victims.push((self, mount.clone())),
             _ => {}
@@ -137,7 +140,7 @@ impl Fault {
             }
             Self::ReadOnlyDisk => world.mem.set_read_only(&mount, true),
             Self::ClockStep | Self::Clock1970 | Self::ClockYearsAhead => step_clock(world, self),
-            Self::ReplacedDisk | Self::OlderCopy | Self::BadFile => {}
+            Self::ReplacedDisk | Self::OlderCopy | Self::BadFile | Self::Mishap => {}
         }
         world.apply_conditions();
     }
@@ -149,6 +152,7 @@ impl Fault {
             Self::ReplacedDisk => damage::replace_disk(world),
             Self::OlderCopy => damage::use_older_copy(world).map(|()| true),
             Self::BadFile => damage::spoil_file(world).map(|()| true),
+            Self::Mishap => mishaps::happen(world).map(|()| true),
             _ => Ok(false),
         }
     }
@@ -254,8 +258,18 @@ impl World {
     #[must_use]
     pub fn has_met_fault(&self, path: &Path) -> bool {
         let is_related = |victim: &Path| path.starts_with(victim) || victim.starts_with(path);
-        let mut victims = self.victims.iter().filter(|(fault, _)| self.past_faults.contains(fault));
+        let victims = self.victims.iter().filter(|(fault, _)| *fault != Fault::SlowDisk);
+        let mut victims = victims.filter(|(fault, _)| self.past_faults.contains(fault));
         self.is_owner_ending() || victims.any(|(_, victim)| is_related(victim))
+    }
+
+    /// Returns true if the disk of `path` was slow or frozen since the store has last recovered.
+    #[must_use]
+    pub fn was_delayed(&self, path: &Path) -> bool {
+        self.victims.iter().any(|(fault, victim)| {
+            let delays = matches!(fault, Fault::SlowDisk | Fault::FrozenDisk);
+            delays && self.past_faults.contains(fault) && path.starts_with(victim)
+        })
     }
 
     /// Returns a random mount point that the store uses.

@@ -1,9 +1,8 @@
 //! A store that runs for a while with its background tasks: does it flush, and tell its state?
 
-use std::path::Path;
-
 use spanlog::Error;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::Disk;
 use spanlog::report::Inspection;
 
 use super::Guarantee::{Flushing, Health};
@@ -46,31 +45,40 @@ pub fn keep_running(world: &mut World) -> Checked {
 /// Checks that the store raises an alarm if its appends keep failing, and none without a fault.
 /// `errors` are those of the appends if all have failed.
 pub fn check_health(world: &mut World, errors: &[Error]) -> Checked {
-    let mut alarm = alarm(&world.owner().inspect()?);
+    let mut inspection = world.owner().inspect().map_err(Stop::Failed);
+    if world.conditions.is_failing(&world.root) {
+        inspection = Health.require("report that the root fails", inspection);
+    }
+    let inspection = inspection?;
+    check_disks(world, &inspection)?;
+    let mut alarm = alarm(&inspection);
     if alarm.is_none() && world.may_be_full() && world.owner().metrics()?.is_full {
         alarm = Some("no directory has space for a segment".into());
     }
     world.note(format!("  alarm: {alarm:?}"));
-    // No check of a store could make the same call as the append, and find that only it fails.
+    // A random call can fail for lack of space on a disk that has some.
     let has_sick_disk = !world.has(Fault::FailingCall) && !world.is_owner_ending();
-    if !errors.is_empty() && has_sick_disk && alarm.is_none() {
-        errors.iter().try_for_each(|error| excuse_silence(world, error))?;
-    }
+    let is_silent = !errors.is_empty() && has_sick_disk && alarm.is_none();
+    ensure!(Health, !is_silent, "appends keep failing in a store that seems healthy: {errors:?}");
     let is_sound = !world.may_be_full() && !world.past_faults.contains(&Fault::FrozenDisk);
     ensure!(Health, !is_sound || alarm.is_none(), "a sound store reports {alarm:?}");
     Ok(())
 }
 
-/// Checks that a known fault explains why an append keeps failing without an alarm.
-fn excuse_silence(world: &mut World, error: &Error) -> Checked {
-    let path = error.path().unwrap_or(Path::new(""));
-    if path.starts_with(&world.root) && world.conditions.is_failing(path) {
-        world.excuse("failing-root-seems-healthy");
-        return Ok(());
+/// Checks that a root that fails is reported, and that no sound disk is blamed.
+fn check_disks(world: &World, inspection: &Inspection) -> Checked {
+    let root = &inspection.root_disk;
+    let is_failing = world.conditions.is_failing(&root.path) || world.mem.is_read_only(&root.path);
+    ensure!(Health, !is_failing || root.offline.is_some(), "the root fails, but: {root:?}");
+    for disk in inspection.directories.iter().chain([root]) {
+        let is_true = disk.recent_error.is_none() || world.has_met_fault(&disk.path);
+        ensure!(Health, is_true, "a sound disk has errors: {disk:?}");
+        let is_true = disk.slow.is_none() || world.was_delayed(&disk.path);
+        ensure!(Health, is_true, "a fast disk is called slow: {disk:?}");
     }
-    let has_bad_sector = world.conditions.bad_sector.as_ref().is_some_and(|(bad, _)| bad == path);
-    ensure!(Health, has_bad_sector, "appends keep failing in a store that seems healthy: {error}");
-    world.excuse("bad-sector-stops-appends");
+    let takers: Vec<_> = inspection.directories.iter().filter(|row| row.takes_segments).collect();
+    let slow = takers.iter().filter(|row| row.slow.is_some()).count();
+    ensure!(Health, slow == 0 || slow == takers.len(), "a slow disk takes segments: {takers:?}");
     Ok(())
 }
 
@@ -78,7 +86,9 @@ fn excuse_silence(world: &mut World, error: &Error) -> Checked {
 #[must_use]
 pub fn alarm(inspection: &Inspection) -> Option<String> {
     let mut reasons = vec![inspection.poisoned.clone(), inspection.refused.clone()];
-    reasons.extend(inspection.directories.iter().map(|directory| directory.offline.clone()));
+    for disk in inspection.directories.iter().chain([&inspection.root_disk]) {
+        reasons.extend([disk.offline.clone(), disk.recent_error.clone()]);
+    }
     reasons.extend(inspection.offline.iter().map(|range| Some(format!("{range:?} is offline"))));
     reasons.into_iter().flatten().next()
 }

@@ -32,6 +32,7 @@ mod jobs;
 mod liveness;
 mod loss;
 mod maintenance;
+mod mishaps;
 mod model;
 mod moved;
 mod moves;

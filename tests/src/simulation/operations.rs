@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use spanlog::config::Role;
 use spanlog::embedding::{Next, Task};
-use spanlog::internal::disk::{Access, Disk};
+use spanlog::internal::disk::Disk;
 use spanlog::read::ReadStatus;
 use spanlog::{Durability, Error, ErrorKind, Message, Position, QueueOffset, Receipt, Store};
 
@@ -331,15 +331,9 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
         || (world.options.durability == Durability::Group && !is_mapped);
     let is_dead =
         |path: &PathBuf| world.conditions.shut_down.iter().any(|dir| path.starts_with(dir));
-    if active.as_ref().is_some_and(is_dead) && may_be_uncached {
-        world.excuse("uncached-dead-disk-stops-appends");
-        return Ok(());
-    }
-    // Without reserved blocks, each append is a call of the disk.
-    let file = active.and_then(|path| world.mem.open(&path, Access::Read).ok());
-    let has_written = file.is_some_and(|file| !file.is_reserved());
-    ensure!(FailingDisk, has_written, "another directory has space, but: {error}");
-    world.excuse("dead-active-disk-stops-appends");
+    let is_uncached = active.as_ref().is_some_and(is_dead) && may_be_uncached;
+    ensure!(FailingDisk, is_uncached, "another directory has space, but: {error}");
+    world.excuse("uncached-dead-disk-stops-appends");
     Ok(())
 }
 

@@ -12,6 +12,7 @@ mod failing_jobs;
 mod full_disks;
 mod golden;
 mod handles;
+mod health;
 mod ids;
 mod journal_size;
 mod known_faults;

@@ -21,6 +21,7 @@ mod idle;
 mod kernel;
 mod known_faults;
 mod memory_limit;
+mod mishaps;
 mod mount_points;
 mod multiprocess;
 mod new_stores;

@@ -15,7 +15,8 @@ type Record = &'static [(usize, &'static str)];
 
 const BASELINE: &str = "when the figure was first recorded";
 
-const LOCKS_OF_THE_ENGINE: Record = &[(61, BASELINE)];
+const LOCKS_OF_THE_ENGINE: Record =
+    &[(61, BASELINE), (1, "each disk counts its errors and flushes")];
 const KINDS_OF_FILES: Record =
     &[(24, BASELINE), (1, "read-only stores learn of expired messages without the journal")];
 const OPTIONS: Record = &[(74, BASELINE)];

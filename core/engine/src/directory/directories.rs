@@ -11,10 +11,12 @@ use crate::directory::allocate::Allocator;
 use crate::directory::configure::SavedOptions;
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::drives::{Drives, State};
+use crate::directory::health::RootHealth;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
 use crate::directory::reserve::Reserve;
+use crate::directory::resolve::follow_labels;
 use crate::directory::retention::Directory;
 use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
 use crate::directory::segment_size::segment_len_for;
@@ -23,7 +25,9 @@ use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
     Inventory, NO_QUEUE_FILES, Registry, SavedWatermarks, resolve, select_given,
 };
-use crate::disk::{Access, Clock, Disk, EntryKind, Lock, ok_unless_exhausted, random_number};
+use crate::disk::{
+    Access, Clock, Disk, EntryKind, Lock, MonitoredDisk, ok_unless_exhausted, random_number,
+};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
 use crate::files::segment::name::parse_segment_name;
@@ -91,9 +95,10 @@ impl Directories {
         budget: &Arc<Budget>,
         root: &Path,
         options: &Options,
-        registry: Option<Registry>,
+        mut registry: Option<Registry>,
     ) -> Result<Self> {
         check_kind(root, options, registry.as_ref())?;
+        follow_labels(disk.as_ref(), registry.as_mut())?;
         let mut requested = select_given(disk.as_ref(), root, options, registry.as_ref())?;
         let is_new = registry.as_ref().is_none_or(|known| known.directories.is_empty());
         let mut named_count = requested.len();
@@ -142,7 +147,7 @@ impl Directories {
         }
         let root = root_directory(disk.as_ref(), root, options)?;
         let machine = Arc::new(Machine {
-            disk: Arc::clone(disk),
+            disk: MonitoredDisk::new(disk, clock, &root.path),
             clock: Arc::clone(clock),
             pool: disk.new_pool(),
             store: registry.store,
@@ -157,6 +162,7 @@ impl Directories {
             registry,
             drives,
             root,
+            root_health: RootHealth { checked_ms: clock.steady_ms(), ..RootHealth::default() },
             early_force: None,
             removed: Vec::new(),
             is_closed: false,
@@ -167,7 +173,7 @@ impl Directories {
         Ok(Self {
             space: Arc::default(),
             shortage: Shortage::default(),
-            disk: Arc::clone(disk),
+            disk: machine.disk.clone(),
             budget: Arc::clone(budget),
             root: machine.root.clone(),
             machine,
@@ -181,6 +187,17 @@ impl Directories {
             writing_disks: AtomicUsize::new(0),
             meter: OnceLock::new(),
         })
+    }
+
+    /// Returns the disk for the files of the root, which counts its errors and flushes.
+    pub(crate) fn root_disk(&self) -> Arc<dyn Disk> {
+        Arc::clone(&self.disk)
+    }
+
+    /// Returns the disk without the counts of the root, for files in any directory.
+    #[must_use]
+    pub fn unmonitored_disk(&self) -> Arc<dyn Disk> {
+        Arc::clone(self.machine.disk.inner())
     }
 
     /// Returns the directories with their health.

@@ -19,7 +19,8 @@ use crate::directory::health::{Health, Sickness, Symptom};
 use crate::directory::leftovers::{Leftovers, Removal};
 use crate::directory::registry::parse_label;
 use crate::directory::retention::Directory;
-use crate::disk::{Clock, Disk, EntryKind, Job, Pool, Space, is_pooled, ready};
+use crate::directory::speed::Speed;
+use crate::disk::{Clock, Disk, EntryKind, Job, MonitoredDisk, Pool, Space, is_pooled, ready};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{SEGMENT_RESERVE, private_dir};
 use crate::options::millis;
@@ -35,15 +36,16 @@ pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(20);
 
 /// The least time between two routine checks for a frozen disk, in milliseconds. A process cannot
 /// exit while one of its threads waits for a frozen disk, so a short-lived one makes none.
-const FREEZE_CHECK_MS: u64 = 1000;
+pub(super) const FREEZE_CHECK_MS: u64 = 1000;
 
 /// A name that no file has. Removing it changes nothing, but waits if the file system is frozen.
-const UNUSED_NAME: &str = ".spanlog-check";
+pub(super) const UNUSED_NAME: &str = ".spanlog-check";
 
 /// What the drives of one store or record queue share.
 #[derive(Debug)]
 pub(super) struct Machine {
-    pub(super) disk: Arc<dyn Disk>,
+    /// Counts for the root.
+    pub(super) disk: Arc<MonitoredDisk>,
     pub(super) clock: Arc<Clock>,
     pub(super) pool: Arc<dyn Pool>,
     /// The id of the store, as in the labels.
@@ -65,6 +67,8 @@ impl Machine {
 #[derive(Debug)]
 pub(crate) struct Drive {
     pub(super) machine: Arc<Machine>,
+    /// Counts for this directory. Unlike the drive itself, it does not identify the directory.
+    pub(super) disk: Arc<MonitoredDisk>,
     id: u64,
     pub(super) path: PathBuf,
     /// Never held during a call to the disk.
@@ -74,6 +78,7 @@ pub(crate) struct Drive {
 #[derive(Debug, Default)]
 struct State {
     health: Health,
+    speed: Speed,
     /// The device and the inode of the directory. `None` if it was offline from the start.
     identity: Option<(u64, u64)>,
     /// Whether it was seen with its label.
@@ -155,6 +160,7 @@ impl Drive {
         };
         Arc::new(Self {
             machine: Arc::clone(machine),
+            disk: MonitoredDisk::new(machine.disk.inner(), &machine.clock, &directory.path),
             id: directory.id,
             path: directory.path.clone(),
             state: Mutex::new(state),
@@ -252,6 +258,11 @@ impl Drive {
         access(&mut self.state.lock().leftovers)
     }
 
+    /// Calls `access`, which must not use the disk, with what is known about its speed.
+    pub(super) fn with_speed<T>(&self, access: impl FnOnce(&mut Speed) -> T) -> T {
+        access(&mut self.state.lock().speed)
+    }
+
     /// Returns the length of its file with the blocks for new segments, or 0 if none is known.
     pub(super) fn reserved_bytes(&self) -> u64 {
         self.state.lock().reserved_bytes
@@ -279,7 +290,7 @@ impl Drive {
 
     fn find_reserve(&self) -> Result<u64> {
         let path = private_dir(&self.path).join(SEGMENT_RESERVE);
-        let stat = self.machine.disk.stat(&path)?;
+        let stat = self.disk.stat(&path)?;
         // An empty mount point says nothing about the file.
         self.identify()?;
         match stat {
@@ -342,7 +353,7 @@ impl Drive {
     /// `Offline` if it does not, or an error of the disk.
     pub(super) fn identify(&self) -> Result<()> {
         let Some(identity) = self.identity() else { return Err(self.offline_error()) };
-        let text = match self.machine.disk.stat(&self.path)? {
+        let text = match self.disk.stat(&self.path)? {
             Some(stat) if (stat.device, stat.inode) == identity => return Ok(()),
             Some(_) => "another directory is at its path; its disk may not be mounted",
             None => "it does not exist",
@@ -466,7 +477,7 @@ impl Drive {
 
     /// Checks the directory, and changes its health accordingly.
     fn check(&self, check: Check) -> Result<Space> {
-        let disk = self.machine.disk.as_ref();
+        let disk = self.disk.as_ref();
         self.state.lock().is_identifying = true;
         let space = self.check_identity().map(|()| disk.space(&self.path));
         // Another process changes the files of a read-only store.
@@ -510,7 +521,7 @@ impl Drive {
 
     /// Returns true if the directory at the path has the label of this one.
     pub(super) fn has_label(&self) -> Result<bool> {
-        let label = self.machine.disk.label(&self.path)?;
+        let label = self.disk.label(&self.path)?;
         Ok(label.as_deref().and_then(parse_label) == Some((self.machine.store, self.id)))
     }
 
@@ -530,7 +541,8 @@ impl Drive {
     }
 
     fn check_writes(&self, check: Check) -> Result<()> {
-        let Machine { disk, root, is_read_only, .. } = &*self.machine;
+        let Machine { root, is_read_only, .. } = &*self.machine;
+        let disk = &self.disk;
         // A store on a read-only medium is not sick.
         if disk.is_read_only(&self.path) && !(*is_read_only && disk.is_read_only(root)) {
             self.fall_sick(Sickness::new(Symptom::ReadOnly, "its file system is read-only"));
@@ -558,7 +570,7 @@ impl Drive {
         if self.machine.is_read_only || self.state.lock().is_lock_confirmed {
             return Ok(());
         }
-        match self.machine.disk.confirm_lock(&self.path) {
+        match self.disk.confirm_lock(&self.path) {
             Ok(()) => self.state.lock().is_lock_confirmed = true,
             // Only retention can make room for it.
             Err(error) if error.kind() == ErrorKind::Full => {}
@@ -569,13 +581,13 @@ impl Drive {
 
     /// Writes and flushes a file without a name.
     fn test_write(&self) -> Result<()> {
-        let file = self.machine.disk.create(&self.path, 1)?;
+        let file = self.disk.create(&self.path, 1)?;
         file.write_at(0, &[1])?;
         file.sync()
     }
 
     fn remove_leftovers(&self) -> Result<()> {
-        let disk = &self.machine.disk;
+        let disk = &self.disk;
         if std::mem::replace(&mut self.state.lock().is_tidying, true) {
             return Ok(());
         }

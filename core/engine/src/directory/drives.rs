@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive, Machine, SLICE};
-use crate::directory::health::Symptom;
+use crate::directory::health::{RootHealth, Symptom};
 use crate::directory::registry::Registry;
 use crate::directory::retention::Directory;
-use crate::disk::{Disk, Entry, Lock, Space};
+use crate::disk::{Disk, DiskActivity, Entry, Lock, Space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Options, Role};
 
@@ -39,6 +39,7 @@ pub(super) struct State {
     pub(super) removed: Vec<Arc<Drive>>,
     /// The root directory, which takes no segments, but its disk usage counts.
     pub(super) root: Directory,
+    pub(super) root_health: RootHealth,
     /// The result of `describe_early_force` at the last probe.
     pub(super) early_force: Option<String>,
     /// The directories cannot be changed any more.
@@ -155,8 +156,18 @@ impl Drives {
     pub fn disk_of(&self, id: u64) -> Arc<dyn Disk> {
         match self.drive(id) {
             Some(drive) if !self.machine.is_read_only => drive,
-            _ => Arc::clone(&self.machine.disk),
+            Some(drive) => drive.disk.clone(),
+            None => self.machine.disk.clone(),
         }
+    }
+
+    /// Returns the errors and flush times of a directory, or of the root.
+    #[must_use]
+    pub fn activity(&self, directory: &Directory) -> DiskActivity {
+        if directory.is_root {
+            return self.machine.disk.activity();
+        }
+        self.drive(directory.id).map(|drive| drive.disk.activity()).unwrap_or_default()
     }
 
     /// Runs `work`, which uses the disk of directory `id`, and waits for it unless that disk hangs.
@@ -352,7 +363,7 @@ type Returned = ((u64, u64), Vec<Entry>);
 impl Drive {
     /// Returns the directory at the path if it has the label of this one, but another identity.
     pub(super) fn find_returned(&self) -> Result<Option<Returned>> {
-        let disk = &self.machine.disk;
+        let disk = &self.disk;
         let Some(stat) = disk.stat(&self.path)? else { return Ok(None) };
         let identity = (stat.device, stat.inode);
         if self.identity() == Some(identity) || !self.has_label()? {

@@ -1,6 +1,7 @@
 //! Whether a directory is sick, and when it is tested again.
 
 use std::path::Path;
+use std::sync::Weak;
 
 use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind};
@@ -54,6 +55,17 @@ impl Sickness {
     pub(super) fn is_readable(&self) -> bool {
         !matches!(self.symptom, Symptom::Absent | Symptom::Unreadable)
     }
+}
+
+/// The health of the root. The disk policy applies to the root even while it is offline.
+#[derive(Debug, Default)]
+pub(super) struct RootHealth {
+    /// Why it was offline at the last probe.
+    pub(super) failure: Option<String>,
+    /// The steady time at which it was last checked for a freeze, in milliseconds.
+    pub(super) checked_ms: i64,
+    /// Alive while that check hangs.
+    pub(super) hanging_call: Weak<()>,
 }
 
 /// The health of one directory.

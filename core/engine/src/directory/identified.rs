@@ -102,6 +102,6 @@ impl Drive {
             return Err(self.offline_error());
         }
         self.identify()?;
-        Ok(self.machine.disk.as_ref())
+        Ok(self.disk.as_ref())
     }
 }

@@ -26,12 +26,15 @@ mod reserve;
 mod resolve;
 pub mod retention;
 mod root;
+mod root_health;
 mod saved;
 mod segment_reserve;
 mod segment_size;
 mod space;
+mod speed;
 #[cfg(test)]
 mod tests;
+mod trials;
 mod watching;
 mod watermarks;
 
@@ -49,7 +52,7 @@ pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for, 
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, Registry};
 pub use reserve::{Reserve, with_reserve};
-pub use resolve::{resolve, split_lists};
+pub use resolve::{follow_labels, resolve, split_lists};
 pub use root::{
     default_directory, read_registry, refuse_segment_directory, registry_path, write_registry,
 };

@@ -16,8 +16,9 @@ use crate::options::millis;
 const SICK_PROBE_MS: u64 = 1000;
 
 impl Directories {
-    /// Like [`Directories::probe`], and tests whether offline directories work again.
+    /// Like [`Directories::probe`], and also tests the root and the offline directories.
     pub fn probe_and_recover(&self) -> u64 {
+        self.drives.probe_root();
         // While appends are refused, even a directory that keeps failing is better than none.
         let is_refused = self.refuses_appends.load(Ordering::Acquire);
         self.probe_to(if is_refused { Depth::Revive } else { Depth::Recover })
@@ -37,6 +38,7 @@ impl Directories {
         let before = self.all();
         let holder = before.iter().find(|directory| Some(directory.id) == preallocated);
         let spaces = self.drives.check_all(depth);
+        self.drives.compare_speeds();
         let usages: BTreeMap<_, _> = before
             .iter()
             .map(|row| (row.id, self.measure(row, spaces.get(&row.id).copied(), holder)))
@@ -254,6 +256,7 @@ fn copy_health(drive: &Drive, directory: &mut Directory) {
         directory.serves_reads = false;
         directory.offline = None;
     }
+    directory.slow = if directory.has_writing_role() { drive.slowness() } else { None };
     if let Some((device, inode)) = drive.identity() {
         directory.device = device;
         directory.inode = inode;

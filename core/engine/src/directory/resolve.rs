@@ -37,6 +37,35 @@ pub fn resolve(
     Ok(Plan::new(disk, root, requested, registry, false)?.directories)
 }
 
+/// Corrects the paths of directories whose disks have exchanged their mount points. Role and
+/// thresholds belong to the id in the label, so they stay with the disk. A directory whose disk is
+/// missing gets the path that has become free.
+pub fn follow_labels(disk: &dyn Disk, registry: Option<&mut Registry>) -> Result<()> {
+    let Some(registry) = registry else { return Ok(()) };
+    let directories = &mut registry.directories;
+    if directories.len() < 2 {
+        return Ok(());
+    }
+    // Each path, with the store and the directory that its label names.
+    let mut places = Vec::new();
+    for directory in directories.iter() {
+        let label = ok_unless_exhausted(disk.label(&directory.path))?.flatten();
+        places.push((directory.path.clone(), label.as_deref().and_then(parse_label)));
+    }
+    for (at, directory) in directories.iter().enumerate() {
+        let wanted = Some((registry.store, directory.id));
+        if places[at].1 != wanted
+            && let Some(other) = places.iter().position(|(_, label)| *label == wanted)
+        {
+            places.swap(at, other);
+        }
+    }
+    for (directory, (path, _)) in directories.iter_mut().zip(places) {
+        directory.path = path;
+    }
+    Ok(())
+}
+
 /// What [`resolve`] would return and create. Making a plan changes nothing.
 pub(super) struct Plan {
     pub(super) directories: Vec<Directory>,
@@ -302,6 +331,10 @@ fn add_registered(
             Err(reason) => Directory { offline: Some(reason), ..entry.clone() },
             Ok((stat, label)) => {
                 let offline = match labeled_id(Some(registry), label.as_deref(), &stat.canonical)? {
+                    // A higher id is that of a replacement, if the registry is an older copy.
+                    Some(id) if id != entry.id && id < registry.next_id() => {
+                        Some("another disk of the store is mounted at its path".into())
+                    }
                     Some(_) => None,
                     None => reason_if_unmounted(disk, root, registry, &stat)?,
                 };

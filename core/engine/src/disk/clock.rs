@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
-use super::os::{local_hour, steady_ms, uptime_ms, wall_ms};
+use super::os::{local_hour, steady_ms, timed, uptime_ms, wall_ms};
 use crate::error::{Error, ErrorKind, Result};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -173,6 +174,16 @@ impl Clock {
     pub(crate) fn uptime_ms(&self) -> i64 {
         let (now_ms, boot_ms) = self.now_and_boot_ms();
         now_ms.saturating_sub(boot_ms)
+    }
+
+    /// Returns the result of `work`, and how long it took.
+    pub(crate) fn measure<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
+        if !self.is_manual() {
+            return timed(work);
+        }
+        let start_ms = self.steady_ms();
+        let result = work();
+        (result, Duration::from_millis(self.steady_ms().abs_diff(start_ms)))
     }
 
     /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.

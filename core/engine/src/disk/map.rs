@@ -27,14 +27,15 @@ use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::ptr;
 use std::slice;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fence};
+use std::sync::{Arc, OnceLock, Weak};
 
 use memmap2::{MmapMut, MmapRaw};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::PAGE_BYTES;
 use super::changes::Changes;
+use super::monitor::Monitor;
 use super::os::{
     ForkDelay, UnmapOnFork, coarse_steady_ms, find_cached, populate, prefer_huge_pages,
     release_pages, request_pages, unmap,
@@ -85,7 +86,11 @@ pub struct Map {
     unmap_on_fork: Option<UnmapOnFork>,
     /// The path to report in errors. None if the map does not belong to a file of the operating
     /// system.
-    path: Option<Arc<FilePath>>,
+    path: Option<FilePath>,
+    /// The inode of that file.
+    pub(super) inode: u64,
+    /// Counts the pages that cannot be loaded. A map may outlive its store.
+    monitor: OnceLock<Weak<Monitor>>,
     /// Tracks the changes to an in-memory file.
     changes: Option<Arc<Mutex<Changes>>>,
     /// A simulated fault of an in-memory file: see [`Map::set_unreadable`].
@@ -94,12 +99,12 @@ pub struct Map {
 
 impl Map {
     /// Creates a map of a file. `path` is reported in errors.
-    pub(super) fn file(mapping: MmapRaw, access: Access, path: &Arc<FilePath>) -> Arc<Self> {
+    pub(super) fn file(mapping: MmapRaw, access: Access, path: &FilePath, inode: u64) -> Arc<Self> {
         let memory = Arc::new(mapping);
         // SAFETY: a child can reach only pinned maps (see the module docs).
         let unmap_on_fork = Some(unsafe { UnmapOnFork::new(&memory) });
-        let path = Some(Arc::clone(path));
-        Arc::new(Self { path, unmap_on_fork, ..Self::new(memory, access) })
+        let path = Some(path.clone());
+        Arc::new(Self { path, inode, unmap_on_fork, ..Self::new(memory, access) })
     }
 
     /// Creates a map of immutable bytes, for a record that was copied from several files.
@@ -124,9 +129,16 @@ impl Map {
             unmap_on_fork: None,
             memory,
             path: None,
+            inode: 0,
+            monitor: OnceLock::new(),
             changes: None,
             unreadable: Mutex::default(),
         }
+    }
+
+    /// Has the errors of a new map counted.
+    pub(super) fn set_monitor(&self, monitor: &Arc<Monitor>) {
+        self.monitor.get_or_init(|| Arc::downgrade(monitor));
     }
 
     #[inline]
@@ -349,7 +361,14 @@ impl Map {
         }
         let failure = |path: &Path, error| {
             let error = Error::io("load file pages into memory", path, error);
-            error.with_offset(range.start).with_limit(end)
+            let error = error.with_offset(range.start).with_limit(end);
+            // A page can also be unwritable for lack of space. If its disk fails, so does a flush.
+            if access == Access::Read
+                && let Some(monitor) = self.monitor.get().and_then(Weak::upgrade)
+            {
+                monitor.count_unreadable_page(&error);
+            }
+            error
         };
         let Some(path) = &self.path else {
             let is_missing = self.first_unreadable(range.start).is_some_and(|at| at < end);

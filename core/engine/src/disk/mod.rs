@@ -15,6 +15,8 @@ mod gauge;
 mod limits;
 mod map;
 mod mem;
+mod monitor;
+mod monitored;
 mod os;
 mod pool;
 mod read_only;
@@ -31,6 +33,7 @@ pub use gauge::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES, WriteGauge};
 pub use limits::Limits;
 pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice};
 pub use mem::MemDisk;
+pub use monitor::DiskActivity;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, LOCK, MAX_WHOLE_FILE_BYTES, OsDisk,
     PRIVATE_DIR, descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
@@ -42,15 +45,18 @@ pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exists};
 pub(crate) use map::prefetch;
-pub(crate) use os::{UNNAMED_PREFIX, lacks_space, ok_unless_exhausted, timed};
+pub(crate) use monitor::{Flush, RECENT_FLUSHES};
+pub(crate) use monitored::MonitoredDisk;
+pub(crate) use os::{UNNAMED_PREFIX, is_device_error, lacks_space, ok_unless_exhausted, timed};
 pub(crate) use pool::{is_pooled, ready};
 
 use std::fmt::{self, Debug};
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 
 /// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +114,24 @@ pub enum Access {
     Read,
     /// Reading and writing.
     Write,
+}
+
+/// Whether a path leads to an open file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// It does, or the disk cannot tell.
+    Present,
+    /// The file has another name, or its disk is not mounted there any more.
+    Elsewhere,
+    /// The file has no name, and ends when it is closed.
+    Deleted,
+}
+
+/// Returns the error for an open file that is no longer at `path`.
+#[must_use]
+pub fn vanished(path: &Path) -> Error {
+    let text = "another program has deleted, renamed or replaced the file";
+    Error::new(ErrorKind::Io, text).at(path).with_source(io::ErrorKind::NotFound.into())
 }
 
 /// A file system that is open for flushes.
@@ -182,7 +206,7 @@ impl Debug for Lock {
 /// contains either all of the old bytes or all of the new ones.
 ///
 /// **Errors.** Any operation may fail, because the disk is full
-/// ([`ErrorKind::Full`](crate::error::ErrorKind::Full)) or for another reason. A failed operation
+/// ([`ErrorKind::Full`]) or for another reason. A failed operation
 /// has not changed anything that was durable. **A failed [`File::sync`] is final for that file:**
 /// the operating system may have marked the lost pages as clean in the page cache, so that a second
 /// fsync could succeed although the data is lost. The engine never retries it.
@@ -243,7 +267,7 @@ pub trait Disk: Send + Sync + Debug {
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()>;
 
     /// Locks a store without blocking. Fails with
-    /// [`ErrorKind::Locked`](crate::error::ErrorKind::Locked) if the lock is held, and names the
+    /// [`ErrorKind::Locked`] if the lock is held, and names the
     /// holder if the operating system reports it.
     ///
     /// For a file, this locks its first byte exclusively, as RocketMQ's store does, and creates the
@@ -275,7 +299,7 @@ pub trait Disk: Send + Sync + Debug {
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>>;
 
     /// Reads a whole small file. Returns `None` if it does not exist. Fails with
-    /// [`ErrorKind::Corrupt`](crate::error::ErrorKind::Corrupt) if the file is too large to be read
+    /// [`ErrorKind::Corrupt`] if the file is too large to be read
     /// into memory.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>>;
 
@@ -330,7 +354,7 @@ pub trait File: Send + Sync + Debug {
     }
 
     /// Allocates all missing blocks, so that later stores to a map cannot run out of space. Fails
-    /// with [`ErrorKind::Full`](crate::error::ErrorKind::Full) if the disk has too little space. If
+    /// with [`ErrorKind::Full`] if the disk has too little space. If
     /// the file system cannot allocate blocks in advance, the call succeeds and
     /// [`File::is_reserved`] still returns false.
     fn reserve(&self) -> Result<()> {
@@ -355,6 +379,9 @@ pub trait File: Send + Sync + Debug {
     /// Gives an unnamed file its name. Fails if the name exists. The name is durable after
     /// [`Disk::sync_dir`].
     fn link(&self, path: &Path) -> Result<()>;
+
+    /// Returns whether `path` leads to this file. Writes and flushes succeed even if it does not.
+    fn presence(&self, path: &Path) -> Presence;
 
     /// Maps the whole file into memory.
     fn map(&self, access: Access) -> Result<Arc<Map>>;

@@ -189,7 +189,7 @@ impl Engine {
             checksum_all(bytes, &draft.records, messages, &draft.body_crcs);
             match appender.write(bytes, durable || self.is_group_durable()) {
                 Ok(()) => break stamp,
-                Err(error) => appender = appender.leave_full_disk(error)?,
+                Err(error) => appender = appender.leave_disk(error)?,
             }
         };
         let position = Position::new(position);
@@ -330,7 +330,7 @@ pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
         stamp(&mut bytes, &Stamp { position, queue_offset, store_ms: view.store_ms() });
         match appender.write(&bytes, false) {
             Ok(()) => break,
-            Err(error) => appender = appender.leave_full_disk(error)?,
+            Err(error) => appender = appender.leave_disk(error)?,
         }
     }
     if view.has_index_entry() {

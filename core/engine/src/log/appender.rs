@@ -25,7 +25,7 @@ const MAX_UNINDEXED_SEGMENTS: u64 = 8;
 ///
 /// An append calls [`Appender::make_room`], stamps its records with [`Appender::end`], and calls
 /// [`Appender::write`] and [`Appender::publish`]. Nothing was appended if it stops before `write`
-/// has succeeded. It passes an error of `write` to [`Appender::leave_full_disk`], and starts again.
+/// has succeeded. It passes an error of `write` to [`Appender::leave_disk`], and starts again.
 #[derive(Debug)]
 pub(crate) struct Appender<'a> {
     pub(super) log: &'a Log,
@@ -66,8 +66,8 @@ impl<'a> Appender<'a> {
     }
 
     /// Makes room for `size` bytes. If the last segment cannot be opened, its name cannot be made
-    /// durable, or its disk is full, it moves to another directory first. The lock is released
-    /// meanwhile.
+    /// durable, or its disk fails or is full, it moves to another directory first. The lock is
+    /// released meanwhile.
     ///
     /// # Errors
     /// `TooLarge` if the bytes do not fit in a segment, and `Full` or `Io` if no directory can take
@@ -76,12 +76,11 @@ impl<'a> Appender<'a> {
     pub(crate) fn make_room(mut self, size: u64) -> Result<Self> {
         let mut was_checked = false;
         while let Err(error) = self.grow_or_roll(size) {
-            if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline) {
-                self = self.leave_full_disk(error)?;
+            let is_usable = self.tail.open.as_ref().is_some_and(|open| open.0.is_name_durable());
+            let is_failure = matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline);
+            if was_checked || is_usable || !is_failure {
+                self = self.leave_disk(error)?;
                 continue;
-            }
-            if was_checked || self.tail.open.as_ref().is_some_and(|open| open.0.is_name_durable()) {
-                return Err(error);
             }
             let Self { log, tail, purpose } = self;
             drop(tail);
@@ -170,6 +169,13 @@ impl<'a> Appender<'a> {
         }
         let is_empty = segment.base() == self.end();
         let fits = is_empty || self.end() + size + PADDING_BYTES <= segment.base() + limit;
+        let may_end_early = fits && !is_empty && self.purpose == Purpose::Message;
+        if may_end_early && self.log.directories.drives().is_avoided(segment.directory()) {
+            match self.end_segment() {
+                Ok(_) => return self.grow(size),
+                Err(error) => log::debug!("cannot leave the slow disk yet: {error}"),
+            }
+        }
         if fits {
             match self.grow(size) {
                 // Another directory may have space.
@@ -334,7 +340,7 @@ impl Log {
         loop {
             match appender.end_segment() {
                 Ok(end) => return Ok(end),
-                Err(error) => appender = appender.leave_full_disk(error)?,
+                Err(error) => appender = appender.leave_disk(error)?,
             }
         }
     }

@@ -9,6 +9,7 @@ use crate::files::segment::name::parse_segment_name;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::flush::Flusher;
 use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files};
+use crate::record::PADDING_BYTES;
 
 impl Log {
     /// Completes the truncation that recovery could not do on sick disks, and moves the last
@@ -74,7 +75,7 @@ impl Log {
             while appender.open_segment()?.directory() == id
                 && let Err(error) = appender.end_segment()
             {
-                appender = appender.leave_full_disk(error)?;
+                appender = appender.leave_disk(error)?;
             }
             return Ok(());
         }
@@ -123,6 +124,17 @@ impl Log {
         found.sort_unstable();
         found.dedup();
         found == expected
+    }
+}
+
+/// Has the next append end the open segment if its disk is slow. Filling it could take hours.
+pub(crate) fn leave_slow_disk(log: &Log) {
+    let Some(id) = log.snapshot().last().map(|last| last.directory()) else { return };
+    // An append may hang with the lock. The next probe tries again.
+    if log.directories.drives().is_avoided(id)
+        && let Some(mut tail) = log.tail.try_lock()
+    {
+        tail.limit = tail.limit.min(tail.end + PADDING_BYTES);
     }
 }
 

@@ -14,22 +14,31 @@ pub(super) fn writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
         // Checked now, so that nothing is accepted that cannot be written.
         file.check_size_limit()?;
     }
+    if file.is_reserved() {
+        return reserved_writer(log, segment);
+    }
+    map_for_failover(log, segment);
     // Without reserved blocks, each append writes to the file, so that a full disk is an error of
     // that append.
-    if file.is_reserved() { reserved_writer(log, segment) } else { Ok(Writer::File(file)) }
+    Ok(Writer::File(file))
 }
 
 /// Prepares appending to reserved blocks of `segment`.
 pub(super) fn reserved_writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
     if log.write_path() == WritePath::Staged {
-        // Once its disk has died, the file can neither be read nor mapped for a failover.
-        if log.directories.drives().can_work_without(segment.directory())
-            && let Err(error) = segment.map_for_writing()
-        {
-            log::debug!("cannot map the active segment: {error}");
-        }
+        map_for_failover(log, segment);
         return Ok(Writer::Stage);
     }
     let map = segment.map_for_writing()?;
     Ok(Writer::Map(map.writer().expect("a segment has only one writer")))
+}
+
+/// Maps a segment that is written by system calls. Once its disk has died, the file can neither be
+/// read nor mapped for a failover.
+fn map_for_failover(log: &Log, segment: &Arc<Segment>) {
+    if log.directories.drives().can_work_without(segment.directory())
+        && let Err(error) = segment.map_for_writing()
+    {
+        log::debug!("cannot map the active segment: {error}");
+    }
 }

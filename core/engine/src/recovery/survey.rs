@@ -231,6 +231,7 @@ impl Survey {
         let has_no_registry = registry.is_none();
         let budget = Budget::new(options.max_maps);
         let directories = Directories::find(disk, clock, &budget, root, options, registry)?;
+        let disk = &directories.root_disk();
         if has_no_registry {
             directories.assume_lost(&saved_losses(disk.as_ref(), root)?);
         }

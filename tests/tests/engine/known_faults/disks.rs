@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{ErrorKind, Message, QueueOptions};
+use spanlog::{ErrorKind, Message, Options, QueueOptions};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -15,7 +16,7 @@ use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, open, options, try_append,
 };
 
-use super::{abandon, active_directory, copy, has_alarm, trim_all, with_id};
+use super::{abandon, active_directory, copy, trim_all, with_id};
 use crate::losses::changes_on_each_disk;
 
 /// The longest time for which a frozen disk may hold up a caller.
@@ -172,21 +173,36 @@ fn a_record_queue_leaves_a_full_disk() {
     known_fault("full-disk-stops-a-record-queue", queue.push(&[7; 8000]).is_ok());
 }
 
-/// A refusal of the change would be right too.
 #[test]
-fn durable_state_outlives_the_removal_of_the_private_directory() {
-    let disk = Arc::new(MemDisk::new());
+fn a_record_queue_avoids_a_slow_disk() {
+    let machine = Machine::default();
+    let options = QueueOptions::new().segment_size(4096).background(false);
+    let queue = machine.open_queue(options.directory("/d0").directory("/d1"));
+    machine.disk.set_latency(&machine.clock, &["/d0"], 500);
+    let mut slow_flushes = 0;
+    for round in 0..100 {
+        queue.push(&[7; 1000]).unwrap();
+        let start_ms = machine.clock.now_ms();
+        queue.flush().unwrap();
+        slow_flushes += u32::from(round >= 50 && machine.clock.now_ms() > start_ms);
+        queue.ack_up_to(queue.pop(Duration::ZERO).unwrap().unwrap().end).unwrap();
+        queue.run().unwrap();
+    }
+    known_fault("slow-disk-keeps-a-record-queue", slow_flushes == 0);
+}
+
+#[test]
+fn a_store_without_its_root_leaves_the_options_of_its_successor_alone() {
+    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
     let store = open(&disk, options()).unwrap();
-    store.set_state("vote", Some(b"1")).unwrap();
-    append(&store, 0..60);
-    store.flush().unwrap();
-    disk.lose(&Path::new(ROOT).join(".spanlog"));
-    store.run(Task::Probe).unwrap();
-    let outcome = store.set_state("vote", Some(b"2")).and_then(|()| store.flush());
-    let reopened = open(&Arc::new(disk.kill()), options().adopt(true)).unwrap();
-    let value = reopened.state("vote").unwrap();
-    let is_kept = value.is_some_and(|value| value == b"2");
-    known_fault("removed-root-swallows-state", outcome.is_err() || is_kept);
+    let other = Arc::new(MemDisk::new());
+    open(&other, bare_options()).unwrap().close().unwrap();
+    disk.switch_to(other.clone());
+    let hour = Duration::from_secs(3600);
+    // A refusal would be right.
+    drop(store.configure(&Options::new().retention(hour)));
+    let retention = open(&other, bare_options()).unwrap().options().retention;
+    known_fault("deleted-root-changes-its-successor", retention != hour);
 }
 
 /// Retention has deleted the record of the change, so only the journal has the value.
@@ -241,20 +257,6 @@ fn appends_continue_although_a_dead_disk_is_not_cached() {
     let outcomes: Vec<_> =
         (0..3).map(|_| store.append_durable(&Message::new(TOPIC, 0, b"more"))).collect();
     known_fault("uncached-dead-disk-stops-appends", outcomes[2].is_ok());
-}
-
-#[test]
-fn a_failing_root_is_reported() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    store.append(&with_id("first")).unwrap();
-    store.close().unwrap();
-    let store = machine.open(options());
-    assert!(!has_alarm(&store));
-    machine.shut_down(Path::new(ROOT));
-    machine.probe_after(&store, 60_000);
-    let outcome = store.append(&with_id("second"));
-    known_fault("failing-root-seems-healthy", outcome.is_ok() || has_alarm(&store));
 }
 
 #[test]

@@ -57,6 +57,11 @@ macro_rules! table {
             }
 
             #[test]
+            fn dead_root() {
+                run(Kind::$kind, Cell::new, check_dead_root);
+            }
+
+            #[test]
             fn bad_sector() {
                 run(Kind::$kind, Cell::on_medium, check_bad_sector);
             }
@@ -326,13 +331,8 @@ fn check_frozen(cell: &Cell) {
     cell.wait_for(&store, |report| report.offline.is_some() && report.is_readable);
     store.metrics().unwrap();
     store.set_role(cell.healthy(), Role::ReadWrite).unwrap();
-    if cell.kind == Kind::Ext4 {
-        cell.check(&store);
-        drop(frozen);
-    } else {
-        let has_returned = returns_before_thaw(frozen, || cell.check(&store));
-        known_fault("frozen-disk-stops-cached-reads", has_returned);
-    }
+    cell.check(&store);
+    drop(frozen);
     cell.check_recovered(store);
     check_maintenance_while_frozen(cell);
 }
@@ -341,8 +341,6 @@ fn check_frozen(cell: &Cell) {
 fn check_maintenance_while_frozen(cell: &Cell) {
     let store = cell.open();
     cell.append_into(&store, &cell.healthy());
-    // Maps the segments, so that none has to be opened: see `frozen-disk-stops-cached-reads`.
-    cell.check(&store);
     let frozen = cell.disk.freeze();
     store.add_directory(&DirectoryOptions::new(cell.top.path().join("added"))).unwrap();
     store.trim(Position::new(2 * SEGMENT_BYTES)).unwrap();
@@ -383,46 +381,36 @@ fn check_shut_down(cell: &Cell) {
     let store = cell.open();
     cell.finish_segment(&store);
     cell.append_into(&store, &cell.sick());
-    let mut durable = cell.appended();
     if cell.durability != Durability::Group {
         cell.append(&store, 5);
     }
     store.wait_indexed().unwrap();
     let Some(()) = mounted("a dead disk", cell.disk.shut_down()) else { return };
-    let outcome = cell.try_append(&store, MANY).and_then(|()| store.flush());
-    if outcome.is_ok() || cell.durability == Durability::Group {
-        durable = cell.appended();
-    }
-    if cell.kind == Kind::Ext4 {
-        outcome.unwrap();
-        cell.wait_for(&store, |report| report.offline.is_some());
-        check_reads(cell, &store, &cell.sick());
-        store.close().unwrap();
-    } else {
-        known_fault("dead-active-disk-stops-appends", outcome.is_ok());
-        check_names(&outcome.unwrap_err(), &cell.sick());
-        check_reads(cell, &store, &cell.sick());
-        if cell.kind == Kind::Xfs {
-            cell.wait_for(&store, |report| report.offline.is_some());
-        } else if cell.durability == Durability::Group {
-            store.run(Task::Probe).unwrap();
-            // A busy machine can make the disk seem slow, which is another reason.
-            let why = store.disks().unwrap().remove(0).offline.unwrap_or_default();
-            known_fault("dead-btrfs-seems-healthy", why.contains("fail"));
-        }
-        if store.close().is_ok() {
-            durable = cell.appended();
-        }
-    }
+    cell.append(&store, MANY);
+    store.flush().unwrap();
+    cell.wait_for(&store, |report| report.offline.is_some() && report.write_errors > 0);
+    check_reads(cell, &store, &cell.sick());
+    store.close().unwrap();
     drop(store);
 
     cell.disk.mount_again();
-    let store = cell.open();
-    let kept = survivors(&store).numbers.len() as u32;
-    // The append that has failed may be stored.
-    assert!((durable..=cell.appended() + 1).contains(&kept), "{kept} of {durable} messages");
-    cell.appended.store(kept, Ordering::Relaxed);
-    cell.check_recovered(store);
+    cell.check_recovered(cell.open());
+}
+
+/// No call of the program has to fail first.
+fn check_dead_root(cell: &Cell) {
+    let options = bare_options().durability(cell.durability).directory(cell.healthy());
+    let store = Store::open(cell.disk.dir().join("root"), options).unwrap();
+    cell.append(&store, 5);
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.flush().unwrap();
+    assert_eq!(store.inspect().unwrap().root_disk.offline, None);
+    let Some(()) = mounted("a dead disk", cell.disk.shut_down()) else { return };
+    let inspection = store.inspect().unwrap();
+    assert!(inspection.root_disk.offline.is_some(), "{inspection:?}");
+    assert_eq!(inspection.directories[0].recent_error, None);
+    let outcome = store.set_state("vote", Some(b"2")).and_then(|()| store.flush());
+    check_names(&outcome.unwrap_err(), cell.disk.dir());
 }
 
 /// One block of a finished segment cannot be read, and is not cached.
@@ -443,6 +431,8 @@ fn check_bad_sector(cell: &Cell) {
     cell.wait_for(&store, |report| report.takes_segments);
     let found = check_reads(cell, &store, &segment.path);
     assert!(!found.numbers.contains(&victim));
+    let disks = store.disks().unwrap();
+    assert!(disks[0].read_errors > 0 && disks[1].read_errors == 0, "{disks:?}");
     assert!(found.errors.iter().all(|error| error.offset().is_some()), "{:?}", found.errors);
     let damage = cell.damage();
     let [finding] = &damage[..] else { panic!("expected one finding: {damage:?}") };

@@ -31,6 +31,8 @@ pub struct Directory {
     pub offline: Option<String>,
     /// Whether its files can be read although it is offline.
     pub serves_reads: bool,
+    /// The reason why its disk counts as much slower than the others, if it does.
+    pub slow: Option<String>,
     /// Usage of its disk at the last probe, if known.
     pub usage: Option<Usage>,
     /// Whether its disk was below `clean` when it was last online.
@@ -77,6 +79,7 @@ impl Directory {
             inode: 0,
             offline: None,
             serves_reads: false,
+            slow: None,
             usage: None,
             had_room: false,
             usage_override: None,

@@ -65,7 +65,7 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 ///
 /// * A directory can receive new segments if its role allows it, it is online, and its disk is
 ///   below `force`. If there is none, directories below `refuse` are used. Cold directories are
-///   used only if no other one qualifies.
+///   used only if no other one qualifies, and slow ones after those.
 /// * Appends are refused if all writable disks (or any, depending on `refuse_on`) are above
 ///   `refuse`, if the root's disk is above `refuse`, or if no directory is writable.
 /// * Writable disks of unknown usage are ignored as long as the usage of another one is known. If
@@ -92,6 +92,9 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let limit =
         if writers.iter().all(above(Pressure::Force)) { Pressure::Refuse } else { Pressure::Force };
     writable.retain(|&at| rows[at].pressure < limit);
+    if writable.iter().any(|&at| rows[at].slow.is_none()) {
+        writable.retain(|&at| rows[at].slow.is_none());
+    }
     if writable.iter().any(|&at| rows[at].role != Role::Cold) {
         writable.retain(|&at| rows[at].role != Role::Cold);
     }

@@ -35,6 +35,7 @@ pub use evaluate::{Evaluation, describe_early_force, evaluate, probe_delay_ms};
 pub use moves::Move;
 pub(crate) use moves::MovePlanner;
 pub(crate) use placement::order;
+pub(crate) use placement::spread;
 pub use plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
 pub(crate) use unfreed::{Cause, Deletion, Situation, Unfreed};
 pub use usage::{Pressure, Usage, pressure};

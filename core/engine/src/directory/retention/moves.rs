@@ -127,7 +127,7 @@ impl MovePlanner {
         let target = &self.directories[to];
         let base = self.bases[from].last().expect("the source has a segment");
         let bytes = self.bytes[base];
-        if !target.has_room(bytes) {
+        if !target.has_room(bytes) || target.slow.is_some() {
             return false;
         }
         if source.shares_disk(target) {
@@ -138,10 +138,12 @@ impl MovePlanner {
     }
 
     /// Returns the directory with this role that has the lowest usage and room for the segment at
-    /// `base`.
+    /// `base`. A slow one is the last resort.
     fn emptiest(&self, role: Role, base: Position) -> Option<usize> {
         let bytes = self.bytes[&base];
-        self.by_load(role).into_iter().find(|&at| self.directories[at].has_room(bytes))
+        let mut candidates = self.by_load(role);
+        candidates.sort_by_key(|&at| self.directories[at].slow.is_some());
+        candidates.into_iter().find(|&at| self.directories[at].has_room(bytes))
     }
 
     /// Returns the directories with this role that can be written, ordered by the usage of their

@@ -82,7 +82,7 @@ fn usable_bytes(directory: &Directory, candidates: &[Directory]) -> u64 {
 /// Returns multiples of the golden ratio modulo 2^64, which spread consecutive numbers evenly. The
 /// shares are accurate after a few segments, where random numbers would need hundreds, and adjacent
 /// segments are rarely on the same disk.
-pub(super) fn spread(number: u64) -> u128 {
+pub(crate) fn spread(number: u64) -> u128 {
     u128::from(number.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }
 

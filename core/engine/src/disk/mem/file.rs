@@ -11,7 +11,7 @@ use super::state::DiskState;
 use crate::base::sync::Mutex;
 use crate::disk::access::failed;
 use crate::disk::file_path::FilePath;
-use crate::disk::{Access, File, Map};
+use crate::disk::{Access, File, Map, Presence};
 use crate::error::{Error, ErrorKind, Result};
 
 /// A handle of a file.
@@ -35,7 +35,8 @@ impl MemFile {
         access: Access,
     ) -> Self {
         let memory = inode.memory.share(access);
-        Self { state, inode, memory, access, path: FilePath::new(path.to_owned()) }
+        let path = FilePath::new(path, inode.is_named());
+        Self { state, inode, memory, access, path }
     }
 
     fn io_error(&self, operation: &str, error: io::Error) -> Error {
@@ -140,6 +141,14 @@ impl File for MemFile {
         self.link_to(&mut state, path).map_err(failed("link file", path))?;
         self.path.set_linked(path);
         Ok(())
+    }
+
+    fn presence(&self, path: &Path) -> Presence {
+        match self.state.lock().get(&canonical(path)) {
+            Some(named) if Arc::ptr_eq(named, &self.inode) => Presence::Present,
+            _ if self.inode.is_named() => Presence::Elsewhere,
+            _ => Presence::Deleted,
+        }
     }
 
     fn map(&self, access: Access) -> Result<Arc<Map>> {

@@ -4,10 +4,10 @@ use std::fs::{self, File as SystemFile, Metadata, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use memmap2::{MmapOptions, MmapRaw};
 
@@ -19,9 +19,9 @@ use super::resources::is_resource_error;
 use super::rights::Rights;
 use super::{calls, system};
 use crate::base::sync::Mutex;
-use crate::disk::access::failed;
+use crate::disk::access::{failed, none_if_missing};
 use crate::disk::file_path::FilePath;
-use crate::disk::{Access, File, Map};
+use crate::disk::{Access, File, Map, Presence, vanished};
 use crate::error::{Error, ErrorKind, Result};
 
 /// `st_blocks` counts blocks of this size on every file system.
@@ -47,9 +47,14 @@ pub struct OsFile {
     file: CloseOnFork<SystemFile>,
     rights: Arc<Rights>,
     len: u64,
-    reserved: AtomicBool,
+    inode: u64,
+    /// Whether all blocks are allocated.
+    is_allocated: AtomicBool,
+    /// Caches [`File::overwrites_in_place`]. Finding that out waits for a frozen disk, so opening
+    /// a file must not do it.
+    is_in_place: OnceLock<bool>,
     /// The path to report in errors. The mappings of the file share it.
-    path: Arc<FilePath>,
+    path: FilePath,
     naming: Mutex<Naming>,
 }
 
@@ -58,7 +63,7 @@ impl OsFile {
     pub fn create(rights: &Arc<Rights>, dir: &Path, len: u64) -> Result<Self> {
         let mode = rights.mode();
         match rights.access(dir, |dir| open_unnamed(dir, mode)) {
-            Ok(file) => Self::new(rights, file, dir.to_owned(), Naming::Unnamed, len).with_size(),
+            Ok(file) => Self::new(rights, file, dir, Naming::Unnamed, len).with_size(),
             Err(error) if is_tmpfile_unsupported(&error) => {
                 Self::create_temporary(rights, dir, len)
             }
@@ -73,7 +78,7 @@ impl OsFile {
         let created = rights.access(&private, |private| open_temporary(private, mode));
         let (file, name) = created.map_err(|error| rights.error("create file", dir, error))?;
         let naming = Naming::Temporary(process::id());
-        Self::new(rights, file, private.join(name), naming, len).with_size()
+        Self::new(rights, file, &private.join(name), naming, len).with_size()
     }
 
     /// Implements [`Disk::open`](crate::disk::Disk::open).
@@ -84,15 +89,16 @@ impl OsFile {
         });
         let file = file.map_err(|error| rights.error("open file", path, error))?;
         let found = file.metadata().map_err(failed("read file metadata", path))?;
-        let opened = Self::new(rights, file, path.to_owned(), Naming::Named, found.len());
-        opened.update_reserved(&found);
+        let mut opened = Self::new(rights, file, path, Naming::Named, found.len());
+        opened.inode = found.ino();
+        opened.update_allocated(&found);
         Ok(opened)
     }
 
     fn new(
         rights: &Arc<Rights>,
         file: CloseOnFork<SystemFile>,
-        path: PathBuf,
+        path: &Path,
         naming: Naming,
         len: u64,
     ) -> Self {
@@ -100,25 +106,22 @@ impl OsFile {
             file,
             rights: Arc::clone(rights),
             len,
-            reserved: AtomicBool::new(false),
-            path: Arc::new(FilePath::new(path)),
+            inode: 0,
+            is_allocated: AtomicBool::new(false),
+            is_in_place: OnceLock::new(),
+            path: FilePath::new(path, matches!(naming, Naming::Named)),
             naming: Mutex::new(naming),
         }
     }
 
-    /// Updates the `reserved` flag: set if all blocks are allocated and stay allocated when they
-    /// are overwritten.
-    fn update_reserved(&self, found: &Metadata) {
-        // The cheap check comes first: most files are sparse, and the second check needs a system
-        // call.
-        let is_reserved = allocated_bytes(found) >= self.len && self.overwrites_in_place();
-        self.reserved.store(is_reserved, Ordering::Relaxed);
+    fn update_allocated(&self, found: &Metadata) {
+        self.is_allocated.store(allocated_bytes(found) >= self.len, Ordering::Relaxed);
     }
 
     /// Allocates the blocks of a range. Some file systems report success without doing so.
     fn allocate_blocks(&self, from: u64, to: u64) -> io::Result<()> {
         system::allocate_blocks(&self.file, from, to)?;
-        self.update_reserved(&self.file.metadata()?);
+        self.update_allocated(&self.file.metadata()?);
         Ok(())
     }
 
@@ -134,9 +137,11 @@ impl OsFile {
     }
 
     /// Sets the length of a new file.
-    fn with_size(self) -> Result<Self> {
+    fn with_size(mut self) -> Result<Self> {
         self.check_size_limit()?;
         self.file.set_len(self.len).map_err(|error| self.io_error("set file length", error))?;
+        self.inode =
+            self.file.metadata().map_err(failed("read file metadata", self.path.get()))?.ino();
         Ok(self)
     }
 
@@ -164,7 +169,7 @@ impl OsFile {
             Err(error) if calls::is_unsupported(&error) => {}
             outcome => return outcome,
         }
-        self.reserved.store(false, Ordering::Relaxed);
+        self.is_allocated.store(false, Ordering::Relaxed);
         self.zero_sparse(from, to)?;
         self.allocate_blocks(from, to)
     }
@@ -219,7 +224,7 @@ impl File for OsFile {
     }
 
     fn is_reserved(&self) -> bool {
-        self.reserved.load(Ordering::Relaxed)
+        self.is_allocated.load(Ordering::Relaxed) && self.overwrites_in_place()
     }
 
     fn reserve(&self) -> Result<()> {
@@ -243,7 +248,7 @@ impl File for OsFile {
     fn release_from(&self, from: u64) -> Result<()> {
         self.check(from, Some(self.len))?;
         // First, because some of the blocks may be free after a failure.
-        self.reserved.store(false, Ordering::Relaxed);
+        self.is_allocated.store(false, Ordering::Relaxed);
         if let Err(error) = system::free_blocks(&self.file, from, self.len)
             && !calls::is_unsupported(&error)
         {
@@ -258,7 +263,7 @@ impl File for OsFile {
     }
 
     fn overwrites_in_place(&self) -> bool {
-        system::overwrites_in_place(&self.file, self.len)
+        *self.is_in_place.get_or_init(|| system::overwrites_in_place(&self.file, self.len))
     }
 
     fn overwrites_unshared_in_place(&self) -> bool {
@@ -285,11 +290,23 @@ impl File for OsFile {
         Ok(())
     }
 
+    fn presence(&self, path: &Path) -> Presence {
+        let Ok(open) = self.file.metadata() else { return Presence::Present };
+        let Ok(named) = none_if_missing(fs::metadata(path)) else { return Presence::Present };
+        match named {
+            Some(named) if named.dev() == open.dev() && named.ino() == open.ino() => {
+                Presence::Present
+            }
+            _ if open.nlink() == 0 => Presence::Deleted,
+            _ => Presence::Elsewhere,
+        }
+    }
+
     fn map(&self, access: Access) -> Result<Arc<Map>> {
         let path = self.path.get();
         let _until_registered = ForkDelay::begin();
         match map(&self.file, self.len, access) {
-            Ok(mapping) => Ok(Map::file(mapping, access, &self.path)),
+            Ok(mapping) => Ok(Map::file(mapping, access, &self.path, self.inode)),
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
                 Err(mapping_error(path, error))
             }
@@ -341,6 +358,10 @@ impl File for OsFile {
 
     fn sync_range(&self, map: &Map, range: Range<u64>) -> Result<()> {
         self.check(range.start, Some(range.end))?;
+        // A mapping outlives its descriptor, so this file may have been opened by its path since.
+        if map.inode != self.inode {
+            return Err(vanished(self.path.get()));
+        }
         self.touch();
         let at = range.start;
         let mut outcome = map.sync(range);

@@ -14,6 +14,38 @@ const SIGNAL_STACK_BYTES: usize = 64 << 10;
 const RESOURCE_ERRORS: [i32; 5] =
     [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EFBIG, libc::EAGAIN];
 
+/// Error numbers of a device or file system that fails. `EFAULT` is a page that cannot be loaded,
+/// `EBADMSG` a wrong checksum, and `ENODATA` a medium error.
+const DEVICE_ERRORS: &[i32] = &[
+    libc::EIO,
+    libc::ENXIO,
+    libc::EFAULT,
+    libc::EBADMSG,
+    libc::ENODATA,
+    libc::ENOLINK,
+    libc::ENOTCONN,
+    libc::ESHUTDOWN,
+    libc::ESTALE,
+    libc::ETIMEDOUT,
+    #[cfg(target_os = "linux")]
+    libc::EUCLEAN,
+    #[cfg(target_os = "linux")]
+    libc::EREMOTEIO,
+];
+
+/// Returns true if a call of a disk has failed because of the device or its file system, and not
+/// because of a name, a permission, or a lack of space or process resources.
+pub(crate) fn is_device_error(error: &Error) -> bool {
+    if error.kind() != ErrorKind::Io {
+        return false;
+    }
+    let Some(source) = error.io_error() else { return true };
+    match source.raw_os_error() {
+        Some(code) => DEVICE_ERRORS.contains(&code),
+        None => source.kind() == io::ErrorKind::Other,
+    }
+}
+
 /// Returns true if the operation failed for lack of a process resource, such as file descriptors.
 /// Such an error says nothing about the disk, and the operation may be retried. It is never
 /// returned for a failed fsync.

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, File, Map, is_not_found};
+use crate::disk::{Access, Disk, File, Map, Presence, is_not_found, vanished};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 
@@ -476,7 +476,8 @@ impl Segment {
     /// of the file. Without a mapping, syncs the whole file.
     ///
     /// # Errors
-    /// `Io`. After a failure, each later call fails without another fsync.
+    /// `Io`, also if another program has deleted or replaced the file. After a failed fsync, each
+    /// later call fails without another one.
     pub fn sync_bytes(&self, range: Range<Position>) -> Result<()> {
         debug_assert!(
             self.base <= range.start && range.end <= self.end(),
@@ -498,7 +499,22 @@ impl Segment {
             None => file.sync(),
         };
         *has_failed = flushed.is_err();
-        flushed
+        flushed?;
+        self.check_presence(file.as_ref())
+    }
+
+    /// Fails if the next opening would not find `file`, which is that of this segment.
+    fn check_presence(&self, file: &dyn File) -> Result<()> {
+        let is_lost = match file.presence(&self.path) {
+            Presence::Present => false,
+            Presence::Deleted => true,
+            // A move renames its file, and a directory that is offline returns with its files.
+            Presence::Elsewhere => !is_moving(&self.path) && self.exists().is_ok(),
+        };
+        if is_lost && !self.is_moved() && !self.is_deleted.load(Ordering::Acquire) {
+            return Err(vanished(&self.path));
+        }
+        Ok(())
     }
 
     /// Makes the file's name durable, unless it is known to be. After a failure, it can be called

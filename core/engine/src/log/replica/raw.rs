@@ -233,7 +233,7 @@ impl Appender<'_> {
     /// `Invalid` if the log does not end at `position`; otherwise see [`Log::end_segment`].
     pub(crate) fn append_at(mut self, position: Position, records: &[u8]) -> Result<()> {
         while let Err(error) = self.write_at(position, records) {
-            self = self.leave_full_disk(error)?;
+            self = self.leave_disk(error)?;
         }
         self.publish();
         Ok(())

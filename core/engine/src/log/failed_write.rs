@@ -1,16 +1,17 @@
-//! Moves the end of the log away from a disk that has no space for a write.
+//! Moves the end of the log away from a disk that fails a write, or has no space for it.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::directory::SegmentReserve;
-use crate::disk::lacks_space;
+use crate::disk::{is_device_error, lacks_space};
 use crate::error::{Error, Result};
 use crate::files::segment::Segment;
-use crate::log::Purpose;
 use crate::log::appender::Appender;
 use crate::log::failover::{Extent, MoveReason};
 use crate::log::flush::Flusher;
 use crate::log::tail::SpaceSearch;
+use crate::log::{Log, LogState, Purpose};
 
 /// Copies that have not helped are followed by a millisecond without any for this many bytes.
 const COPIED_BYTES_PER_MS: u64 = 16 << 10;
@@ -28,8 +29,8 @@ enum Attempt {
 
 impl Appender<'_> {
     /// Handles the `error` of a step that writes at the end of the log. If the disk of the open
-    /// segment had no space, moves the segment to another directory, so that the step can be
-    /// repeated. The lock is released meanwhile, so the log may have grown.
+    /// segment has failed or is full, moves the segment to another directory, so that the step can
+    /// be repeated. The lock is released meanwhile, so the log may have grown.
     ///
     /// A padding would be cheaper than the copy, but it needs a block too on a copy-on-write file
     /// system, and neither an empty segment nor that of a follower may have one.
@@ -37,11 +38,20 @@ impl Appender<'_> {
     /// # Errors
     /// `error`, unless the segment has moved, or the reserve was released for the write.
     #[cold]
-    pub(crate) fn leave_full_disk(self, error: Error) -> Result<Self> {
+    pub(crate) fn leave_disk(self, error: Error) -> Result<Self> {
         let Self { log, purpose, .. } = self;
         let Some((segment, _)) = &self.tail.open else { return Err(error) };
         let segment = Arc::clone(segment);
-        if !lacks_space(&error) || error.path() != Some(segment.path()) {
+        if error.path() != Some(segment.path()) {
+            return Err(error);
+        }
+        // Many file systems become read-only when their device fails.
+        let is_read_only =
+            error.io_error().map(io::Error::kind) == Some(io::ErrorKind::ReadOnlyFilesystem);
+        if is_read_only || is_device_error(&error) {
+            return self.leave_failed_disk(&segment, error);
+        }
+        if !lacks_space(&error) {
             return Err(error);
         }
         let error = match self.find_other_disk(&segment, error) {
@@ -62,6 +72,23 @@ impl Appender<'_> {
     }
 
     /// Moves `segment`, which is the open one, or else returns the `error` of its write.
+    fn leave_failed_disk(self, segment: &Arc<Segment>, error: Error) -> Result<Self> {
+        let Self { log, tail, purpose } = self;
+        drop(tail);
+        let mut flusher = log.flusher();
+        log.status.check_not(LogState::Poisoned)?;
+        let reason = MoveReason::Failed(error.duplicate());
+        // Another thread may have had the same error.
+        if is_last(log, segment)
+            && !flusher.try_move(segment, Extent::durable(log, segment), reason)
+        {
+            return Err(error);
+        }
+        drop(flusher);
+        Self::new(log, purpose)
+    }
+
+    /// Likewise for a disk that is full.
     fn find_other_disk(self, segment: &Arc<Segment>, error: Error) -> Result<Self> {
         let Self { log, mut tail, purpose } = self;
         if !log.directories.drives().has_several() {
@@ -105,7 +132,7 @@ fn move_segment(
 ) -> Attempt {
     let log = flusher.log;
     // Another thread may have had the same error.
-    if !log.snapshot().last().is_some_and(|last| Arc::ptr_eq(last, segment)) {
+    if !is_last(log, segment) {
         return Attempt::Moved;
     }
     log.directories.probe();
@@ -119,4 +146,8 @@ fn move_segment(
         Ok(()) => Attempt::Moved,
         Err(_) => Attempt::Failed,
     }
+}
+
+fn is_last(log: &Log, segment: &Arc<Segment>) -> bool {
+    log.snapshot().last().is_some_and(|last| Arc::ptr_eq(last, segment))
 }

@@ -1,0 +1,111 @@
+//! Whether the root of an open store still works.
+
+use std::sync::Arc;
+
+use crate::directory::drive::{FREEZE_CHECK_MS, SLICE, UNUSED_NAME};
+use crate::directory::drives::Drives;
+use crate::directory::registry::Registry;
+use crate::directory::root::registry_path;
+use crate::disk::{Disk, is_device_error, is_out_of_resources};
+use crate::error::{Error, ErrorKind, Result};
+
+/// The slices in which the disk of the root has to answer. Only reports depend on that, so it gets
+/// longer than the other disks.
+const ROOT_ANSWER_SLICES: u32 = 10;
+
+impl Drives {
+    /// Returns why the root was offline at the last probe, if it was.
+    #[must_use]
+    pub fn root_failure(&self) -> Option<String> {
+        self.state.lock().root_health.failure.clone()
+    }
+
+    /// Checks that the path of the root still leads to this store, as far as its disk can tell.
+    ///
+    /// # Errors
+    /// `Offline`, with the reason.
+    pub fn check_root(&self) -> Result<()> {
+        let Ok(Some(why)) = self.why_root_is_absent() else { return Ok(()) };
+        let text = format!("the root is offline: {why}");
+        Err(Error::new(ErrorKind::Offline, text).at(&self.machine.root))
+    }
+
+    /// Updates [`Drives::root_failure`], and logs a change.
+    pub(super) fn probe_root(&self) {
+        if self.machine.is_read_only {
+            return;
+        }
+        let failure = self.find_root_failure();
+        let before = std::mem::replace(&mut self.state.lock().root_health.failure, failure.clone());
+        let root = self.machine.root.display();
+        match (before, failure) {
+            (None, Some(why)) => log::warn!("the root {root} is offline: {why}"),
+            (Some(_), None) => log::info!("the root {root} is online again"),
+            _ => {}
+        }
+    }
+
+    /// Returns true if the disk of the root is frozen. A store on one disk has no threads for such
+    /// calls, and all its writes show that.
+    fn does_root_hang(&self) -> bool {
+        if !self.by_id().values().any(|drive| drive.is_separate()) {
+            return false;
+        }
+        let now_ms = self.machine.clock.steady_ms();
+        let mut state = self.state.lock();
+        if state.root_health.hanging_call.strong_count() > 0 {
+            return true;
+        }
+        if now_ms.abs_diff(state.root_health.checked_ms) < FREEZE_CHECK_MS {
+            return false;
+        }
+        state.root_health.checked_ms = now_ms;
+        drop(state);
+        let token = Arc::new(());
+        let running = Arc::downgrade(&token);
+        let machine = Arc::clone(&self.machine);
+        let answer = self.machine.pool.run(move || {
+            let _token = token;
+            drop(machine.disk.remove(&machine.root.join(UNUSED_NAME)));
+        });
+        for _ in 0..ROOT_ANSWER_SLICES {
+            if self.machine.pool.receive(&answer, SLICE).is_ok() {
+                return false;
+            }
+        }
+        self.state.lock().root_health.hanging_call = running;
+        true
+    }
+
+    fn find_root_failure(&self) -> Option<String> {
+        if self.does_root_hang() {
+            return Some("its disk does not answer".into());
+        }
+        match self.why_root_is_absent() {
+            Ok(Some(why)) => return Some(why.into()),
+            Err(error) if is_device_error(&error) => {
+                return Some(format!("its disk fails: {error}"));
+            }
+            // This says nothing about the root.
+            Err(error) if is_out_of_resources(&error) => return self.root_failure(),
+            Ok(None) | Err(_) => {}
+        }
+        if self.machine.disk.is_read_only(&self.machine.root) {
+            return Some("its file system is read-only".into());
+        }
+        None
+    }
+
+    /// The registry is to the root what the label is to a directory. A file system that has shut
+    /// down refuses to read it even from the cache.
+    fn why_root_is_absent(&self) -> Result<Option<&'static str>> {
+        let path = registry_path(&self.machine.root);
+        let Some(bytes) = self.machine.disk.read(&path)? else {
+            return Ok(Some("its registry was deleted, or its disk is not mounted"));
+        };
+        if Registry::decode(&String::from_utf8_lossy(&bytes), &path)?.store != self.machine.store {
+            return Ok(Some("another store is at its path"));
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,236 @@
+//! A view of a disk that counts errors and times flushes. A store uses its root and each of its
+//! directories through one, so no caller has to remember to report a failure.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::monitor::{DiskActivity, Monitor};
+use super::{
+    Access, Clock, Disk, Entry, File, FileSystem, Limits, Lock, Map, Pool, Presence, Space, Stat,
+};
+use crate::error::Result;
+
+/// Passes all calls on to a disk, and records the outcome of those below one directory.
+#[derive(Debug)]
+pub(crate) struct MonitoredDisk {
+    monitor: Arc<Monitor>,
+}
+
+impl MonitoredDisk {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, clock: &Arc<Clock>, dir: &Path) -> Arc<Self> {
+        Arc::new(Self { monitor: Arc::new(Monitor::new(disk, clock, dir)) })
+    }
+
+    pub(crate) fn inner(&self) -> &Arc<dyn Disk> {
+        &self.monitor.disk
+    }
+
+    pub(crate) fn activity(&self) -> DiskActivity {
+        self.monitor.activity()
+    }
+
+    fn observe<T>(&self, path: &Path, access: Access, outcome: Result<T>) -> Result<T> {
+        if outcome.is_err() && self.monitor.covers(path) {
+            return self.monitor.observe(access, outcome);
+        }
+        outcome
+    }
+
+    fn monitored(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
+        if !self.monitor.covers(path) {
+            return file;
+        }
+        let monitor = Arc::clone(&self.monitor);
+        Arc::new(MonitoredFile { file, monitor, written: AtomicU64::new(0) })
+    }
+}
+
+impl Disk for MonitoredDisk {
+    fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
+        let file = self.observe(dir, Access::Write, self.monitor.disk.create(dir, len))?;
+        Ok(self.monitored(dir, file))
+    }
+
+    fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
+        let file = self.observe(path, Access::Read, self.monitor.disk.open(path, access))?;
+        Ok(self.monitored(path, file))
+    }
+
+    fn make_dir(&self, dir: &Path) -> Result<()> {
+        self.observe(dir, Access::Write, self.monitor.disk.make_dir(dir))
+    }
+
+    fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
+        self.observe(dir, Access::Write, self.monitor.disk.make_dir_unsynced(dir))
+    }
+
+    fn check_writable(&self, dir: &Path) -> Result<()> {
+        self.monitor.disk.check_writable(dir)
+    }
+
+    fn prepare_dir(&self, dir: &Path) -> Result<()> {
+        self.monitor.disk.prepare_dir(dir)
+    }
+
+    fn stat(&self, path: &Path) -> Result<Option<Stat>> {
+        self.observe(path, Access::Read, self.monitor.disk.stat(path))
+    }
+
+    fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
+        self.observe(dir, Access::Read, self.monitor.disk.list(dir))
+    }
+
+    fn sync_dir(&self, dir: &Path) -> Result<()> {
+        self.observe(dir, Access::Write, self.monitor.disk.sync_dir(dir))
+    }
+
+    fn open_file_system(&self, dir: &Path) -> Option<FileSystem> {
+        self.monitor.disk.open_file_system(dir)
+    }
+
+    fn space(&self, path: &Path) -> Result<Space> {
+        self.observe(path, Access::Read, self.monitor.disk.space(path))
+    }
+
+    fn is_read_only(&self, path: &Path) -> bool {
+        self.monitor.disk.is_read_only(path)
+    }
+
+    fn label(&self, dir: &Path) -> Result<Option<String>> {
+        self.observe(dir, Access::Read, self.monitor.disk.label(dir))
+    }
+
+    fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
+        self.observe(dir, Access::Write, self.monitor.disk.set_label(dir, label))
+    }
+
+    fn lock(&self, path: &Path) -> Result<Lock> {
+        self.observe(path, Access::Write, self.monitor.disk.lock(path))
+    }
+
+    fn confirm_lock(&self, dir: &Path) -> Result<()> {
+        self.observe(dir, Access::Write, self.monitor.disk.confirm_lock(dir))
+    }
+
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>> {
+        self.observe(path, Access::Read, self.monitor.disk.read(path))
+    }
+
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
+        self.observe(path, Access::Write, self.monitor.disk.replace(path, bytes))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        self.observe(from, Access::Write, self.monitor.disk.rename(from, to))
+    }
+
+    fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
+        self.observe(from, Access::Write, self.monitor.disk.rename_over(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> Result<()> {
+        self.observe(path, Access::Write, self.monitor.disk.remove(path))
+    }
+
+    fn new_pool(&self) -> Arc<dyn Pool> {
+        self.monitor.disk.new_pool()
+    }
+
+    fn limits(&self) -> Limits {
+        self.monitor.disk.limits()
+    }
+}
+
+#[derive(Debug)]
+struct MonitoredFile {
+    file: Arc<dyn File>,
+    monitor: Arc<Monitor>,
+    /// The bytes that system calls have written since the last flush.
+    written: AtomicU64,
+}
+
+impl File for MonitoredFile {
+    fn map(&self, access: Access) -> Result<Arc<Map>> {
+        let map = self.monitor.observe(Access::Read, self.file.map(access))?;
+        map.set_monitor(&self.monitor);
+        Ok(map)
+    }
+
+    fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()> {
+        self.written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.monitor.observe(Access::Write, self.file.write_at(at, bytes))
+    }
+
+    fn sync(&self) -> Result<()> {
+        let bytes = self.written.swap(0, Ordering::Relaxed);
+        self.monitor.observe_flush(bytes, || self.file.sync())
+    }
+
+    fn sync_range(&self, map: &Map, range: Range<u64>) -> Result<()> {
+        self.written.store(0, Ordering::Relaxed);
+        let bytes = range.end.saturating_sub(range.start);
+        self.monitor.observe_flush(bytes, || self.file.sync_range(map, range))
+    }
+
+    fn len_bytes(&self) -> u64 {
+        self.file.len_bytes()
+    }
+
+    fn is_reserved(&self) -> bool {
+        self.file.is_reserved()
+    }
+
+    fn overwrites_in_place(&self) -> bool {
+        self.file.overwrites_in_place()
+    }
+
+    fn overwrites_unshared_in_place(&self) -> bool {
+        self.file.overwrites_unshared_in_place()
+    }
+
+    fn reserve(&self) -> Result<()> {
+        self.monitor.observe(Access::Write, self.file.reserve())
+    }
+
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
+        self.monitor.observe(Access::Write, self.file.reserve_range(range))
+    }
+
+    fn release_from(&self, from: u64) -> Result<()> {
+        self.monitor.observe(Access::Write, self.file.release_from(from))
+    }
+
+    fn allocated_bytes(&self) -> Result<u64> {
+        self.monitor.observe(Access::Read, self.file.allocated_bytes())
+    }
+
+    fn link(&self, path: &Path) -> Result<()> {
+        self.monitor.observe(Access::Write, self.file.link(path))
+    }
+
+    fn presence(&self, path: &Path) -> Presence {
+        self.file.presence(path)
+    }
+
+    fn check_size_limit(&self) -> Result<()> {
+        self.file.check_size_limit()
+    }
+
+    fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
+        self.monitor.observe(Access::Read, self.file.read_at(at, bytes))
+    }
+
+    fn drop_cache(&self, range: Range<u64>) {
+        self.file.drop_cache(range);
+    }
+
+    fn zero(&self, from: u64, to: u64) -> Result<()> {
+        self.monitor.observe(Access::Write, self.file.zero(from, to))
+    }
+
+    fn next_data(&self, from: u64) -> Result<Option<u64>> {
+        self.monitor.observe(Access::Read, self.file.next_data(from))
+    }
+}

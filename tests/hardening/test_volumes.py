@@ -56,3 +56,21 @@ def test_a_volume_that_is_accepted_works(pool):
             for _ in range(100):
                 queue.push(bytes(10_000))
             assert queue.stat().records == 100 * start
+
+
+@pytest.mark.parametrize("pool", ["partial"], indirect=True)
+def test_only_a_deletion_fails_flushes_although_inode_numbers_change(pool):
+    with spanlog.Queue(pool / "queue", **SMALL) as queue:
+        reader = queue.reader("reader")
+        # The files are renamed for their reuse, and stay mapped.
+        for _ in range(300):
+            queue.push(bytes(10_000))
+            queue.flush()
+            reader.ack_up_to(reader.pop())
+    store = spanlog.Store(pool / "store", **SMALL)
+    store.append("events", b"first", durable=True)
+    os.remove(store.segments()[0].path)
+    with pytest.raises(spanlog.SpanlogError):
+        store.append("events", b"second", durable=True)
+    with pytest.raises(spanlog.SpanlogError):
+        store.close()

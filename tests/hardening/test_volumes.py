@@ -59,7 +59,7 @@ def test_a_volume_that_is_accepted_works(pool):
 
 
 @pytest.mark.parametrize("pool", ["partial"], indirect=True)
-def test_only_a_deletion_fails_flushes_although_inode_numbers_change(pool):
+def test_renamed_files_stay_usable_and_a_deleted_one_fails_its_flush(pool):
     with spanlog.Queue(pool / "queue", **SMALL) as queue:
         reader = queue.reader("reader")
         # The files are renamed for their reuse, and stay mapped.

@@ -76,13 +76,18 @@ fn write_durably(path: &Path, bytes: &[u8], mode: Mode) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Renames a file unless the target exists. Falls back to a hard link where the file system does
-/// not support this.
+/// Renames a file unless the target exists. That check is a separate call where the file system
+/// does not support it.
 pub(super) fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     match calls::rename_no_replace(from, to) {
         Err(error) if calls::is_unsupported(&error) => {
-            fs::hard_link(from, to)?;
-            fs::remove_file(from)
+            // The lock of the store keeps the name free. A new link would be atomic, but mergerfs
+            // caches each link on its own, so a mapping of the file would miss later writes.
+            match fs::symlink_metadata(to) {
+                Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => fs::rename(from, to),
+                Err(error) => Err(error),
+            }
         }
         outcome => outcome,
     }

@@ -1,6 +1,7 @@
 """A volume is either refused at once, or works. mergerfs maps files only with its page cache."""
 
 import os
+import shutil
 import subprocess
 
 import pytest
@@ -11,7 +12,7 @@ SMALL = {"segment_size": "64KiB"}
 
 @pytest.fixture
 def pool(request, tmp_path):
-    """Mounts a pool of two disks. The parameter is its option `cache.files`."""
+    """Mounts a pool of two disks. The parameter is the value of `cache.files`, and more options."""
     if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
         pytest.skip("needs root and FUSE")
     first, second, pool = (tmp_path / name for name in ("first", "second", "pool"))
@@ -74,3 +75,23 @@ def test_renamed_files_stay_usable_and_a_deleted_one_fails_its_flush(pool):
         store.append("events", b"second", durable=True)
     with pytest.raises(spanlog.SpanlogError):
         store.close()
+
+
+@pytest.mark.parametrize("pool", ["partial", "partial,use_ino"], indirect=True)
+def test_a_file_that_was_replaced_by_a_copy_fails_its_flush(pool):
+    store = spanlog.Store(pool / "store", **SMALL)
+    store.append("events", b"first", durable=True)
+    path = store.segments()[0].path
+    os.rename(path, f"{path}.old")
+    shutil.copy(f"{path}.old", path)
+    with pytest.raises(spanlog.SpanlogError):
+        store.append("events", b"second", durable=True)
+    with pytest.raises(spanlog.SpanlogError):
+        store.close()
+
+
+@pytest.mark.parametrize("pool", ["partial,use_ino,inodecalc=path-hash"], indirect=True)
+def test_a_volume_that_numbers_names_instead_of_files_is_refused(pool):
+    for kind in (spanlog.Store, spanlog.Queue):
+        with pytest.raises(spanlog.SpanlogError, match="inode number"):
+            kind(pool / kind.__name__, **SMALL)

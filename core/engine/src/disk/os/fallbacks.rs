@@ -76,11 +76,6 @@ pub fn find_cached(_: &MmapRaw, _: Range<usize>, _unit: usize) -> Option<u64> {
     Some(u64::MAX)
 }
 
-/// APFS has them.
-pub fn has_stable_inodes(_: &File) -> bool {
-    true
-}
-
 pub fn has_call_filter() -> bool {
     false
 }

@@ -298,7 +298,6 @@ impl File for OsFile {
                 Presence::Present
             }
             _ if open.nlink() == 0 => Presence::Deleted,
-            Some(_) if !system::has_stable_inodes(&self.file) => Presence::Present,
             _ => Presence::Elsewhere,
         }
     }
@@ -360,7 +359,7 @@ impl File for OsFile {
     fn sync_range(&self, map: &Map, range: Range<u64>) -> Result<()> {
         self.check(range.start, Some(range.end))?;
         // A mapping outlives its descriptor, so this file may have been opened by its path since.
-        if map.inode != self.inode && system::has_stable_inodes(&self.file) {
+        if map.inode != self.inode {
             return Err(vanished(self.path.get()));
         }
         self.touch();

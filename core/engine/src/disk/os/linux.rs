@@ -43,14 +43,8 @@ pub const IS_MSYNC_DURABLE: bool = true;
 /// Number of descriptors of an event. The first one is read, and the last one is written.
 pub const EVENT_DESCRIPTORS: usize = 1;
 
-// The types that `fstatfs` reports.
-const BTRFS: u32 = 0x9123_683E;
-const EXT4: u32 = 0xEF53;
-const F2FS: u32 = 0xF2F5_2010;
-const OVERLAYFS: u32 = 0x794C_7630;
-const TMPFS: u32 = 0x0102_1994;
+/// The type that `fstatfs` reports for XFS.
 const XFS: u32 = 0x5846_5342;
-const ZFS: u32 = 0x2FC1_2FC1;
 
 /// Allocates the missing blocks of `from..to` and keeps the contents.
 pub fn allocate_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
@@ -84,7 +78,8 @@ pub fn drop_cache(file: &File, from: u64, to: u64) {
 /// `syncfs` reports all errors only since Linux 5.17. Most file systems in user space ignore it,
 /// and overlayfs loses errors. It does not consume the error that an fsync of a file would report.
 pub fn sync_file_system(dir: &File) -> bool {
-    const TYPES: [u32; 5] = [EXT4, XFS, BTRFS, F2FS, TMPFS];
+    // ext4, XFS, Btrfs, F2FS and tmpfs.
+    const TYPES: [u32; 5] = [0xEF53, XFS, 0x9123_683E, 0xF2F5_2010, 0x0102_1994];
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
     version.ge([5, 17])
@@ -118,13 +113,6 @@ pub fn overwrites_in_place(file: &File, len: u64) -> bool {
 /// Returns true if the file system of `file` is known to copy only the blocks that files share.
 pub fn copies_only_shared_blocks(file: &File) -> bool {
     fstatfs(file).is_ok_and(|found| found.f_type as u32 == XFS)
-}
-
-/// Returns true if the file system of `file` is known to give a file one inode number under all its
-/// names. mergerfs and other file systems in user space or on a network may number the names.
-pub fn has_stable_inodes(file: &File) -> bool {
-    const KNOWN: [u32; 7] = [EXT4, XFS, BTRFS, ZFS, F2FS, TMPFS, OVERLAYFS];
-    fstatfs(file).is_ok_and(|found| KNOWN.contains(&(found.f_type as u32)))
 }
 
 /// Gives the unnamed `file` a name. Without `/proc`, this links the descriptor itself, which needs

@@ -81,8 +81,8 @@ fn write_durably(path: &Path, bytes: &[u8], mode: Mode) -> io::Result<()> {
 pub(super) fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     match calls::rename_no_replace(from, to) {
         Err(error) if calls::is_unsupported(&error) => {
-            // The lock of the store keeps the name free. A new link would be atomic, but mergerfs
-            // caches each link on its own, so a mapping of the file would miss later writes.
+            // The lock of the store excludes other processes. A new link would be atomic, but
+            // mergerfs caches each link on its own, so a mapping would miss later writes.
             match fs::symlink_metadata(to) {
                 Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => fs::rename(from, to),

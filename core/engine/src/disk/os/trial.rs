@@ -75,9 +75,17 @@ fn use_file(disk: &dyn Disk, dir: &Path, first: &Path, second: &Path) -> Result<
     }
     disk.make_dir_unsynced(&dir.join(PRIVATE_DIR))?;
     file.link(first)?;
+    let inode = disk.stat(first)?.map(|stat| stat.inode);
     disk.rename(first, second)?;
+    let has_same_inode = disk.stat(second)?.map(|stat| stat.inode) == inode;
     // Some file systems keep a hidden name for a file that is removed while it is open.
     drop(map);
     drop(file);
-    disk.remove(second)
+    disk.remove(second)?;
+    // A flush tells by that number whether another program has replaced its file.
+    if !has_same_inode {
+        let renumbered = io::Error::other("the file does not keep its inode number");
+        return Err(Error::io("rename file", dir, renumbered));
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! [`Cursors`]: creates, finds, copies and deletes the cursors of an open store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -492,6 +492,41 @@ impl Cursors {
         copies
     }
 
+    /// Returns the cursors that keep segments from being deleted, each with the first record that
+    /// it has not acknowledged durably: a power failure sets it back to that record.
+    /// `previews` stand for their cursors; see [`Cursors::preview_expiry`].
+    fn holders_with(&self, previews: &[Arc<Entry>]) -> Vec<Holder> {
+        let engine = &self.engine;
+        let stuck_at = self.index_for_holders();
+        let Ok(mut entries) = self.all_current() else {
+            return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
+        };
+        entries.retain(|entry| entry.state().holds());
+        let mut holders = Vec::new();
+        if !self.journal.is_followed()
+            && let Some(from) = self.last_move.lock().confirm(engine)
+        {
+            holders.push(Holder::new(Reason::KeptUnacknowledged, from));
+        }
+        let save = |entry: &Arc<Entry>| {
+            forget_lost_copies(engine, entry)?;
+            Needs::save(engine, entry)
+        };
+        let all: Vec<_> = entries.iter().map(save).collect();
+        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
+        let previews: BTreeMap<_, _> = previews.iter().map(|copy| (copy.key(), copy)).collect();
+        for (entry, saved) in entries.iter().zip(all) {
+            let needs = match (saved, previews.get(&entry.key())) {
+                (Ok(_), Some(copy)) if is_durable => Needs::of(engine, copy, copy.state()),
+                (Ok(needs), None) if is_durable => needs,
+                // If the progress cannot be saved, all messages are kept.
+                _ => Needs::all(entry),
+            };
+            holders.extend(needs.holders(engine, entry, stuck_at));
+        }
+        holders
+    }
+
     /// Returns each cursor with the retention of its dead letters. `entries` are all cursors.
     fn letter_retentions(
         &self,
@@ -574,51 +609,12 @@ impl Hold for Cursors {
         self.counting.set_due();
     }
 
-    /// Returns the cursors that keep segments from being deleted, each with the first record that
-    /// it has not acknowledged durably: a power failure sets it back to that record.
     fn holders(&self) -> Vec<Holder> {
-        let engine = &self.engine;
-        let stuck_at = self.index_for_holders();
-        let Ok(mut entries) = self.all_current() else {
-            return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
-        };
-        entries.retain(|entry| entry.state().holds());
-        let mut holders = Vec::new();
-        if !self.journal.is_followed()
-            && let Some(from) = self.last_move.lock().confirm(engine)
-        {
-            holders.push(Holder::new(Reason::KeptUnacknowledged, from));
-        }
-        let save = |entry: &Arc<Entry>| {
-            forget_lost_copies(engine, entry)?;
-            Needs::save(engine, entry)
-        };
-        let all: Vec<_> = entries.iter().map(save).collect();
-        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
-        for (entry, saved) in entries.iter().zip(all) {
-            let needs = match saved {
-                Ok(needs) if is_durable => needs,
-                // If the progress cannot be saved, all messages are kept.
-                _ => Needs::all(entry),
-            };
-            holders.extend(needs.holders(engine, entry, stuck_at));
-        }
-        holders
+        self.holders_with(&[])
     }
 
     fn preview_holders(&self, retention: Duration) -> Vec<Holder> {
-        let engine = &self.engine;
-        let mut holders = self.holders();
-        for copy in self.preview_expiry(retention) {
-            let (topic, cursor) = copy.key();
-            let reason = Reason::KeptForCursor { topic, cursor };
-            if holders.iter().any(|holder| holder.reason == reason) {
-                holders.retain(|holder| holder.reason != reason);
-                let needs = Needs::of(engine, &copy, copy.state());
-                holders.extend(needs.holders(engine, &copy, self.index_for_holders()));
-            }
-        }
-        holders
+        self.holders_with(&self.preview_expiry(retention))
     }
 
     fn remove_movable(&self, holders: &mut Vec<Holder>) {

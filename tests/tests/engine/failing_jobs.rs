@@ -246,6 +246,21 @@ fn a_plan_shows_the_segments_of_dead_jobs_that_are_about_to_expire() {
     assert_eq!(world.store.clean(None).unwrap().len(), planned);
 }
 
+/// The expiry could not be saved, so a cleaning would keep the jobs.
+#[test]
+fn a_plan_keeps_expired_dead_jobs_while_the_journal_fails() {
+    let world = failed_on_a_full_disk(10);
+    world.free_disk();
+    world.store.append(&Message::new("other", 0, &[])).unwrap();
+    world.store.flush().unwrap();
+    world.clock.advance(25 * HOUR_MS);
+    assert!(world.store.plan_clean(true).unwrap().delete_count > 0);
+    world.disk.set_read_only(Path::new("/"), true);
+    world.disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
+    world.store.set_state("vote", Some(b"1")).and_then(|_| world.store.flush()).unwrap_err();
+    assert_eq!(world.store.plan_clean(true).unwrap().delete_count, 0);
+}
+
 /// Seed 9601024. The time of a cursor follows the wall clock while the store is closed.
 #[test]
 fn an_implausible_clock_only_delays_the_expiry_of_dead_jobs() {

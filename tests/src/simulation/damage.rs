@@ -102,7 +102,7 @@ impl World {
     }
 
     /// Returns true if `error` calls a segment corrupt of which an old file is left.
-    pub fn is_about_stale_segment(&self, error: &Error) -> bool {
+    fn is_about_stale_segment(&self, error: &Error) -> bool {
         let has_two_files = error.path().is_some_and(|path| count_files(self, path) > 1);
         has_two_files && error.kind() == ErrorKind::Corrupt
     }
@@ -146,13 +146,12 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
             store.remove_directory(&dir)?;
             store.close()
         });
+    Liveness.require("remove the lost directory", removed)?;
     let mut lost = segments.iter().filter(|segment| segment.path.starts_with(&dir));
-    if lost.any(|segment| count_files(world, &segment.path) > 0)
-        && (removed.is_err() || !is_sound_without_cache(world)?)
+    if lost.any(|segment| count_files(world, &segment.path) > 0) && !is_sound_without_cache(world)?
     {
         return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
     }
-    Liveness.require("remove the lost directory", removed)?;
     world.open().map(|()| true)
 }
 

@@ -379,10 +379,6 @@ impl World {
                 self.excuse("log-ends-in-a-read-only-directory");
                 Ok(())
             }
-            Err(error) if self.is_about_stale_segment(&error) => {
-                self.excuse("stale-segment-stops-an-opening");
-                Ok(())
-            }
             opened => FailingDisk.require("open without the sick disk", opened).map(drop),
         }
     }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{ErrorKind, Position, Store};
-use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
     NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, check, files, fixed_clock, open, open_at,
     options, survivors, try_append,
@@ -280,4 +280,77 @@ fn a_log_may_end_in_an_abandoned_range() {
     let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
+}
+
+/// Returns the disk of a store that was closed or killed after `count` messages, and the directory
+/// to which its first segment has moved after three of them. The old file is still in `/d0`.
+pub fn with_stale_file(count: u32, is_closed: bool) -> (Arc<MemDisk>, PathBuf) {
+    let mem = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    disk.kill_disk(Path::new("/d0"));
+    store.flush().unwrap();
+    let copy_dir = store.segments().unwrap()[0].path.parent().unwrap().to_owned();
+    store.set_role(&copy_dir, Role::Cold).unwrap();
+    append(&store, 3..count);
+    store.flush().unwrap();
+    if is_closed {
+        store.close().unwrap();
+    }
+    (Arc::new(mem.kill()), copy_dir)
+}
+
+#[test]
+fn the_copy_of_a_failed_segment_returns_with_its_disk() {
+    for (count, is_closed) in [(6, false), (6, true), (MESSAGES, false), (MESSAGES, true)] {
+        let (mem, copy_dir) = with_stale_file(count, is_closed);
+        let disk = Arc::new(FaultDisk::new(mem));
+        disk.set_conditions(Conditions { unmounted: Some(copy_dir), ..Conditions::default() });
+        open(&disk, bare_options().allow_offline(true)).unwrap().close().unwrap();
+        disk.set_conditions(Conditions::default());
+        check(&open(&disk, bare_options()).unwrap(), 0..count);
+    }
+}
+
+/// Seed 16007036. The old file ends where the segment has moved, which looked like a torn write.
+#[test]
+fn a_failed_file_whose_copy_is_lost_does_not_end_the_log() {
+    for is_closed in [false, true] {
+        let (disk, copy_dir) = with_stale_file(MESSAGES, is_closed);
+        disk.lose(&copy_dir);
+        let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+        store.remove_directory(&copy_dir).unwrap();
+        append(&store, MESSAGES..MESSAGES + 3);
+        store.close().unwrap();
+        let store = open(&disk, bare_options()).unwrap();
+        let later: Vec<_> = (20..MESSAGES + 3).collect();
+        assert!(survivors(&store).numbers.ends_with(&later));
+        assert_eq!(files(disk.as_ref(), Path::new("/d0.aside")).len(), 1);
+    }
+}
+
+#[test]
+fn a_failed_file_with_a_bad_sector_stops_no_opening() {
+    let (mem, copy_dir) = with_stale_file(MESSAGES, true);
+    mem.lose(&copy_dir);
+    let disk = Arc::new(FaultDisk::new(Arc::new(mem.crash(&mut || false))));
+    let bad_sector = Some((format!("/d0/{:020}", 0).into(), 0));
+    disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    assert_eq!(survivors(&store).numbers.last(), Some(&(MESSAGES - 1)));
+}
+
+/// A power failure can keep a later segment and lose a write to an earlier one.
+#[test]
+fn a_segment_may_return_with_a_torn_write() {
+    let mem = Arc::new(TestStore::new(false).disk);
+    let second = mem.open(Path::new("/d1/00000000000000004096"), Access::Write).unwrap();
+    second.zero(1024, 4096).unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
+    open(&disk, bare_options().allow_offline(true)).unwrap().close().unwrap();
+    disk.set_conditions(Conditions::default());
+    let store = open(&disk, bare_options()).unwrap();
+    assert!(store.recovery().torn_tail.is_some());
 }

@@ -287,13 +287,17 @@ impl Directories {
     /// Returns the segments in the online directories, given the saved watermarks. Abandoned ranges
     /// are not reported as gaps.
     pub fn inventory(&self, saved: Option<&SavedWatermarks>) -> Result<Inventory> {
-        let Registry { directories, segment_len, lost, .. } = self.registry();
+        let registry = self.registry();
+        let Registry { directories, segment_len, lost, .. } = &registry;
         let segment_len =
-            if self.drives.state.lock().is_registered { Some(segment_len) } else { None };
+            if self.drives.state.lock().is_registered { Some(*segment_len) } else { None };
         let list = || {
             let disk = self.disk.as_ref();
-            let mut found = Inventory::collect(disk, &directories, segment_len, saved)?;
-            found.gaps.retain(|gap| !is_lost(&lost, &(gap.start.get()..gap.end.get())));
+            let mut found = Inventory::collect(disk, directories, segment_len, saved)?;
+            if let Some(saved) = saved {
+                found.remove_stale(disk, &registry, saved)?;
+            }
+            found.gaps.retain(|gap| !is_lost(lost, &(gap.start.get()..gap.end.get())));
             Ok(found)
         };
         match saved {

@@ -26,6 +26,8 @@ pub struct Inventory {
     pub redundant: Vec<PathBuf>,
     /// Files that could not be flushed and have a copy in another directory.
     pub(crate) failed_segments: Vec<SegmentLocation>,
+    /// Files that could not be flushed and lack the records of a copy that is missing.
+    pub(crate) stale: Vec<SegmentLocation>,
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
     pub(crate) deleted: Vec<PathBuf>,
@@ -274,7 +276,7 @@ impl Inventory {
         });
     }
 
-    fn find_gaps(&mut self) {
+    pub(super) fn find_gaps(&mut self) {
         self.gaps = self
             .segments
             .windows(2)
@@ -389,7 +391,7 @@ fn select_duplicate(
     }
 }
 
-fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<bool> {
+pub(super) fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<bool> {
     let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
     let first = classify(resident_from(&map, 0)?, found.base.get());
     Ok(!matches!(first, Content::Unwritten))

@@ -32,6 +32,7 @@ mod segment_reserve;
 mod segment_size;
 mod space;
 mod speed;
+mod stale;
 #[cfg(test)]
 mod tests;
 mod trials;

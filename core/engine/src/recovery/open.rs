@@ -404,7 +404,7 @@ impl Survey {
         let entries = &saved.failed_segments;
         let mut surplus = entries.len().saturating_sub(SavedWatermarks::MAX_FAILED / 2);
         for (id, bases) in entries {
-            let mut files = inventory.failed_segments.iter();
+            let mut files = inventory.failed_segments.iter().chain(&inventory.stale);
             let has_file = files.any(|file| file.directory == *id && bases.contains(&file.base));
             if !is_partial && !has_file {
                 if surplus > 0 {
@@ -430,6 +430,7 @@ impl Survey {
         directories.persist()?;
         directories.options().save_policy()?;
         self.inventory.set_aside(disk.as_ref())?;
+        self.inventory.set_stale_aside(disk.as_ref(), &self.lost, |id| directories.is_writable(id));
         directories.remove_unnamed_files()?;
         let mut stuck = Stuck::default();
         if !is_whole {

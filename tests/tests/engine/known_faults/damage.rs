@@ -13,6 +13,7 @@ use spanlog::repair::StoreCopy;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, files, open, open_at, options, survivors,
 };
@@ -239,6 +240,31 @@ fn damage_that_a_read_has_met_is_reported() {
     disk.flip(&store.segments().unwrap()[0].path, 90, 0x10).unwrap();
     assert_eq!(survivors(&store).errors.len(), 1);
     known_fault("damage-seems-healthy", has_alarm(&store));
+}
+
+#[test]
+fn a_bad_sector_is_reported_as_long_as_it_is_bad() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..60);
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    let bad_sector = Some((store.segments().unwrap().remove(1).path, 0));
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    assert!(!survivors(&store).errors.is_empty() && has_alarm(&store));
+    machine.probe_after(&store, 60_000);
+    known_fault("bad-sector-is-forgotten", has_alarm(&store));
+}
+
+#[test]
+fn a_corrupt_registry_is_reported_or_written_again() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..3);
+    machine.mem.flip(&Path::new(ROOT).join(".spanlog/store"), 0, 1).unwrap();
+    let is_reported = has_alarm(&store);
+    let opens = open(&Arc::new(machine.mem.kill()), bare_options()).is_ok();
+    known_fault("corrupt-registry-seems-healthy", is_reported || opens);
 }
 
 /// Returns the disk of a closed store with one message that has a key and an id, and the file of

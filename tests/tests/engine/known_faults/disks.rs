@@ -13,11 +13,12 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, open, options, try_append,
+    QUEUES, ROOT, TOPIC, append, bare_options, open, options, survivors, try_append,
 };
 
 use super::{abandon, active_directory, copy, trim_all, with_id};
 use crate::losses::changes_on_each_disk;
+use crate::missing_segments::with_stale_file;
 
 /// The longest time for which a frozen disk may hold up a caller.
 const PATIENCE_MS: i64 = 5000;
@@ -192,6 +193,19 @@ fn a_record_queue_avoids_a_slow_disk() {
 }
 
 #[test]
+fn a_disk_that_was_only_busy_is_not_called_slow() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    machine.disk.set_latency(&machine.clock, &["/d0"], 500);
+    for _ in 0..3 {
+        store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
+    }
+    machine.disk.set_latency(&machine.clock, &[], 0);
+    machine.probe_after(&store, 0);
+    known_fault("busy-disk-seems-slow", store.disks().unwrap()[0].slow.is_none());
+}
+
+#[test]
 fn a_store_without_its_root_leaves_the_options_of_its_successor_alone() {
     let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
     let store = open(&disk, options()).unwrap();
@@ -260,21 +274,10 @@ fn appends_continue_although_a_dead_disk_is_not_cached() {
 }
 
 #[test]
-fn a_store_opens_without_the_copy_of_a_failed_segment() {
-    let mem = Arc::new(MemDisk::new());
-    let disk = Arc::new(FaultDisk::new(mem.clone()));
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..3);
-    let failed = active_directory(&store);
-    disk.kill_disk(&failed);
-    store.flush().unwrap();
-    append(&store, 3..6);
-    let lost = active_directory(&store);
-    assert_ne!(lost, failed);
-    store.close().unwrap();
-    mem.lose(&lost);
-    let opened = open(&mem, bare_options().allow_offline(true));
-    known_fault("stale-segment-stops-an-opening", opened.is_ok());
+fn the_messages_of_a_failed_file_outlive_its_copy() {
+    let (disk, copy_dir) = with_stale_file(45, true);
+    let store = abandon(&disk, &copy_dir);
+    known_fault("stale-segment-is-given-up", survivors(&store).numbers.starts_with(&[0, 1, 2]));
 }
 
 /// Seed 12009985. The old file has all records, but only in the page cache.

@@ -66,3 +66,22 @@ fn a_group_forgets_deleted_topics() {
     leader.delete_topic("other", false).unwrap();
     known_fault("groups-keep-deleted-names", leader.bounds("reply", 0).unwrap().is_none());
 }
+
+#[test]
+fn a_follower_leaves_a_slow_disk() {
+    let [first, second] = pair();
+    let leader = first.with(&[("min_followers", "1")]).open();
+    let machine = spanlog_tests::machine::Machine::default();
+    let follower = machine.open(second.options.directory("/d0").directory("/d1"));
+    wait_for_followers(&leader, 1);
+    let append = || leader.append(&Message::new(TOPIC, 0, b"paid")).unwrap();
+    append();
+    let path = follower.segments().unwrap().remove(0).path;
+    machine.disk.set_latency(&machine.clock, &[path.parent().unwrap().to_str().unwrap()], 500);
+    for _ in 0..5 {
+        append();
+    }
+    wait_for(&follower, |_| follower.disks().unwrap().iter().any(|disk| disk.slow.is_some()));
+    append();
+    known_fault("slow-disk-keeps-a-follower", follower.segments().unwrap()[0].path != path);
+}

@@ -982,7 +982,8 @@ export class Store {
    *
    * @param path Path of one of the store's directories.
    * @throws `SPANLOG_INVALID` if the store was opened read-only, has no such directory or no other
-   * one, or the directory still contains segments: drain it first.
+   * one, or the directory still contains segments: drain it first. If it may have the only file of
+   * an offline segment, the missing directories have to return or be removed first.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
    */
   removeDirectory(path: string | URL): Promise<void>;

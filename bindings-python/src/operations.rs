@@ -503,7 +503,8 @@ impl Store {
     ///
     /// Raises:
     ///     InvalidError: The store was opened read-only, has no such directory or no other one, or
-    ///         the directory still contains segments: drain it first.
+    ///         the directory still contains segments: drain it first. If it may have the only file
+    ///         of an offline segment, the missing directories have to return or be removed first.
     ///     StorageError, FullError: The change cannot be saved.
     ///     ClosedError: The store was closed.
     fn remove_directory(

@@ -548,7 +548,8 @@ table::operations! {
     ///
     /// # Errors
     /// - `Invalid`: the store was opened read-only, has no such directory or no other one, or the
-    ///   directory still contains segments: drain it first.
+    ///   directory still contains segments: drain it first. If it may have the only file of an
+    ///   offline segment, the missing directories have to return or be removed first.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
     #[sharing(long, affects_thresholds, once)]

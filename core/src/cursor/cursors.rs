@@ -494,8 +494,8 @@ impl Cursors {
 
     /// Returns the cursors that keep segments from being deleted, each with the first record that
     /// it has not acknowledged durably: a power failure sets it back to that record.
-    /// `previews` stand for their cursors; see [`Cursors::preview_expiry`].
-    fn holders_with(&self, previews: &[Arc<Entry>]) -> Vec<Holder> {
+    /// The results of `preview` stand for their cursors; see [`Cursors::preview_expiry`].
+    fn holders_with(&self, preview: impl FnOnce() -> Vec<Arc<Entry>>) -> Vec<Holder> {
         let engine = &self.engine;
         let stuck_at = self.index_for_holders();
         let Ok(mut entries) = self.all_current() else {
@@ -514,7 +514,8 @@ impl Cursors {
         };
         let all: Vec<_> = entries.iter().map(save).collect();
         let is_durable = entries.is_empty() || self.journal.flush().is_ok();
-        let previews: BTreeMap<_, _> = previews.iter().map(|copy| (copy.key(), copy)).collect();
+        let previews: BTreeMap<_, _> =
+            preview().into_iter().map(|copy| (copy.key(), copy)).collect();
         for (entry, saved) in entries.iter().zip(all) {
             let needs = match (saved, previews.get(&entry.key())) {
                 (Ok(_), Some(copy)) if is_durable => Needs::of(engine, copy, copy.state()),
@@ -610,11 +611,11 @@ impl Hold for Cursors {
     }
 
     fn holders(&self) -> Vec<Holder> {
-        self.holders_with(&[])
+        self.holders_with(Vec::new)
     }
 
     fn preview_holders(&self, retention: Duration) -> Vec<Holder> {
-        self.holders_with(&self.preview_expiry(retention))
+        self.holders_with(|| self.preview_expiry(retention))
     }
 
     fn remove_movable(&self, holders: &mut Vec<Holder>) {

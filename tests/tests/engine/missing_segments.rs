@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Access, Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{ErrorKind, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
@@ -320,6 +320,7 @@ fn a_failed_file_whose_copy_is_lost_does_not_end_the_log() {
         let (disk, copy_dir) = with_stale_file(MESSAGES, is_closed);
         disk.lose(&copy_dir);
         let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+        assert_eq!(store.remove_directory("/d0").unwrap_err().kind(), ErrorKind::Invalid);
         store.remove_directory(&copy_dir).unwrap();
         append(&store, MESSAGES..MESSAGES + 3);
         store.close().unwrap();
@@ -339,18 +340,4 @@ fn a_failed_file_with_a_bad_sector_stops_no_opening() {
     disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();
     assert_eq!(survivors(&store).numbers.last(), Some(&(MESSAGES - 1)));
-}
-
-/// A power failure can keep a later segment and lose a write to an earlier one.
-#[test]
-fn a_segment_may_return_with_a_torn_write() {
-    let mem = Arc::new(TestStore::new(false).disk);
-    let second = mem.open(Path::new("/d1/00000000000000004096"), Access::Write).unwrap();
-    second.zero(1024, 4096).unwrap();
-    let disk = Arc::new(FaultDisk::new(mem));
-    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
-    open(&disk, bare_options().allow_offline(true)).unwrap().close().unwrap();
-    disk.set_conditions(Conditions::default());
-    let store = open(&disk, bare_options()).unwrap();
-    assert!(store.recovery().torn_tail.is_some());
 }

@@ -23,7 +23,7 @@ use crate::directory::segment_size::segment_len_for;
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
-    Inventory, NO_QUEUE_FILES, Registry, SavedWatermarks, resolve, select_given,
+    Inventory, NO_QUEUE_FILES, Registry, SavedWatermarks, ValidEnds, resolve, select_given,
 };
 use crate::disk::{
     Access, Clock, Disk, EntryKind, Lock, MonitoredDisk, ok_unless_exhausted, random_number,
@@ -287,15 +287,24 @@ impl Directories {
     /// Returns the segments in the online directories, given the saved watermarks. Abandoned ranges
     /// are not reported as gaps.
     pub fn inventory(&self, saved: Option<&SavedWatermarks>) -> Result<Inventory> {
+        self.inventory_again(saved, &mut ValidEnds::new())
+    }
+
+    /// Like [`Directories::inventory`], with the `valid_ends` of earlier calls.
+    pub(crate) fn inventory_again(
+        &self,
+        saved: Option<&SavedWatermarks>,
+        valid_ends: &mut ValidEnds,
+    ) -> Result<Inventory> {
         let registry = self.registry();
         let Registry { directories, segment_len, lost, .. } = &registry;
         let segment_len =
             if self.drives.state.lock().is_registered { Some(*segment_len) } else { None };
-        let list = || {
+        let mut list = || {
             let disk = self.disk.as_ref();
             let mut found = Inventory::collect(disk, directories, segment_len, saved)?;
             if let Some(saved) = saved {
-                found.remove_stale(disk, &registry, saved)?;
+                found.remove_stale(disk, &registry, saved, valid_ends)?;
             }
             found.gaps.retain(|gap| !is_lost(lost, &(gap.start.get()..gap.end.get())));
             Ok(found)

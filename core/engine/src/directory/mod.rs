@@ -70,3 +70,4 @@ pub(crate) use root::{holds_segments, refuse_dledger_root};
 pub(crate) use saved::SavedFiles;
 pub(crate) use segment_reserve::SegmentReserve;
 pub(crate) use space::Meter;
+pub(crate) use stale::ValidEnds;

@@ -4,7 +4,9 @@
 //! or for the end of the log, and truncate the later segments. The mark of a failed file does not
 //! show that it is stale, because a crash may have prevented the copy.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
 
 use crate::base::offsets::Position;
 use crate::directory::inventory::holds_records;
@@ -15,6 +17,10 @@ use crate::error::Result;
 use crate::files::segment::{SegmentLocation, resident_from};
 use crate::record::{Content, classify};
 
+/// How far the records of failed files were found valid, by path and inode. A read-only store
+/// lists the segments many times a second, and must not read these files again each time.
+pub(crate) type ValidEnds = BTreeMap<(PathBuf, Option<u64>), Position>;
+
 impl Inventory {
     /// Removes the stale files from the list, so that their segments are missing.
     pub(super) fn remove_stale(
@@ -22,6 +28,7 @@ impl Inventory {
         disk: &dyn Disk,
         registry: &Registry,
         saved: &SavedWatermarks,
+        valid_ends: &mut ValidEnds,
     ) -> Result<()> {
         let lacks_directory = registry.directories.iter().any(Directory::is_missing);
         for at in (0..self.segments.len()).rev() {
@@ -38,7 +45,8 @@ impl Inventory {
             let later = &self.segments[at + 1..];
             let is_finished = is_abandoned || continues_in(disk, later, saved)?;
             let expected_end = if is_finished { end } else { saved.flushed.min(end) };
-            if if_readable(has_records_up_to(disk, found, expected_end))? == Some(true) {
+            if if_readable(has_records_up_to(disk, found, expected_end, valid_ends))? == Some(true)
+            {
                 continue;
             }
             self.stale.push(self.segments.remove(at));
@@ -97,13 +105,19 @@ fn continues_in(
 }
 
 /// Returns true if the file has only valid records before `end`, and at most a padding.
-fn has_records_up_to(disk: &dyn Disk, found: &SegmentLocation, end: Position) -> Result<bool> {
+fn has_records_up_to(
+    disk: &dyn Disk,
+    found: &SegmentLocation,
+    end: Position,
+    valid_ends: &mut ValidEnds,
+) -> Result<bool> {
+    let inode = disk.stat(&found.path)?.map(|stat| stat.inode);
+    let position = valid_ends.entry((found.path.clone(), inode)).or_insert(found.base);
     let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
-    let mut position = found.base;
-    while position < end {
-        let rest = resident_from(&map, position - found.base)?;
+    while *position < end {
+        let rest = resident_from(&map, *position - found.base)?;
         match classify(rest, position.get()) {
-            Content::Record(view) => position += u64::from(view.size()),
+            Content::Record(view) => *position += u64::from(view.size()),
             Content::Padding => break,
             Content::Unwritten | Content::Damaged(_) => return Ok(false),
         }

@@ -20,7 +20,7 @@ const MAX_LISTINGS: usize = 8;
 /// segments from `start` on counts only if the next one agrees.
 pub(super) fn list_while_moving(
     start: Position,
-    list: impl Fn() -> Result<Inventory>,
+    mut list: impl FnMut() -> Result<Inventory>,
 ) -> Result<Inventory> {
     let mut previous = None;
     for _ in 1..MAX_LISTINGS {

@@ -17,12 +17,10 @@ impl Log {
         // After `Log::restart_at`, there may be no segment that shows where the log is.
         let is_new = flushed == start && self.acks.are_required();
         let flushed = if is_new { Position::ZERO } else { flushed };
-        let is_end_missing = self.status.is(LogState::EndMissing);
-        let flushed = if is_end_missing { self.flushed_before_gap(flushed) } else { flushed };
         let had_forgotten = self.saved.has_forgotten_failed.swap(false, Ordering::AcqRel);
 
         let mut content = self.saved.content.lock();
-        if is_end_missing {
+        if self.status.is(LogState::EndMissing) {
             // The saved end shows what is missing.
             content.flushed = content.flushed.max(flushed);
         } else {
@@ -41,16 +39,6 @@ impl Log {
             self.saved.has_forgotten_failed.store(true, Ordering::Release);
         }
         written
-    }
-
-    /// Limits `flushed` to the first offline range that was never saved as durable. It may return
-    /// with a torn write, which must not count as corruption.
-    fn flushed_before_gap(&self, flushed: Position) -> Position {
-        let from = self.saved.flushed().max(self.start());
-        if flushed <= from || self.gaps_are_lost() {
-            return flushed;
-        }
-        self.snapshot().gaps_in(from..flushed).first().map_or(flushed, |gap| gap.start)
     }
 
     /// Saves that the log is poisoned, if possible: the system may show lost pages as written, and

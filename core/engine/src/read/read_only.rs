@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::watermark::Published;
-use crate::directory::{Directories, SavedWatermarks, read_registry, registry_path};
+use crate::directory::{Directories, SavedWatermarks, ValidEnds, read_registry, registry_path};
 use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
@@ -98,6 +98,7 @@ struct Seen {
     loss_files: [Option<(u64, u64)>; 2],
     /// The [`stamp`] of the registry when the directories were last listed.
     registry_file: Option<(u64, u64)>,
+    valid_ends: ValidEnds,
 }
 
 impl ReadOnlyView {
@@ -111,6 +112,7 @@ impl ReadOnlyView {
             deletions: None,
             expirations: None,
             loss_files: [None; 2],
+            valid_ends: ValidEnds::new(),
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
         };
         let now_ms = engine.clock.now_ms();
@@ -413,12 +415,14 @@ impl ReadOnlyView {
     /// Adds new segments at the end of the log, or at its new start, and replaces those that were
     /// moved. Returns true if anything changed.
     fn find_segments(&self, seen: &mut Seen, start: Position) -> Result<bool> {
-        let Seen { scan, last_file, .. } = seen;
+        let Seen { scan, last_file, valid_ends, .. } = seen;
         let engine = &self.engine;
         let directories = self.directories()?;
         let acknowledged = self.acknowledged()?;
         let watermarks = self.saved_watermarks()?;
-        let mut inventory = directories.inventory(watermarks.as_ref())?;
+        let mut inventory = directories.inventory_again(watermarks.as_ref(), valid_ends)?;
+        // A follower may truncate the later records.
+        valid_ends.retain(|_, end| *end <= acknowledged);
         inventory.check_files()?;
         inventory.segments.retain(|found| found.base < acknowledged);
         let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());

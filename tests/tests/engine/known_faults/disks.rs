@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::MemDisk;
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, QueueOptions};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
@@ -278,6 +278,21 @@ fn the_messages_of_a_failed_file_outlive_its_copy() {
     let (disk, copy_dir) = with_stale_file(45, true);
     let store = abandon(&disk, &copy_dir);
     known_fault("stale-segment-is-given-up", survivors(&store).numbers.starts_with(&[0, 1, 2]));
+}
+
+/// A power failure can keep a later segment and lose a write to an earlier one.
+#[test]
+fn a_segment_may_return_with_a_torn_write() {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    append(&store, 0..45);
+    let disk = Arc::new(FaultDisk::new(Arc::new(mem.kill())));
+    let second = store.segments().unwrap().remove(1).path;
+    disk.open(&second, Access::Write).unwrap().zero(1024, 4096).unwrap();
+    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
+    open(&disk, bare_options().allow_offline(true)).unwrap().close().unwrap();
+    disk.set_conditions(Conditions::default());
+    known_fault("offline-segment-returns-torn", open(&disk, bare_options()).is_ok());
 }
 
 /// Seed 12009985. The old file has all records, but only in the page cache.

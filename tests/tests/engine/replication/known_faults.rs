@@ -78,9 +78,11 @@ fn a_follower_leaves_a_slow_disk() {
     append();
     let path = follower.segments().unwrap().remove(0).path;
     machine.disk.set_latency(&machine.clock, &[path.parent().unwrap().to_str().unwrap()], 500);
-    for _ in 0..5 {
+    // No more, because a slow flush would move the clock during the trial of the other disk.
+    for _ in 0..3 {
         append();
     }
+    machine.disk.set_latency(&machine.clock, &[], 0);
     wait_for(&follower, |_| follower.disks().unwrap().iter().any(|disk| disk.slow.is_some()));
     append();
     known_fault("slow-disk-keeps-a-follower", follower.segments().unwrap()[0].path != path);

@@ -43,7 +43,11 @@ pub const IS_MSYNC_DURABLE: bool = true;
 /// Number of descriptors of an event. The first one is read, and the last one is written.
 pub const EVENT_DESCRIPTORS: usize = 1;
 
-/// The type that `fstatfs` reports for XFS.
+// The types that `fstatfs` reports.
+const BTRFS: u32 = 0x9123_683E;
+const EXT4: u32 = 0xEF53;
+const F2FS: u32 = 0xF2F5_2010;
+const TMPFS: u32 = 0x0102_1994;
 const XFS: u32 = 0x5846_5342;
 
 /// Allocates the missing blocks of `from..to` and keeps the contents.
@@ -78,8 +82,7 @@ pub fn drop_cache(file: &File, from: u64, to: u64) {
 /// `syncfs` reports all errors only since Linux 5.17. Most file systems in user space ignore it,
 /// and overlayfs loses errors. It does not consume the error that an fsync of a file would report.
 pub fn sync_file_system(dir: &File) -> bool {
-    // ext4, XFS, Btrfs, F2FS and tmpfs.
-    const TYPES: [u32; 5] = [0xEF53, XFS, 0x9123_683E, 0xF2F5_2010, 0x0102_1994];
+    const TYPES: [u32; 5] = [EXT4, XFS, BTRFS, F2FS, TMPFS];
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
     version.ge([5, 17])

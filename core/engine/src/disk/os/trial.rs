@@ -58,7 +58,8 @@ pub fn try_out(disk: &dyn Disk, dir: &Path) -> Result<()> {
         return Err(error.at(dir));
     }
     let advice = "a store needs a working file system that can map and rename files, such as ext4 \
-                  or XFS; one in user space (FUSE) must have its page cache turned on";
+                  or XFS; one in user space (FUSE) must have its page cache turned on, and \
+                  inode numbers that do not depend on paths";
     Err(error.at(dir).with_advice(advice))
 }
 

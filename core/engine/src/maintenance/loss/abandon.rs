@@ -37,9 +37,9 @@ use crate::record::PADDING_BYTES;
 /// anything can be appended.
 ///
 /// # Errors
-/// `Invalid` if the directory is online and has segments, or has returned since the opening;
-/// or if segments would be lost, unless `may_lose`. `Full` if its readable segments fit
-/// nowhere, or an error of a disk.
+/// `Invalid` if the directory is online and has segments, may have the only file of an offline
+/// segment, or has returned since the opening; or if segments would be lost, unless `may_lose`.
+/// `Full` if its readable segments fit nowhere, or an error of a disk.
 pub fn remove_directory(
     engine: &Engine,
     path: &Path,
@@ -78,6 +78,12 @@ impl DirectoryRemoval<'_> {
                         reopen the store to use its segments";
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
         }
+        if self.may_have_stale_file() {
+            let text = "the directory may have the only file of an offline segment: bring the \
+                        missing directories back and reopen the store, remove them first, or \
+                        repair the store";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
+        }
         if directory.is_online() {
             if !self.segments().is_empty() {
                 let text = "the directory still contains segments: drain it first";
@@ -106,6 +112,19 @@ impl DirectoryRemoval<'_> {
             Checkpointer::new(engine).reserve_offsets(&ends)?;
         }
         Ok(abandoned)
+    }
+
+    /// Returns true if the opening may have passed over a failed file of the directory, in favor of
+    /// a copy in a missing one.
+    fn may_have_stale_file(&self) -> bool {
+        let Self { engine, directory } = *self;
+        if engine.directories.drives().is_unlisted(directory.id) {
+            return false;
+        }
+        let log = &engine.log;
+        let gaps = log.snapshot().gaps_in(log.start()..log.appended().max(log.saved.flushed()));
+        let offline = without(&gaps, &engine.directories.registry().lost_positions());
+        offline.iter().any(|gap| log.saved.has_failed_in(directory.id, gap))
     }
 
     fn segments(&self) -> Vec<Arc<Segment>> {

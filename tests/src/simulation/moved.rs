@@ -1,6 +1,7 @@
 //! Jobs and dead letters that outlive their segments, because cleaning has moved them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use spanlog::Store;
 use spanlog::jobs::JobState;
@@ -22,7 +23,11 @@ pub fn number(job: &JobReport) -> usize {
 /// Opens the files. A reader with the option `shared` would ask the owner for the jobs.
 fn open_reader(world: &World) -> Checked<Store> {
     let options = world.options.clone().read_only(true).shared(false).max_maps(1024);
-    Ok(world.open_on(&world.healthy_disk(), options)?)
+    // After a takeover, a real thread of the former client reclaims its jobs. One that changed its
+    // state between two listings would be in neither, so the reader gets a copy of the disks.
+    let disk = world.healthy_disk();
+    disk.switch_to(Arc::new(world.mem.kill()));
+    Ok(world.open_on(&disk, options)?)
 }
 
 /// Returns the jobs that are in a queue, or were moved out of it.

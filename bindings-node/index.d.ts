@@ -1014,8 +1014,9 @@ export class Store {
    * @param path Path of one of the store's directories.
    * @throws `SPANLOG_FULL` if the other directories have too little room below `force`. If that is
    * the case at the start, nothing is changed.
-   * @throws `SPANLOG_OFFLINE`, `SPANLOG_IO` or `SPANLOG_CORRUPT` if a segment cannot be read, or no
-   * directory can take it. All other segments were moved.
+   * @throws `SPANLOG_OFFLINE`, `SPANLOG_IO` or `SPANLOG_CORRUPT` if a segment cannot be read, no
+   * directory can take it, or the directory may have the only file of an offline one. All other
+   * segments were moved.
    * @throws `SPANLOG_INVALID` if the store has no such directory or was opened read-only, or the
    * role of the directory was changed meanwhile.
    * @throws `SPANLOG_POISONED` if a flush failed.
@@ -2428,6 +2429,8 @@ export interface DirectoryReport {
   segments: number;
   /** The space that the segments take, in bytes. */
   segmentBytes: number;
+  /** Why the directory cannot be removed even without segments, if that is so. */
+  stillNeeded?: string;
   /**
    * Why its disk counts as much slower than the others, if it does. Until it recovers, it only
    * takes segments for which they have no room.

@@ -556,8 +556,9 @@ impl Store {
     /// Raises:
     ///     FullError: The other directories have too little room below `force`. If that is the case
     ///         at the start, nothing is changed.
-    ///     OfflineError, StorageError, CorruptError: A segment cannot be read, or no directory can
-    ///         take it. All other segments were moved.
+    ///     OfflineError, StorageError, CorruptError: A segment cannot be read, no directory can
+    ///         take it, or the directory may have the only file of an offline one. All other
+    ///         segments were moved.
     ///     InvalidError: The store has no such directory or was opened read-only, or the role of
     ///         the directory was changed meanwhile.
     ///     PoisonedError: A flush failed.

@@ -231,9 +231,16 @@ impl Health {
                     &format!("disks drain {path}"),
                 );
                 self.advise("then take it out of the store", &remove);
+            } else if directory.still_needed.is_some() {
+                self.advise("keep it: it may have the only file of an offline segment", "");
             } else {
                 self.advise("if it is gone for good, see what is lost", &remove);
             }
+        } else if directory.role == Role::Draining
+            && directory.segments == 0
+            && let Some(reason) = &directory.still_needed
+        {
+            self.add(Kind::Draining, format!("{name} is draining"), reason.clone());
         } else if directory.role == Role::Draining && directory.segments == 0 {
             self.add(Kind::Draining, format!("{name} is drained"), "");
             self.advise("take it out of the store", &format!("disks remove {path} --apply"));

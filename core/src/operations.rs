@@ -592,8 +592,8 @@ table::operations! {
     /// # Errors
     /// - `Full`: the other directories have too little room below `force`. If that is the case at
     ///   the start, nothing is changed.
-    /// - `Offline`, `Io`, `Corrupt`: a segment cannot be read, or no directory can take it. All
-    ///   other segments were moved.
+    /// - `Offline`, `Io`, `Corrupt`: a segment cannot be read, no directory can take it, or the
+    ///   directory may have the only file of an offline one. All other segments were moved.
     /// - `Invalid`: the store has no such directory or was opened read-only, or the role of the
     ///   directory was changed meanwhile.
     /// - `Poisoned`: a flush failed.

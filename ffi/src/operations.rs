@@ -481,7 +481,8 @@ pub extern "C" fn spanlog_store_restore(
 /// - SPANLOG_STATUS_FULL: the other directories have too little room below `force`. If that is the
 ///   case at the start, nothing is changed.
 /// - SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO, SPANLOG_STATUS_CORRUPT: a segment cannot be read,
-///   or no directory can take it. All other segments were moved.
+///   no directory can take it, or the directory may have the only file of an offline one. All other
+///   segments were moved.
 /// - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the role
 ///   of the directory was changed meanwhile.
 /// - SPANLOG_STATUS_POISONED: a flush failed.

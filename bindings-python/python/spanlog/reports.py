@@ -245,6 +245,7 @@ class DirectoryReport:
             drained.
         segments: Number of segments.
         segment_bytes: The space that the segments take, in bytes.
+        still_needed: Why the directory cannot be removed even without segments, if that is so.
         slow: Why its disk counts as much slower than the others, if it does. Until it recovers, it
             only takes segments for which they have no room.
         read_errors: Number of reads that its disk has failed since the store was opened.
@@ -269,6 +270,7 @@ class DirectoryReport:
     is_readable: bool
     segments: int
     segment_bytes: int
+    still_needed: str | None
     slow: str | None
     read_errors: int
     write_errors: int

@@ -150,6 +150,9 @@ pub fn remove(
 ) -> Outcome<()> {
     let reports = Watchdog::new(target.clone(), timeout).look().reports?;
     let row = find(&reports.inspection.directories, &absolute(&args.directory)?)?;
+    if let Some(reason) = &row.still_needed {
+        return Err(Error::new(ErrorKind::Invalid, reason.clone()).at(&row.path).into());
+    }
     let root = target.root.clone();
     let path = quoted(&row.path);
     // A disk that failed, and was drained since, has nothing to give up.

@@ -190,6 +190,12 @@ impl Cursors {
         if topics.is_empty() { Ok(()) } else { work(topics) }
     }
 
+    /// Calls `read` with the lock that is held while topics are forgotten.
+    pub fn without_forgetting<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _entries = self.entries.lock();
+        read()
+    }
+
     /// Like [`Cursors::all`], for reports.
     pub fn all_current(&self) -> Result<Vec<Arc<Entry>>> {
         self.with_current(|entries| entries.values().cloned().collect())

@@ -63,6 +63,8 @@ pub struct DirectoryReport {
     pub segments: usize,
     /// The space that the segments take, in bytes.
     pub segment_bytes: u64,
+    /// Why the directory cannot be removed even without segments, if that is so.
+    pub still_needed: Option<String>,
     /// Why its disk counts as much slower than the others, if it does. Until it recovers, it only
     /// takes segments for which they have no room.
     pub slow: Option<String>,

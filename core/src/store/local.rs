@@ -54,7 +54,7 @@ pub struct LocalStore {
     /// The background steps by task, for `Store::run`. Empty if background threads run them.
     steps: Mutex<Vec<Step>>,
     /// Follows the writing process. Only in a store opened read-only.
-    pub(super) view: Option<Arc<ReadOnlyView>>,
+    pub(crate) view: Option<Arc<ReadOnlyView>>,
     /// The lock on the root directory. Released last when the store closes.
     lock: Mutex<Option<Lock>>,
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use spanlog_engine::directory::retention::Move;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::loss::why_still_needed;
 use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::Role;
 
@@ -27,7 +28,11 @@ impl LocalStore {
             self.mover.check_drainable(&directory)?;
         }
         self.set_role(path, Role::Draining)?;
-        self.wait_for_moves(|| self.mover.is_drained(directory.id, &directory.path))
+        self.wait_for_moves(|| self.mover.is_drained(directory.id, &directory.path))?;
+        match why_still_needed(&self.engine, &directory) {
+            Some(text) => Err(Error::new(ErrorKind::Offline, text).at(&directory.path)),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn plan_rebalance(&self) -> Result<Vec<Move>> {

@@ -12,7 +12,7 @@ use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
-use spanlog_engine::maintenance::loss::{offline_positions, report_losses};
+use spanlog_engine::maintenance::loss::{offline_positions, report_losses, why_still_needed};
 use spanlog_engine::read::MOVED_TOPIC;
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::record::is_system_topic;
@@ -251,6 +251,7 @@ impl LocalStore {
         let held = snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
         let activity = self.engine.directories().drives().activity(&directory);
         DirectoryReport {
+            still_needed: why_still_needed(&self.engine, &directory).map(str::to_owned),
             takes_segments: directory.takes_segments,
             is_readable: !directory.is_missing(),
             thresholds: directory.disk_thresholds(),

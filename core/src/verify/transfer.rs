@@ -84,9 +84,10 @@ impl<'a> StoreCopy<'a> {
     /// empty or an earlier copy of the source.
     ///
     /// # Errors
-    /// `Offline` if an update would skip messages. `Invalid` if the target needs a restore, or
-    /// if the target contains other messages or was opened read-only or shared, or if the
-    /// source is a client of a shared store; or any error of reading the two stores.
+    /// `Offline` if an update would skip messages. `Gone` if retention has overtaken a read-only
+    /// source. `Invalid` if the target needs a restore, or if the target contains other messages or
+    /// was opened read-only or shared, or if the source is a client of a shared store; or any error
+    /// of reading the two stores.
     pub fn new(source: &'a Store, target: &'a Store) -> Result<Self> {
         if target.options().read_only || target.options().shared {
             let text = "the target was opened read-only or shared";
@@ -107,9 +108,12 @@ impl<'a> StoreCopy<'a> {
         let snapshot = log.snapshot();
         let losses = source.losses()?;
         check_needs_no_restore(source, target)?;
-        let forgotten_ms = journal.as_ref().ok().and_then(|journal| forgotten_ms(journal.values()));
+        let exported_ms = journal.as_ref().ok().and_then(|journal| forgotten_ms(journal.values()));
+        // The queues may lack topics that were forgotten after the export.
+        let latest_ms = source.local()?.journal.read(forgotten_ms).unwrap_or_default();
+        let forgotten_ms = exported_ms.max(latest_ms);
         let forgotten = forgotten_by_source(source, target, forgotten_ms)?;
-        let (start, has_common) = copied_end(source, target, &losses, &forgotten)?;
+        let (start, has_common) = copied_end(source, target, &queue_ends, &losses, &forgotten)?;
         let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
         check_is_copy(source, origin, target, has_common)?;
         check_not_offline(source, target, start)?;
@@ -369,6 +373,7 @@ fn forgotten_by_source(
     if !is_new && origin != id_of(source)? {
         return Ok(forgotten);
     }
+    let may_lack_topics = source.local()?.view.as_ref().is_some_and(|view| view.may_lack_topics());
     // An earlier release has not saved it.
     let copied_to = local.journal.read(copied_to)?.unwrap_or(local.engine.log().appended());
     let copied_ms = local.engine.indexer().progress().1.map_or(i64::MIN, |(_, time_ms)| time_ms);
@@ -383,6 +388,10 @@ fn forgotten_by_source(
         let end = queue.bounds.max;
         let last = QueueOffset::new(end.get().saturating_sub(1));
         let is_gone = match source.bounds(&queue.topic, queue.queue)? {
+            None if may_lack_topics => {
+                let text = "the source has fallen behind its retention: repeat the copy";
+                return Err(Error::new(ErrorKind::Gone, text).at(source.root()));
+            }
             None if queue.bounds.min == end => true,
             // A later message may have been appended to the target itself.
             None => stored(target, last)?
@@ -408,12 +417,21 @@ fn forgotten_by_source(
 /// has earlier records of it. The copy would take the new messages for those.
 fn check_begun_again(source: &Store, target: &Store) -> Result<()> {
     let target = target.local()?;
-    let queues = source.local()?.engine.queues();
+    let source = source.local()?;
+    let queues = source.engine.queues();
     let has_begun_again = |((topic, id), end): &((String, u32), u64)| {
         let Some(queue) = queues.find(topic, *id) else { return false };
         queue.had_messages() && queue.deleted_below() < *end && !is_system_topic(topic)
     };
-    let find = || target.engine.queues().deletions().into_iter().find(has_begun_again);
+    let find = || {
+        let deletions = target.engine.queues().deletions();
+        // While a topic is being forgotten, it has its offsets but no longer its deletion.
+        let search = || deletions.into_iter().find(has_begun_again);
+        match &source.view {
+            Some(view) => view.between_refreshes(search),
+            None => source.cursors.without_forgetting(search),
+        }
+    };
     if find().is_some() {
         target.forget_topics(0)?;
     }
@@ -427,17 +445,19 @@ fn check_begun_again(source: &Store, target: &Store) -> Result<()> {
 
 /// Returns the end of the part that an earlier copy contains, and whether both stores have a
 /// message in common. The last message of each queue of the target must be in the source too,
-/// unless the source has deleted or lost it.
+/// unless the source has deleted or lost it. `source_ends` are from the start of the copy.
 fn copied_end(
     source: &Store,
     target: &Store,
+    source_ends: &NextOffsets,
     losses: &[Loss],
     forgotten: &Deletions,
 ) -> Result<(Position, bool)> {
     let mut has_common = false;
     let mut end = source.watermarks()?.start;
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
-        if forgotten.contains_key(&(queue.topic.clone(), queue.queue)) {
+        let name = (queue.topic.clone(), queue.queue);
+        if forgotten.contains_key(&name) {
             continue;
         }
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
@@ -450,7 +470,11 @@ fn copied_end(
                     && lost.queue == queue.queue
                     && lost.offsets.contains(&last)
             });
-        if is_lost || original.status() == ReadStatus::TooSmall {
+        // The next update deletes these messages.
+        let is_just_forgotten = original.is_empty()
+            && source_ends.get(&name).is_some_and(|&end| last < end)
+            && source.bounds(&queue.topic, queue.queue)?.is_none();
+        if is_lost || is_just_forgotten || original.status() == ReadStatus::TooSmall {
             continue;
         }
         let copied = identity(&copied, last);

@@ -23,8 +23,8 @@ pub fn number(job: &JobReport) -> usize {
 /// Opens the files. A reader with the option `shared` would ask the owner for the jobs.
 fn open_reader(world: &World) -> Checked<Store> {
     let options = world.options.clone().read_only(true).shared(false).max_maps(1024);
-    // After a takeover, a real thread of the former client reclaims its jobs. One that changed its
-    // state between two listings would be in neither, so the reader gets a copy of the disks.
+    // After a takeover, a real thread of the former client reclaims its jobs. A job that changed
+    // its state between two listings would be in neither, so the reader gets a copy of the disks.
     let disk = world.healthy_disk();
     disk.switch_to(Arc::new(world.mem.kill()));
     Ok(world.open_on(&disk, options)?)

@@ -331,6 +331,25 @@ fn a_failed_file_whose_copy_is_lost_does_not_end_the_log() {
     }
 }
 
+/// Otherwise an operator would wipe its disk.
+#[test]
+fn a_directory_is_needed_exactly_while_it_has_a_stale_file() {
+    for has_file in [true, false] {
+        let (disk, copy_dir) = with_stale_file(MESSAGES, true);
+        if !has_file {
+            open(&disk, bare_options()).unwrap().close().unwrap();
+        }
+        disk.lose(&copy_dir);
+        let reader = open(&disk, bare_options().allow_offline(true).read_only(true)).unwrap();
+        assert_eq!(reader.disks().unwrap()[0].still_needed.is_some(), has_file);
+        let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+        let refusal = store.drain("/d0").err().map(|error| error.kind());
+        assert_eq!(refusal, has_file.then_some(ErrorKind::Offline));
+        store.remove_directory(&copy_dir).unwrap();
+        assert_eq!(store.disks().unwrap()[0].still_needed, None);
+    }
+}
+
 #[test]
 fn a_failed_file_with_a_bad_sector_stops_no_opening() {
     let (mem, copy_dir) = with_stale_file(MESSAGES, true);

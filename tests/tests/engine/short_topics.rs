@@ -1,7 +1,7 @@
 //! Short-lived topics give back their files, and deleted ones their names too.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use spanlog::embedding::Task;
@@ -607,6 +607,212 @@ fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
         copy(&store, &backup).unwrap();
         assert_eq!(count_from(&backup, "reply", 0), 0);
     }
+}
+
+/// Seed 17017328. The list of deleted topics that a reader has last seen says nothing about the
+/// offset at which a topic is forgotten.
+#[test]
+fn a_reader_forgets_a_topic_whose_deletion_it_has_missed() {
+    for knows_earlier_deletion in [false, true] {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        put(&store, "expired");
+        put(&store, "reply");
+        if knows_earlier_deletion {
+            store.delete_topic("reply", false).unwrap();
+        }
+        put(&store, "reply");
+        let reader = open(&disk, bare_options().read_only(true)).unwrap();
+        copy(&reader, &backup).unwrap();
+        let _held = reader.read("reply", 0, QueueOffset::new(1), ReadLimits::new()).unwrap();
+        store.delete_topic("reply", false).unwrap();
+        forget_deleted(&store);
+
+        copy(&reader, &backup).unwrap();
+        assert_eq!(reader.topics().unwrap(), store.topics().unwrap());
+        assert_eq!(reader.bounds("reply", 0).unwrap(), None);
+        assert_eq!(count_from(&backup, "reply", 1), 0);
+        assert_eq!(count_from(&backup, "expired", 0), 1);
+
+        assert_eq!(put(&store, "reply"), 0);
+        reader.refresh().unwrap();
+        assert_eq!(count_from(&reader, "reply", 0), 1);
+    }
+}
+
+#[test]
+fn a_reader_forgets_the_other_queues_of_a_name_that_has_begun_again() {
+    let disk = new_disk();
+    let store = with_deleted_topic(&disk);
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    forget_deleted(&store);
+    store.append(&Message::new("reply", 1, b"new")).unwrap();
+    reader.refresh().unwrap();
+    assert_eq!(reader.bounds("reply", 0).unwrap(), None);
+    assert_eq!(reader.bounds("reply", 1).unwrap(), store.bounds("reply", 1).unwrap());
+}
+
+#[test]
+fn a_reader_learns_the_offsets_in_segments_that_it_has_skipped() {
+    let disk = new_disk();
+    let store = with_deleted_topic(&disk);
+    put(&store, "known");
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    forget_deleted(&store);
+    let topics = ["known", "new", "reply"];
+    assert_eq!(topics.map(|topic| put(&store, topic)), [1, 0, 0]);
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&store, &backup).unwrap();
+    forget_deleted(&store);
+
+    copy(&reader, &backup).unwrap();
+    assert_eq!(count_from(&backup, "new", 0), 1);
+    for topic in topics {
+        assert_eq!(reader.bounds(topic, 0).unwrap(), store.bounds(topic, 0).unwrap());
+        let offset = put(&store, topic);
+        copy(&reader, &backup).unwrap();
+        assert_eq!(count_from(&reader, topic, offset), 1);
+        assert_eq!(count_from(&backup, topic, offset), 1);
+    }
+}
+
+#[test]
+fn a_reader_forgets_a_topic_once_the_offset_table_is_readable_again() {
+    let path = Path::new(ROOT).join(".spanlog/queues");
+    for is_bad_at_opening in [false, true] {
+        let disk = Arc::new(FaultDisk::new(new_disk()));
+        let store = with_deleted_topic(&disk);
+        pass_log(&store);
+        if is_bad_at_opening {
+            disk.fail_reads(&path);
+        }
+        let clock = fixed_clock();
+        let options = bare_options().read_only(true);
+        let reader = Store::open_on(disk.clone(), clock.clone(), ROOT, options).unwrap();
+        forget_deleted(&store);
+        disk.fail_reads(&path);
+        reader.refresh().unwrap();
+        pass_log(&store);
+        clock.set(clock.now_ms() + 1000);
+        reader.refresh().unwrap();
+        assert_eq!(reader.bounds("reply", 0).unwrap(), None);
+    }
+}
+
+#[test]
+fn a_backup_keeps_a_topic_that_its_source_may_only_have_skipped() {
+    let disk = Arc::new(FaultDisk::new(new_disk()));
+    let store = open(&disk, bare_options()).unwrap();
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    put(&store, "new");
+    copy(&store, &backup).unwrap();
+    forget_deleted(&store);
+    disk.fail_reads(&Path::new(ROOT).join(".spanlog/queues"));
+    assert_eq!(copy(&reader, &backup).unwrap_err().kind(), ErrorKind::Gone);
+    assert_eq!(count_from(&backup, "new", 0), 1);
+}
+
+/// The journal that the copy has exported is older than the queues of its source.
+#[test]
+fn a_backup_can_be_updated_whenever_its_source_deletes_and_forgets_a_topic() {
+    for earlier_reads in 0..6 {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        put(&store, "reply");
+        copy(&store, &backup).unwrap();
+        let slow = Arc::new(FaultDisk::new(disk));
+        let reader = open(&slow, bare_options().read_only(true)).unwrap();
+        std::thread::scope(|scope| {
+            let mut pause = slow.pause(Operation::Read);
+            scope.spawn(|| copy(&reader, &backup).unwrap());
+            pause.wait();
+            for _ in 0..earlier_reads {
+                pause = pause_again(&slow, &pause, Operation::Read);
+            }
+            store.delete_topic("reply", false).unwrap();
+            forget_deleted(&store);
+            pause.wait();
+        });
+        copy(&reader, &backup).unwrap();
+        assert_eq!(count_from(&backup, "reply", 0), 0);
+    }
+}
+
+/// Lets a paused thread run until its next call of `operation`.
+fn pause_again(disk: &FaultDisk, pause: &Barrier, operation: Operation) -> Arc<Barrier> {
+    let next = disk.pause(operation);
+    pause.wait();
+    next.wait();
+    next
+}
+
+#[test]
+fn a_reader_keeps_a_new_topic_whose_only_record_is_offline() {
+    let disk = new_disk();
+    let store = with_deleted_topic(&disk);
+    pass_log(&store);
+    fill_segment(&store);
+    let position = store.append(&Message::new("new", 0, b"")).unwrap().position;
+    fill_segment(&store);
+    store.wait_indexed().unwrap();
+    store.flush().unwrap();
+    let segments = store.inspect().unwrap().segments;
+    let disk = Arc::new(disk.kill());
+    disk.remove(&segments.iter().rfind(|one| one.base <= position).unwrap().path).unwrap();
+    let reader = open(&disk, bare_options().read_only(true).allow_offline(true)).unwrap();
+    reader.refresh().unwrap();
+    assert!(reader.losses().unwrap()[0].queues.iter().any(|lost| lost.topic == "new"));
+}
+
+/// A backup would take such a topic for deleted.
+#[test]
+fn a_reader_keeps_an_expired_topic_that_only_an_old_offset_table_lacks() {
+    let disk = new_disk();
+    let store = with_deleted_topic(&disk);
+    pass_log(&store);
+    let paths = ["queues", "floors"].map(|name| Path::new(ROOT).join(".spanlog").join(name));
+    let old = paths.each_ref().map(|path| disk.read(path).unwrap().unwrap());
+    put(&store, "expired");
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    forget_deleted(&store);
+    for (path, bytes) in paths.iter().zip(&old) {
+        disk.replace(path, bytes).unwrap();
+    }
+    reader.refresh().unwrap();
+    assert_eq!(reader.bounds("expired", 0).unwrap().unwrap().max.get(), 1);
+}
+
+/// The topic leaves the list of deleted ones before it leaves the memory of the source.
+#[test]
+fn a_backup_can_be_updated_while_another_thread_forgets_a_topic() {
+    let mem = new_disk();
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let store = with_deleted_topic(&disk);
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&store, &backup).unwrap();
+    exceed_limit(&store);
+    std::thread::scope(|scope| {
+        let mut pause = disk.pause(Operation::Sync);
+        scope.spawn(|| store.delete_topic("none", false).unwrap());
+        pause.wait();
+        while is_listed_as_deleted(&mem, "reply") {
+            pause = pause_again(&disk, &pause, Operation::Sync);
+        }
+        scope.spawn(|| copy(&store, &backup).unwrap());
+        // Time for a copy that does not wait to fail.
+        std::thread::sleep(Duration::from_millis(100));
+        pause.wait();
+    });
+    assert_eq!(store.bounds("reply", 0).unwrap(), None);
+    assert_eq!(count_from(&backup, "reply", 0), 0);
+}
+
+fn is_listed_as_deleted(disk: &MemDisk, topic: &str) -> bool {
+    let bytes = disk.read(&Path::new(ROOT).join(".spanlog/deleted")).unwrap().unwrap();
+    bytes.windows(topic.len()).any(|part| part == topic.as_bytes())
 }
 
 /// Only a finished update saves how far the messages of the backup come from its source.

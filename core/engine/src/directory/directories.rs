@@ -287,7 +287,7 @@ impl Directories {
     /// Returns the segments in the online directories, given the saved watermarks. Abandoned ranges
     /// are not reported as gaps.
     pub fn inventory(&self, saved: Option<&SavedWatermarks>) -> Result<Inventory> {
-        self.inventory_again(saved, &mut ValidEnds::new())
+        self.inventory_again(saved, &mut ValidEnds::default())
     }
 
     /// Like [`Directories::inventory`], with the `valid_ends` of earlier calls.

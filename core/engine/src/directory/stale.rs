@@ -19,7 +19,12 @@ use crate::record::{Content, classify};
 
 /// How far the records of failed files were found valid, by path and inode. A read-only store
 /// lists the segments many times a second, and must not read these files again each time.
-pub(crate) type ValidEnds = BTreeMap<(PathBuf, Option<u64>), Position>;
+#[derive(Debug, Default)]
+pub(crate) struct ValidEnds {
+    ends: BTreeMap<(PathBuf, Option<u64>), Position>,
+    /// No later position is kept, because a follower may truncate those records.
+    pub(crate) acknowledged: Position,
+}
 
 impl Inventory {
     /// Removes the stale files from the list, so that their segments are missing.
@@ -112,14 +117,18 @@ fn has_records_up_to(
     valid_ends: &mut ValidEnds,
 ) -> Result<bool> {
     let inode = disk.stat(&found.path)?.map(|stat| stat.inode);
-    let position = valid_ends.entry((found.path.clone(), inode)).or_insert(found.base);
+    let known = valid_ends.ends.entry((found.path.clone(), inode)).or_insert(found.base);
     let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
-    while *position < end {
-        let rest = resident_from(&map, *position - found.base)?;
+    let mut position = *known;
+    while position < end {
+        let rest = resident_from(&map, position - found.base)?;
         match classify(rest, position.get()) {
-            Content::Record(view) => *position += u64::from(view.size()),
+            Content::Record(view) => position += u64::from(view.size()),
             Content::Padding => break,
             Content::Unwritten | Content::Damaged(_) => return Ok(false),
+        }
+        if position <= valid_ends.acknowledged {
+            *known = position;
         }
     }
     Ok(true)

@@ -11,7 +11,8 @@ use crate::error::{Error, ErrorKind, Result};
 #[derive(Debug)]
 pub struct ReadOnlyDisk {
     disk: Arc<dyn Disk>,
-    hidden: Mutex<Vec<PathBuf>>,
+    /// The hidden files, with their inodes if those are known.
+    hidden: Mutex<Vec<(PathBuf, Option<u64>)>>,
 }
 
 impl ReadOnlyDisk {
@@ -20,13 +21,24 @@ impl ReadOnlyDisk {
         Arc::new(Self { disk: Arc::clone(disk), hidden: Mutex::default() })
     }
 
-    /// Makes it appear that a file does not exist.
+    /// Makes it appear that a file does not exist, until it is found replaced.
     pub(crate) fn hide(&self, path: &Path) {
-        self.hidden.lock().push(path.to_owned());
+        let inode = self.inode(path);
+        self.hidden.lock().push((path.to_owned(), inode));
     }
 
     fn is_hidden(&self, path: &Path) -> bool {
-        self.hidden.lock().iter().any(|hidden| hidden == path)
+        let found = self.hidden.lock().iter().find(|(hidden, _)| hidden == path).cloned();
+        let Some((_, inode)) = found else { return false };
+        let is_replaced = inode.zip(self.inode(path)).is_some_and(|(old, new)| old != new);
+        if is_replaced {
+            self.hidden.lock().retain(|(hidden, _)| hidden != path);
+        }
+        !is_replaced
+    }
+
+    fn inode(&self, path: &Path) -> Option<u64> {
+        Some(self.disk.stat(path).ok()??.inode)
     }
 }
 
@@ -57,7 +69,7 @@ impl Disk for ReadOnlyDisk {
 
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
         let mut entries = self.disk.list(dir)?;
-        for name in self.hidden.lock().iter().filter_map(|path| path.strip_prefix(dir).ok()) {
+        for name in self.hidden.lock().iter().filter_map(|(path, _)| path.strip_prefix(dir).ok()) {
             entries.retain(|entry| Path::new(&entry.name) != name);
         }
         Ok(entries)

@@ -30,6 +30,8 @@ pub struct Log {
     pub(super) flushed: Arc<Watermark>,
     pub(crate) acks: Acks,
     pub(crate) saved: WatermarksFile,
+    /// The directory and the base of each old file of a failover that the opening has passed over.
+    pub(crate) stale_files: Vec<(u64, Position)>,
     /// The end of the log. Its mutex is the append lock.
     pub(super) tail: Mutex<Tail>,
     /// The flush lock, held during a flush and during a failover. Taken before `tail`: both
@@ -86,6 +88,8 @@ pub(crate) struct Recovered {
     pub has_untrusted_pages: bool,
     /// Whether ranges without a segment are lost (`Gone`) or offline (`Offline`).
     pub gaps_are_lost: bool,
+    /// See [`Log::stale_files`].
+    pub stale_files: Vec<(u64, Position)>,
     pub status: Status,
     pub saved: WatermarksFile,
 }
@@ -108,6 +112,7 @@ impl Log {
             acks: Acks::new(Arc::clone(&flushed)),
             flushed,
             saved: recovered.saved,
+            stale_files: recovered.stale_files,
             tail: Mutex::new(Tail::at(end)),
             flushing: Mutex::default(),
             started: Mutex::default(),

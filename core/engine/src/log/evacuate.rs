@@ -115,7 +115,7 @@ impl Log {
             let Some(base) = parse_segment_name(name) else { continue };
             let is_replaced = match snapshot.find(base) {
                 Some(copy) => copy.directory() != id && self.saved.has_failed(id, base),
-                None => false,
+                None => self.stale_files.contains(&(id, base)),
             };
             if base >= self.start() && !is_replaced {
                 found.push(base);

@@ -62,6 +62,7 @@ impl World {
             found_end: end,
             has_untrusted_pages: false,
             gaps_are_lost: false,
+            stale_files: Vec::new(),
             status: Status::default(),
             saved: WatermarksFile::default(),
         };

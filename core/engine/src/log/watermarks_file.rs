@@ -1,6 +1,5 @@
 //! The saved watermarks of an open log, and which segment files must not be used.
 
-use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::base::offsets::Position;
@@ -61,13 +60,6 @@ impl WatermarksFile {
     /// Returns true if the file of `base` in `directory` could not be flushed.
     pub(crate) fn has_failed(&self, directory: u64, base: Position) -> bool {
         self.content.lock().has_failed(directory, base)
-    }
-
-    /// Returns true if a file in `directory` whose base is in `range` could not be flushed.
-    pub(crate) fn has_failed_in(&self, directory: u64, range: &Range<Position>) -> bool {
-        self.content.lock().failed_segments.iter().any(|(id, bases)| {
-            *id == directory && *bases.start() < range.end && range.start <= *bases.end()
-        })
     }
 
     /// Returns true if a file of `base` could not be flushed in any directory.

@@ -11,6 +11,7 @@ mod filtered;
 mod lookup;
 mod queue;
 mod read_only;
+mod saved_ends;
 mod seek_time;
 mod watch;
 

@@ -29,6 +29,7 @@ use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
 use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
+use crate::read::saved_ends::{SavedEnds, forget_unlisted};
 use crate::record::MessageView;
 
 /// How often a store opened read-only polls the writer while a caller waits.
@@ -39,6 +40,9 @@ const RELEASE_INTERVAL_MS: u32 = 250;
 
 /// A mapping is released after a whole period of this length without use, in milliseconds.
 const USE_PERIOD_MS: u64 = 2000;
+
+/// Time after which tables of offsets that could not be used are read again, in milliseconds.
+const TABLES_PAUSE_MS: u64 = 1000;
 
 /// Number of attempts to read files while the writer is changing them.
 const MAX_ATTEMPTS: u32 = 8;
@@ -94,6 +98,13 @@ struct Seen {
     deletions: Option<Vec<u8>>,
     /// The same for the list of expired messages.
     expirations: Option<Vec<u8>>,
+    /// `deletions` and the start of the log when forgotten topics were last looked for.
+    forgotten_at: (Vec<u8>, Position),
+    /// The end of segments that were deleted before they were read, while the queues lack their
+    /// offsets.
+    skipped_to: Option<Position>,
+    /// When the writer's tables of offsets last could not be used, in milliseconds since 1970.
+    tables_failed_ms: Option<i64>,
     /// The inode and the length of the files that change when segments are lost or restored.
     loss_files: [Option<(u64, u64)>; 2],
     /// The [`stamp`] of the registry when the directories were last listed.
@@ -111,8 +122,11 @@ impl ReadOnlyView {
             last_file: (Position::ZERO, 0),
             deletions: None,
             expirations: None,
+            forgotten_at: (Vec::new(), Position::ZERO),
+            skipped_to: None,
+            tables_failed_ms: None,
             loss_files: [None; 2],
-            valid_ends: ValidEnds::new(),
+            valid_ends: ValidEnds::default(),
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
         };
         let now_ms = engine.clock.now_ms();
@@ -135,6 +149,7 @@ impl ReadOnlyView {
         retry_reading(|| self.follow_losses(&mut seen))?;
         retry_reading(|| self.catch_up(&mut seen))?;
         retry_reading(|| self.follow_directories(&mut seen))?;
+        self.follow_skipped(&mut seen)?;
         if forget::take_begun_again(&self.engine.queues) {
             // That queue hides nothing now, but the lists may have been about its new messages.
             seen.deletions = None;
@@ -142,9 +157,7 @@ impl ReadOnlyView {
             has_hidden |= self.load_hidden(&mut seen)?;
         }
         self.engine.notify_waiters();
-        if has_hidden {
-            forget::follow_forgotten(&self.engine.queues);
-        }
+        has_hidden |= self.follow_forgotten(&mut seen);
         Ok(has_hidden || self.extent() != before)
     }
 
@@ -153,6 +166,72 @@ impl ReadOnlyView {
         let has_deletions = load_deletions(&self.engine, &mut seen.deletions)?;
         let has_expirations = load_expirations(&self.engine, &mut seen.expirations)?;
         Ok(has_deletions || has_expirations)
+    }
+
+    /// Learns the queue offsets that were assigned in skipped segments.
+    fn follow_skipped(&self, seen: &mut Seen) -> Result<()> {
+        let skipped_to = seen.skipped_to;
+        if skipped_to.is_none() || self.is_pausing(seen) {
+            return Ok(());
+        }
+        let saved = match SavedEnds::read(&self.engine) {
+            Ok(saved) => saved,
+            Err(error) => {
+                self.pause_after(seen, &error);
+                return Ok(());
+            }
+        };
+        saved.follow_reused_names(&self.engine);
+        retry_reading(|| self.catch_up(seen))?;
+        if let Err(error) = saved.raise_ends(&self.engine) {
+            self.pause_after(seen, &error);
+        } else if seen.skipped_to == skipped_to {
+            seen.skipped_to = None;
+        }
+        Ok(())
+    }
+
+    /// Forgets the topics that the writer has forgotten. Returns true if there were any.
+    fn follow_forgotten(&self, seen: &mut Seen) -> bool {
+        // Forgetting ends with a new list, whose topics may be the same as at the last refresh.
+        let Some(list) = &seen.deletions else { return false };
+        let start = self.engine.log.start();
+        let (known_list, known_start) = &seen.forgotten_at;
+        if (known_list == list && *known_start == start) || self.is_pausing(seen) {
+            return false;
+        }
+        match forget_unlisted(&self.engine) {
+            Ok(has_forgotten) => {
+                seen.forgotten_at = (list.clone(), start);
+                has_forgotten
+            }
+            Err(error) => {
+                self.pause_after(seen, &error);
+                false
+            }
+        }
+    }
+
+    /// Leaves the writer's tables alone for a while. Messages can be read without them.
+    fn pause_after(&self, seen: &mut Seen, error: &Error) {
+        log::debug!("cannot update the queues without records yet: {error}");
+        seen.tables_failed_ms = Some(self.engine.clock.now_ms());
+    }
+
+    fn is_pausing(&self, seen: &Seen) -> bool {
+        let Some(failed_ms) = seen.tables_failed_ms else { return false };
+        self.engine.clock.now_ms().abs_diff(failed_ms) < TABLES_PAUSE_MS
+    }
+
+    /// Returns true if topics may be unknown here because all their records were skipped.
+    pub fn may_lack_topics(&self) -> bool {
+        self.seen.lock().skipped_to.is_some()
+    }
+
+    /// Calls `read` while no refresh is under way.
+    pub fn between_refreshes<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _seen = self.seen.lock();
+        read()
     }
 
     /// Polls the writer in the background while any caller waits, until the store is closed.
@@ -332,7 +411,7 @@ impl ReadOnlyView {
             // The writer has deleted the records that come next.
             let is_known = start < self.known_end(&seen.scan);
             if is_known || self.find_segments(seen, start)? {
-                self.restart_at(&mut seen.scan, start);
+                self.restart_at(seen, start);
             }
         }
         self.read_new_records(seen, flushed)?;
@@ -420,9 +499,8 @@ impl ReadOnlyView {
         let directories = self.directories()?;
         let acknowledged = self.acknowledged()?;
         let watermarks = self.saved_watermarks()?;
+        valid_ends.acknowledged = acknowledged;
         let mut inventory = directories.inventory_again(watermarks.as_ref(), valid_ends)?;
-        // A follower may truncate the later records.
-        valid_ends.retain(|_, end| *end <= acknowledged);
         inventory.check_files()?;
         inventory.segments.retain(|found| found.base < acknowledged);
         let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());
@@ -482,9 +560,10 @@ impl ReadOnlyView {
     }
 
     /// Continues the log at `start`, and each queue with the first message found after it.
-    fn restart_at(&self, scan: &mut Scan, start: Position) {
+    fn restart_at(&self, seen: &mut Seen, start: Position) {
         self.engine.queues.reset();
-        *scan = Scan::new(self.engine.log.snapshot(), start);
+        seen.scan = Scan::new(self.engine.log.snapshot(), start);
+        seen.skipped_to = Some(start);
     }
 
     /// Removes the segments before `start`, which the writer has deleted.

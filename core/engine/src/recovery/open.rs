@@ -235,6 +235,7 @@ impl Survey {
             found_end,
             has_untrusted_pages: !self.options.read_only && self.has_untrusted_pages(),
             gaps_are_lost: report.offline.is_empty(),
+            stale_files: self.inventory.stale.iter().map(|one| (one.directory, one.base)).collect(),
             status: Status::opened(self.options.read_only, missing_end),
             saved,
         };

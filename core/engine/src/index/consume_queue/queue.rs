@@ -576,6 +576,12 @@ fn follows_writer(queue: &ConsumeQueue) -> bool {
 
 /// Empties a queue that the writing process has forgotten and created again.
 fn begin_again(queue: &ConsumeQueue, state: &mut Unwritten) {
+    clear_offsets(queue, state);
+    queue.files.storage.has_begun_again.store(true, Ordering::Release);
+}
+
+/// Makes a queue that the writing process has forgotten like a new one.
+fn clear_offsets(queue: &ConsumeQueue, state: &mut Unwritten) {
     queue.files.forget();
     *state = Unwritten { is_listed: state.is_listed, ..Unwritten::default() };
     // The total of the topic stays, because waiters rely on its growth.
@@ -585,7 +591,6 @@ fn begin_again(queue: &ConsumeQueue, state: &mut Unwritten) {
     queue.forgotten_end.store(u64::MAX, Ordering::Release);
     queue.deleted_below.store(0, Ordering::Release);
     queue.expired_below.store(0, Ordering::Release);
-    queue.files.storage.has_begun_again.store(true, Ordering::Release);
 }
 
 impl Unwritten {

@@ -78,10 +78,7 @@ impl DirectoryRemoval<'_> {
                         reopen the store to use its segments";
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
         }
-        if self.may_have_stale_file() {
-            let text = "the directory may have the only file of an offline segment: bring the \
-                        missing directories back and reopen the store, remove them first, or \
-                        repair the store";
+        if let Some(text) = why_still_needed(engine, directory) {
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
         }
         if directory.is_online() {
@@ -112,19 +109,6 @@ impl DirectoryRemoval<'_> {
             Checkpointer::new(engine).reserve_offsets(&ends)?;
         }
         Ok(abandoned)
-    }
-
-    /// Returns true if the opening may have passed over a failed file of the directory, in favor of
-    /// a copy in a missing one.
-    fn may_have_stale_file(&self) -> bool {
-        let Self { engine, directory } = *self;
-        if engine.directories.drives().is_unlisted(directory.id) {
-            return false;
-        }
-        let log = &engine.log;
-        let gaps = log.snapshot().gaps_in(log.start()..log.appended().max(log.saved.flushed()));
-        let offline = without(&gaps, &engine.directories.registry().lost_positions());
-        offline.iter().any(|gap| log.saved.has_failed_in(directory.id, gap))
     }
 
     fn segments(&self) -> Vec<Arc<Segment>> {
@@ -451,4 +435,22 @@ fn scan_to_padding(segment: &Arc<Segment>) -> Result<Option<Position>> {
 
 fn numbers(ranges: &[Range<Position>]) -> Vec<Range<u64>> {
     ranges.iter().map(|range| range.start.get()..range.end.get()).collect()
+}
+
+/// Returns why a directory is needed even without segments: the opening has passed over one of its
+/// files in favor of a copy that is still offline, and a crash may have prevented that copy.
+#[must_use]
+pub fn why_still_needed(engine: &Engine, directory: &Directory) -> Option<&'static str> {
+    let log = &engine.log;
+    for &(_, base) in log.stale_files.iter().filter(|(id, _)| *id == directory.id) {
+        let lost = engine.directories.registry().lost_positions();
+        let is_lost = lost.iter().any(|range| range.contains(&base));
+        if base >= log.start() && log.snapshot().find(base).is_none() && !is_lost {
+            return Some(
+                "the directory may have the only file of an offline segment: bring the missing \
+                 directories back and reopen the store, remove them first, or repair the store",
+            );
+        }
+    }
+    None
 }

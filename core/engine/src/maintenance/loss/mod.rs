@@ -15,6 +15,6 @@ mod install;
 mod report;
 mod restore;
 
-pub use abandon::{abandon_missing, announce_losses, remove_directory};
+pub use abandon::{abandon_missing, announce_losses, remove_directory, why_still_needed};
 pub use report::{offline_positions, report_losses};
 pub use restore::restore_backup;

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use super::follows_writer;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 use crate::record::MessageView;
 
@@ -35,14 +34,9 @@ impl Queues {
         let queues: Vec<_> =
             deletions.keys().map(|(topic, id)| self.find_or_create(topic, *id)).collect();
         let mut lists = self.table.lock();
-        for (name, &end) in lists.deletions.iter().filter(|(name, _)| !deletions.contains_key(name))
-        {
+        for name in lists.deletions.keys().filter(|name| !deletions.contains_key(name)) {
             let queue = lists.find(&name.0, name.1).expect("a listed queue is not removed");
-            // It is 0 already if the queue has begun again.
-            let was_deleted = queue.deleted_below.swap(0, Ordering::AcqRel) > 0;
-            if was_deleted && follows_writer(queue) {
-                queue.forgotten_end.store(end, Ordering::Release);
-            }
+            queue.deleted_below.store(0, Ordering::Release);
         }
         let current = &mut lists.deletions;
         for (queue, &end) in queues.into_iter().zip(deletions.values()) {

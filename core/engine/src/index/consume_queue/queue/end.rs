@@ -67,8 +67,9 @@ impl ConsumeQueue {
     pub(crate) fn reserve_below(&self, floor: QueueOffset) {
         let mut state = self.state.0.lock();
         if self.is_empty(&state) && self.bounds().max < floor {
-            self.set_max(floor.get());
+            // In this order, readers never see messages between the two bounds.
             self.start_at(&mut state, floor.get());
+            self.set_max(floor.get());
         }
         self.reserve_in_place(floor);
     }

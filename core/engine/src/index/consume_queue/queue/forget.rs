@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use super::is_forgotten;
 use super::release::{end_if_empty, is_released};
+use super::{begin_again, clear_offsets, is_forgotten};
+use crate::base::offsets::QueueOffset;
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 use crate::record::is_system_topic;
@@ -56,7 +57,7 @@ pub(crate) fn begin_forgetting(queues: &Queues, topics: &BTreeSet<String>) -> Re
 }
 
 /// Removes a topic that no file lists any more, unless it is in use again. Requires: the index
-/// lock and the append lock are held.
+/// lock and the append lock are held, or the store is read-only.
 pub(crate) fn remove_forgotten(queues: &Queues, topic: &str) {
     queues.table.remove_topic(topic, may_be_removed);
 }
@@ -82,15 +83,56 @@ pub(crate) fn take_begun_again(queues: &Queues) -> bool {
     queues.storage.has_begun_again.swap(false, Ordering::AcqRel)
 }
 
-/// Removes the topics that the writing process has forgotten. Used by read-only stores.
-pub(crate) fn follow_forgotten(queues: &Queues) {
-    let mut topics = BTreeSet::new();
+/// Returns true if only the offset of the queue is left.
+fn has_no_records(queue: &ConsumeQueue) -> bool {
+    let bounds = queue.entry_bounds();
+    bounds.min == bounds.max && queue.lost_from.load(Ordering::Acquire) == u64::MAX
+}
+
+/// Returns the queues of a read-only store that the writing process may have forgotten, ordered by
+/// name: those that have no records, and are not listed as deleted.
+pub(crate) fn possibly_forgotten(queues: &Queues) -> Vec<(String, u32)> {
+    let mut names = Vec::new();
     for queue in queues.all() {
-        if is_forgotten(&queue) && end_if_empty(&queue).is_some() {
-            topics.insert(queue.topic().to_owned());
+        // It has to hide expired messages that are still to be read.
+        let is_behind = queue.next() < queue.expired_below.load(Ordering::Acquire);
+        if has_no_records(&queue) && !is_behind && !is_system_topic(queue.topic()) {
+            names.push((queue.topic().to_owned(), queue.id()));
         }
     }
-    for topic in topics {
-        remove_forgotten(queues, &topic);
+    let lists = queues.table.lock();
+    names.retain(|name| !lists.deletions.contains_key(name));
+    names
+}
+
+/// Forgets some of the queues that [`possibly_forgotten`] has returned. Those of a topic that is in
+/// use stay in memory, like new ones. Returns true if any has had messages.
+pub(crate) fn follow_forgotten(queues: &Queues, names: &[(String, u32)]) -> bool {
+    let mut had_messages = false;
+    for (topic, id) in names {
+        let queue = queues.find(topic, *id).expect("one thread at a time removes queues");
+        had_messages |= queue.had_messages();
+        clear_offsets(&queue, &mut queue.state.0.lock());
+        queue.forgotten_end.store(0, Ordering::Release);
+    }
+    for of_topic in names.chunk_by(|one, next| one.0 == next.0) {
+        remove_forgotten(queues, &of_topic[0].0);
+    }
+    had_messages
+}
+
+/// Has a queue of a read-only store begin again if it has no records, and ends after `end`.
+pub(crate) fn begin_again_if_beyond(queue: &ConsumeQueue, end: QueueOffset) {
+    if has_no_records(queue) && end < queue.entry_bounds().max {
+        begin_again(queue, &mut queue.state.0.lock());
+    }
+}
+
+/// Raises the end of a queue of a read-only store to `end`, if it has no records.
+pub(crate) fn skip_to(queue: &ConsumeQueue, end: QueueOffset) {
+    if has_no_records(queue) && queue.entry_bounds().max < end {
+        queue.reserve_below(end);
+        // Later messages may have been skipped too.
+        queue.reset();
     }
 }

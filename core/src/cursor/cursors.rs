@@ -12,7 +12,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest};
 use spanlog_engine::options::millis;
 use spanlog_engine::record::Message;
 
@@ -660,7 +660,7 @@ impl Hold for Cursors {
         }
     }
 
-    fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
+    fn movable(&self) -> Result<Option<Box<dyn Movable + '_>>> {
         let few = self.few_jobs();
         Ok(if few.is_empty() { None } else { Some(Box::new(few)) })
     }

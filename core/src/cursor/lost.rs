@@ -50,6 +50,10 @@ impl Member {
     /// Returns true if the message is known to be lost.
     pub(super) fn is_lost(&self, queue: &ConsumeQueue, progress: &Progress, offset: u64) -> bool {
         let is_lost = |queue: &ConsumeQueue, offset: u64| {
+            // A new copy has no index entry yet.
+            if (queue.reserved_end().get()..queue.next()).contains(&offset) {
+                return false;
+            }
             let end = end_of_lost(&self.engine.log().reader(), queue, offset..offset + 1);
             end.is_ok_and(|end| end > offset)
         };

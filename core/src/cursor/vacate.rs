@@ -310,6 +310,10 @@ impl Movable for FewJobs<'_> {
         self.bytes
     }
 
+    fn fingerprint(&self) -> Option<u64> {
+        Some(self.bytes)
+    }
+
     fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
         for (cursor, (entry, held)) in self.selected.iter().enumerate() {
             let lanes = match held {

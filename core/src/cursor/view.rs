@@ -234,6 +234,10 @@ impl CursorView<'_> {
         if !excerpt.moved.is_empty()
             && let Some(queue) = copies(self.engine)
         {
+            // Cleaning may have moved them again since the report began.
+            if queue.has_unindexed() {
+                self.engine.index_if_possible();
+            }
             let mut oldest = u64::MAX;
             for piece in &excerpt.moved {
                 let Some(offsets) = piece.copies() else { continue };

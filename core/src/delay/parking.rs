@@ -10,7 +10,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::background::Step;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Loss;
-use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest};
 use spanlog_engine::record::Message;
 
 use crate::delay::append::write_delayed;
@@ -166,8 +166,8 @@ impl Hold for Parking {
         }
     }
 
-    fn movable(&self, request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
-        let Some(parked) = Parked::new(&self.state, request)? else { return Ok(None) };
+    fn movable(&self) -> Result<Option<Box<dyn Movable + '_>>> {
+        let Some(parked) = Parked::new(&self.state)? else { return Ok(None) };
         Ok(Some(Box::new(parked)))
     }
 }

@@ -179,6 +179,11 @@ impl ParkedSet {
         self.by_time.len()
     }
 
+    /// Returns the number of delayed and prepared messages.
+    pub fn count(&self) -> u64 {
+        self.blocks.range(..(UNMARKED, 0)).map(|(_, (bits, _))| u64::from(bits.count_ones())).sum()
+    }
+
     /// Returns the blocks of some lanes, in order.
     pub fn blocks(&self, lanes: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
         self.blocks.range((*lanes.start(), 0)..=(*lanes.end(), u64::MAX)).map(|(block, _)| *block)

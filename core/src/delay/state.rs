@@ -1,7 +1,6 @@
 //! [`ParkingState`]: keeps the set of parked messages and the log in agreement.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,8 +58,6 @@ pub struct ParkingState {
     replayed_from: Position,
     /// The end of the last record that moved a message. `set` lacks it until that is acknowledged.
     pub(super) last_copy_end: Position,
-    /// What the last rounds of moves appended, with no other records between the rounds.
-    pub(super) moved: Range<Position>,
     /// Length of the last snapshot that was written.
     pub(super) saved_bytes: u64,
 }
@@ -83,7 +80,6 @@ impl ParkingState {
             ended: BTreeMap::new(),
             replayed_from: Position::ZERO,
             last_copy_end: Position::ZERO,
-            moved: Range::default(),
             saved_bytes: 0,
         }
     }

@@ -5,12 +5,12 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::IndexEntry;
-use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, Oldest, VacateRequest};
+use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, Oldest};
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
 use crate::delay::replay::{lanes, read_parked};
-use crate::delay::set::{HALF, TIMER};
+use crate::delay::set::{HALF, TIMER, UNKNOWN_MS};
 use crate::delay::state::{ParkingState, append_delivered, append_moved};
 
 /// More bytes than the end marker has that follows the move of a prepared message.
@@ -20,20 +20,33 @@ const MARKER_BYTES: u64 = 256;
 pub struct Parked<'a> {
     state: &'a Mutex<ParkingState>,
     changed_to: Position,
+    has_due: bool,
 }
 
 impl<'a> Parked<'a> {
-    /// Returns `None` if no message would be moved for `request`.
-    pub fn new(state: &'a Mutex<ParkingState>, request: VacateRequest) -> Result<Option<Self>> {
+    /// Returns `None` if no message can be moved.
+    pub fn new(state: &'a Mutex<ParkingState>) -> Result<Option<Self>> {
         let mut locked = state.lock();
-        let may_move = locked.start_moving(request)?;
-        Ok(may_move.then_some(Self { state, changed_to: locked.changed_to }))
+        if !locked.delivers || lanes(&locked.engine).next().is_none() {
+            return Ok(None);
+        }
+        locked.refresh()?;
+        let now_ms = locked.engine.clock().now_ms();
+        // The time of a copy is unknown until the delivery has read its block.
+        let first = locked.set.by_time().find(|&(due_ms, _)| due_ms != UNKNOWN_MS);
+        let has_due = first.is_some_and(|(due_ms, _)| due_ms <= now_ms);
+        Ok(Some(Self { state, changed_to: locked.changed_to, has_due }))
     }
 }
 
 impl Movable for Parked<'_> {
     fn version(&self) -> u64 {
         self.changed_to.get()
+    }
+
+    fn fingerprint(&self) -> Option<u64> {
+        // A move delivers those that are due.
+        if self.has_due { None } else { Some(self.state.lock().set.count()) }
     }
 
     fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()> {
@@ -71,23 +84,6 @@ impl ParkingState {
         Ok(oldest.map_or(Oldest::None, |(position, _)| Oldest::At(position)))
     }
 
-    /// Returns true if messages may be moved.
-    fn start_moving(&mut self, request: VacateRequest) -> Result<bool> {
-        if !self.delivers || lanes(&self.engine).next().is_none() {
-            return Ok(false);
-        }
-        self.refresh()?;
-        let start = self.engine.log().start();
-        let appended = self.engine.log().appended();
-        let now_ms = self.engine.clock().now_ms();
-        let is_due = self.set.by_time().next().is_some_and(|(due_ms, _)| due_ms <= now_ms);
-        if self.moved.end != appended || is_due {
-            self.moved = appended..appended;
-        }
-        // Otherwise the log only has moved messages.
-        Ok(start < self.moved.start || start < request.required)
-    }
-
     /// Calls `each` with the position of each message up to `limit`, and the bytes that moving it
     /// appends.
     pub fn visit_costs(&self, limit: Position, each: &mut dyn FnMut(Position, u64)) -> Result<()> {
@@ -116,7 +112,6 @@ impl ParkingState {
 
     fn finish_moving(&mut self) -> Result<()> {
         let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
-        self.moved.end = self.engine.log().appended();
         outcome.and(self.engine.publish_appended())
     }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::Thresholds;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::MOVED_TOPIC;
 use spanlog::internal::disk::{Disk, MemDisk};
@@ -837,4 +838,57 @@ fn a_backup_with_only_the_copy_of_a_running_job_is_sound() {
     let mut verification = Verification::on(disk, fixed_clock(), ROOT, &Options::new()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
+}
+
+/// Has cleaning delete all that it can, for as long as the store runs.
+fn force_cleaning(store: &Store) {
+    let free_bytes = (64 << 20) - 1;
+    let thresholds = Thresholds::new().clean_free_bytes(free_bytes).force_free_bytes(free_bytes);
+    store.configure(&Options::new().capacity(64 << 20).thresholds(thresholds)).unwrap();
+}
+
+/// Returns false if cleaning does not come to an end.
+fn cleaning_ends(store: &Store) -> bool {
+    (0..100).any(|_| store.run(Task::Clean).unwrap() != Next::Again)
+}
+
+/// Seed 18001560. With one of these lengths, two copies seem to fit into a segment, but do not.
+#[test]
+fn a_full_store_does_not_move_its_copies_for_ever() {
+    for has_delayed in [false, true] {
+        for len in (32_420..32_460).step_by(4) {
+            let (_, store) = new_store(options());
+            let cursor = workers(&store);
+            if has_delayed {
+                store.append(&Message::new("later", 0, b"").delay(HOUR)).unwrap();
+            }
+            for _ in 0..2 {
+                store.append(&Message::new(TOPIC, 0, &vec![1; len])).unwrap();
+                traffic(&store, 1);
+            }
+            force_cleaning(&store);
+            assert!(cleaning_ends(&store), "{len}");
+            assert!((2..=6).contains(&copies(&store)), "{len}");
+            assert_eq!(take(&cursor).0.len(), 2);
+        }
+    }
+}
+
+/// Seed 18002754. A copy that is not indexed yet was taken for lost.
+#[test]
+fn a_job_gets_no_further_attempt_just_after_a_move() {
+    for steps in 1..4 {
+        let (_, store) = new_store(options());
+        let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().max_attempts(1)).unwrap();
+        put(&store, &["a"]);
+        cursor.nack(take(&cursor).1[0], Duration::ZERO, None).unwrap();
+        pass(&store);
+        traffic(&store, 3);
+        force_cleaning(&store);
+        for _ in 0..steps {
+            store.run(Task::Clean).unwrap();
+        }
+        assert_eq!(take(&cursor).0, [""; 0]);
+        assert_eq!(listed(&store, JobState::Dead), ["a"]);
+    }
 }

@@ -598,3 +598,18 @@ fn a_removed_directory_returns_only_after_its_last_call() {
     store.close().unwrap();
     assert_eq!(machine.open(small_store::bare_options()).disks().unwrap().len(), 2);
 }
+
+/// Seed 18004700. Its name kept the only directory from taking the next segment.
+#[test]
+fn a_new_segment_file_that_could_not_be_used_or_removed_is_removed_later() {
+    let machine = Machine::default();
+    let options = small_store::bare_options();
+    let store = Store::open_on(machine.disk.clone(), machine.clock.clone(), ROOT, options).unwrap();
+    append(&store, 0..1);
+    machine.disk.fail_nth(Operation::Map, 1, Failure::Io);
+    machine.disk.fail_nth(Operation::Remove, 1, Failure::Io);
+    let failed = (1..100).find(|&number| try_append(&store, number).is_err()).unwrap();
+    assert_eq!(machine.disk.fired(), [Operation::Map, Operation::Remove]);
+    append(&store, failed..100);
+    check(&store, 0..100);
+}

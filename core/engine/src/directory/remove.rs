@@ -32,6 +32,15 @@ impl Drives {
         })
     }
 
+    /// Removes the file of a new segment that the log cannot use, now or once its disk allows it.
+    /// Otherwise its name would keep that segment from being created again.
+    pub(crate) fn discard(&self, segment: &Segment) {
+        if let Err(error) = segment.remove_durably() {
+            log::debug!("cannot remove an unused segment file yet: {error}");
+            self.remove_later(segment.directory(), segment.path(), Removal::Incomplete);
+        }
+    }
+
     /// Has the file at `path` removed once directory `id` allows it.
     pub fn remove_later(&self, id: u64, path: &Path, removal: Removal) {
         if let Some(drive) = self.drive(id) {

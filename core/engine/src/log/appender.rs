@@ -269,7 +269,7 @@ impl<'a> Appender<'a> {
             Ok(writer) => writer,
             Err(error) => {
                 // The next attempt may create it in another directory.
-                drop(segment.remove_durably());
+                log.directories.drives().discard(&segment);
                 return Err(error);
             }
         };

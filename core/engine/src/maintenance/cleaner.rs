@@ -75,8 +75,8 @@ pub trait Hold: Send + Sync {
     /// Removes those of its own holders whose records it can move to the end of the log.
     fn remove_movable(&self, _holders: &mut Vec<Holder>) {}
 
-    /// Returns those records, unless it has none to move for this request.
-    fn movable(&self, _request: VacateRequest) -> Result<Option<Box<dyn Movable + '_>>> {
+    /// Returns those records, unless it has none to move.
+    fn movable(&self) -> Result<Option<Box<dyn Movable + '_>>> {
         Ok(None)
     }
 

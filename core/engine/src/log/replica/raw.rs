@@ -130,7 +130,7 @@ impl<'a> RawLog<'a> {
         let segment = appender.create_segment(base, 0)?;
         // The saved watermarks must not refer to a file that a power failure removes.
         if let Err(error) = segment.sync_name() {
-            drop(segment.remove());
+            self.log.directories.drives().discard(&segment);
             return Err(error);
         }
         assert_eq!(segment.base(), base, "the first segment begins where the log does");

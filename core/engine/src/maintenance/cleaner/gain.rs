@@ -1,7 +1,8 @@
-//! Decides whether moving records frees enough space to be worth the copying. All functions are
-//! pure.
+//! Decides whether moving records frees enough space to be worth the copying. No function does
+//! I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::base::offsets::Position;
 use crate::error::Result;
@@ -37,12 +38,46 @@ pub trait Movable {
     /// Returns a number that changes when some of them are no longer needed.
     fn version(&self) -> u64;
 
+    /// Returns a number that stays the same while they are only moved, and changes if some end
+    /// without an append. Returns `None` if a move may end some.
+    fn fingerprint(&self) -> Option<u64>;
+
     /// Adds them to `occupancy`, up to the record at `limit`.
     fn add_to(&mut self, occupancy: &mut Occupancy, limit: Position) -> Result<()>;
 
     /// Moves those before `end`, the oldest first, until it has appended `max_bytes`. Returns true
     /// if it has moved any. Requires: [`Movable::add_to`] was called.
     fn move_before(&mut self, end: Position, max_bytes: u64) -> Result<bool>;
+}
+
+/// The moves since anything else has changed. The gain of a move is only an estimate, so without
+/// this, a full store could copy its own copies for ever.
+#[derive(Debug, Default)]
+pub(super) struct Pass {
+    /// What they have appended.
+    copies: Range<Position>,
+    /// Those of the movable records since the last other append. Earlier ones count too, because
+    /// the length of the log decides which records are movable, and may alternate.
+    fingerprints: BTreeSet<Vec<u64>>,
+}
+
+impl Pass {
+    /// Begins a new pass if anything but moves has changed the `log` or the movable records.
+    /// Returns true if the log has only copies of the current one.
+    pub(super) fn observe(&mut self, log: Range<Position>, fingerprint: Option<Vec<u64>>) -> bool {
+        if self.copies.end != log.end {
+            self.fingerprints.clear();
+        }
+        if fingerprint.is_none_or(|fingerprint| self.fingerprints.insert(fingerprint)) {
+            self.copies = log.end..log.end;
+        }
+        self.copies.start <= log.start
+    }
+
+    /// Adds moves after which the log ends at `end`.
+    pub(super) fn extend_to(&mut self, end: Position) {
+        self.copies.end = end;
+    }
 }
 
 /// The movable records in each segment that has any.

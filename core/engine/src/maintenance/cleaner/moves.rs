@@ -26,10 +26,17 @@ impl Cleaner {
         }
         let mut all = Vec::new();
         for hold in &self.holds {
-            all.extend(hold.movable(request)?);
+            all.extend(hold.movable()?);
         }
         let question = Some((request, all.iter().map(|records| records.version()).collect()));
         if all.is_empty() || self.progress.state.lock().futile == question {
+            return Ok(false);
+        }
+        let start = log.start();
+        let fingerprint = all.iter().map(|records| records.fingerprint()).collect();
+        let extent = start..log.appended();
+        let has_only_copies = self.progress.state.lock().pass.observe(extent, fingerprint);
+        if has_only_copies && request.required <= start {
             return Ok(false);
         }
         // One account for all holds. Each would otherwise take the records of the others for gain.
@@ -41,13 +48,12 @@ impl Cleaner {
             records.add_to(&mut occupancy, request.limit)?;
         }
         let mut end = occupancy.worthwhile_end(request);
-        if end <= log.start() {
+        if end <= start {
             self.progress.state.lock().futile = question;
             return Ok(false);
         }
         // Until a move has led to a deletion, only the oldest segment is emptied. Something may
         // keep it that cannot be moved, and the copies would be copied again and again.
-        let start = log.start();
         if self.progress.state.lock().moved_at == Some(start)
             && let Some(oldest) = log.snapshot().segments().first()
         {
@@ -61,8 +67,10 @@ impl Cleaner {
                 Err(error) => log::warn!("cannot move messages out of old segments: {error}"),
             }
         }
+        let mut state = self.progress.state.lock();
+        state.pass.extend_to(log.appended());
         if has_moved {
-            self.progress.state.lock().moved_at = Some(start);
+            state.moved_at = Some(start);
         }
         Ok(has_moved)
     }

@@ -11,7 +11,7 @@ use crate::base::report::path_text;
 use crate::base::sync::{Condvar, Mutex, wait_while};
 use crate::directory::retention::{Reason, SegmentDecision};
 use crate::files::segment::Segment;
-use crate::maintenance::cleaner::gain::VacateRequest;
+use crate::maintenance::cleaner::gain::{Pass, VacateRequest};
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
@@ -90,6 +90,7 @@ pub(super) struct State {
     pub(super) futile: Option<(VacateRequest, Vec<u64>)>,
     /// The start of the log when records were last moved.
     pub(super) moved_at: Option<Position>,
+    pub(super) pass: Pass,
     /// When the machine has started, by the clock as it was set at the last step.
     pub(super) boot_ms: i64,
 }

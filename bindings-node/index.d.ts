@@ -1019,6 +1019,7 @@ export class Store {
    * segments were moved.
    * @throws `SPANLOG_INVALID` if the store has no such directory or was opened read-only, or the
    * role of the directory was changed meanwhile.
+   * @throws `SPANLOG_UNREPLICATED` if a segment has records that followers have not acknowledged.
    * @throws `SPANLOG_POISONED` if a flush failed.
    */
   drain(path: string | URL): Promise<void>;

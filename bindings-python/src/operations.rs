@@ -561,6 +561,7 @@ impl Store {
     ///         segments were moved.
     ///     InvalidError: The store has no such directory or was opened read-only, or the role of
     ///         the directory was changed meanwhile.
+    ///     UnreplicatedError: A segment has records that followers have not acknowledged.
     ///     PoisonedError: A flush failed.
     ///     ClosedError: The store was closed.
     fn drain(

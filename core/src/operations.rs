@@ -596,6 +596,7 @@ table::operations! {
     ///   directory may have the only file of an offline one. All other segments were moved.
     /// - `Invalid`: the store has no such directory or was opened read-only, or the role of the
     ///   directory was changed meanwhile.
+    /// - `Unreplicated`: a segment has records that followers have not acknowledged.
     /// - `Poisoned`: a flush failed.
     /// - `Closed`: the store was closed.
     ///

@@ -485,6 +485,7 @@ pub extern "C" fn spanlog_store_restore(
 ///   segments were moved.
 /// - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the role
 ///   of the directory was changed meanwhile.
+/// - SPANLOG_STATUS_UNREPLICATED: a segment has records that followers have not acknowledged.
 /// - SPANLOG_STATUS_POISONED: a flush failed.
 #[must_use]
 #[unsafe(no_mangle)]

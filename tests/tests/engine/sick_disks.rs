@@ -456,6 +456,28 @@ fn a_drain_waits_for_a_segment_that_is_being_created() {
     check(&store, 0..1);
 }
 
+/// A step may find that segment only after its plan, which has no move for it then.
+#[test]
+fn a_segment_that_is_being_created_does_not_block_a_drain() {
+    for _ in 0..200 {
+        let machine = Machine::default();
+        let store = machine.open(two_directories().move_rate(0));
+        store.set_role(DIRS[1], Role::Retiring).unwrap();
+        let link = machine.disk.pause(Operation::Link);
+        thread::scope(|scope| {
+            let appending = scope.spawn(|| append(&store, 0..1));
+            link.wait();
+            store.set_role(DIRS[1], Role::ReadWrite).unwrap();
+            store.set_role(DIRS[0], Role::Draining).unwrap();
+            link.wait();
+            while !appending.is_finished() {
+                store.run(Task::Move).unwrap();
+                assert_eq!(store.moves().unwrap().blocked, None);
+            }
+        });
+    }
+}
+
 /// The system shows the pages of a failed flush as written, and the failure may not be on record.
 #[test]
 fn a_failed_flush_before_a_kill_loses_no_later_message() {

@@ -84,6 +84,22 @@ struct Work {
     failure: Option<Error>,
 }
 
+/// How far the log reached before a plan. The plan need not have considered later segments.
+#[derive(Clone, Copy, Debug)]
+struct LogExtent {
+    /// The base of the last segment.
+    last_base: Option<Position>,
+    /// `None` if records need no acknowledgement.
+    acknowledged: Option<Position>,
+}
+
+impl LogExtent {
+    fn of(engine: &Engine) -> Self {
+        let last_base = engine.log.snapshot().last().map(|last| last.base());
+        Self { last_base, acknowledged: engine.log.acks.acknowledged() }
+    }
+}
+
 /// What the step shares with callers.
 #[derive(Debug, Default)]
 struct Schedule {
@@ -277,6 +293,7 @@ impl Mover {
         if self.engine.is_closed() {
             return Next::Idle;
         }
+        let before = LogExtent::of(&self.engine);
         self.plan_if_due(work, now_ms);
         let has_planned_moves = !self.schedule.lock().required.is_empty();
         if work.relocation.is_none() && !self.begin_move(work) {
@@ -284,7 +301,7 @@ impl Mover {
                 // They were out of date. The next plan may have other targets.
                 return Next::Soon;
             }
-            self.note_if_blocked(work);
+            self.note_if_blocked(work, before);
             return Next::At(now_ms.saturating_add_unsigned(PLAN_MS));
         }
         let rate = self.engine.policy().move_rate;
@@ -373,10 +390,13 @@ impl Mover {
         }
         let snapshot = log.snapshot();
         let Some((_, earlier)) = snapshot.segments().split_last() else { return Ok(()) };
-        match earlier.iter().rfind(|segment| draining.contains(&segment.directory())) {
-            Some(newest) => log.flush_to(newest.end()),
-            None => Ok(()),
+        let newest = earlier.iter().rfind(|segment| draining.contains(&segment.directory()));
+        let Some(newest) = newest else { return Ok(()) };
+        // An append lists the next segment before it publishes the padding of this one.
+        if log.appended() < newest.end() {
+            log.wait_for_appends();
         }
+        log.flush_to(newest.end())
     }
 
     /// Returns the segments that no append or flush changes any more.
@@ -520,17 +540,15 @@ impl Mover {
     }
 
     /// Records why draining directories still have segments. Requires: no move is planned.
-    fn note_if_blocked(&self, work: &mut Work) {
-        let snapshot = self.engine.log.snapshot();
+    fn note_if_blocked(&self, work: &mut Work, before: LogExtent) {
         let directories = self.engine.directories.registry().directories;
         let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
-        let stuck = draining.find(|directory| count_in(&snapshot, directory.id) > 0);
         let blocked = match &work.failure {
             Some(failure) => Some(failure.duplicate()),
-            None => stuck.map(|stuck| self.no_room(stuck, bytes_in(&snapshot, stuck.id))),
+            None => draining.find_map(|directory| self.check_not_stuck(directory, before).err()),
         };
         let mut schedule = self.schedule.lock();
-        if schedule.is_outdated {
+        if schedule.is_outdated || self.engine.is_closed() {
             return;
         }
         if schedule.blocked.is_none()
@@ -539,6 +557,34 @@ impl Mover {
             log::warn!("segments cannot be moved: {error}");
         }
         schedule.blocked = blocked;
+    }
+
+    /// Fails unless a directory for which no move is planned is empty, or the next plan may have
+    /// one. May wait for followers.
+    fn check_not_stuck(&self, directory: &Directory, before: LogExtent) -> Result<()> {
+        let log = &self.engine.log;
+        let snapshot = log.snapshot();
+        let oldest = snapshot.segments().iter().find(|one| one.directory() == directory.id);
+        let Some(oldest) = oldest else { return Ok(()) };
+        // An append that began before the role changed has added it.
+        if before.last_base < Some(oldest.base()) {
+            return Ok(());
+        }
+        let end = oldest.end();
+        let is_awaited = |acknowledged: Option<Position>| acknowledged.is_some_and(|to| to < end);
+        if log.appended() < end || !is_awaited(before.acknowledged) {
+            return Err(self.no_room(directory, bytes_in(&snapshot, directory.id)));
+        }
+        // A stalled follower must not hold up every step.
+        let is_reported = self.schedule.lock().blocked.is_some();
+        if !is_reported {
+            self.engine.make_visible(end)?;
+        }
+        if is_awaited(log.acks.acknowledged()) {
+            let text = "cannot move a segment until its records are acknowledged";
+            return Err(Error::new(ErrorKind::Unreplicated, text).at(oldest.path()));
+        }
+        Ok(())
     }
 
     /// Returns the error for `bytes` of segments in `source` that no directory can take.

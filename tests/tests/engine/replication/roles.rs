@@ -61,6 +61,23 @@ fn both_nodes_can_drain_the_directory_of_their_last_segment() {
     check(&follower, 0..100);
 }
 
+/// A segment cannot move until the follower has acknowledged its padding.
+#[test]
+fn the_drain_of_a_leader_waits_for_its_follower() {
+    let [first, second] = pair().map(|machine| Machine {
+        options: machine.options.directory("/a").directory("/b"),
+        ..machine
+    });
+    let leader = first.with(&[("min_followers", "1")]).open();
+    let _follower = second.open();
+    wait_for_followers(&leader, 1);
+    append(&leader, 0..1);
+    let last = leader.segments().unwrap().pop().unwrap().path;
+    leader.drain(last.parent().unwrap()).unwrap();
+    leader.remove_directory(last.parent().unwrap()).unwrap();
+    check(&leader, 0..1);
+}
+
 #[test]
 fn records_may_be_longer_than_a_response() {
     let [leader, follower] = pair().map(|machine| machine.with(&[("segment_size", "8MiB")]).open());

@@ -40,7 +40,8 @@ class ClassicDriver(Driver):
         return output
 
     def try_mqadmin(self, line):
-        return self.call("mqadmin", words=[*line.split(), "-n", self.address])
+        words = [*line.split(), "-n", self.address]
+        return self.call("mqadmin", address=self.address, words=words)
 
 
 class Member(Push):

@@ -38,6 +38,9 @@ import org.apache.rocketmq.client.producer.selector.SelectMessageQueueByHash;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.remoting.RPCHook;
+import org.apache.rocketmq.remoting.netty.NettyClientConfig;
+import org.apache.rocketmq.remoting.netty.NettyRemotingClient;
+import org.apache.rocketmq.remoting.protocol.RemotingCommand;
 import org.apache.rocketmq.tools.command.MQAdminStartup;
 
 /** Calls the classic Java client and mqadmin on behalf of a test. classic.py has the calls. */
@@ -54,8 +57,10 @@ public final class Driver {
     }
 
     private static final int TIMEOUT_MS = 120_000;
+    private static final int GET_BROKER_CLUSTER_INFO = 106;
     private static final List<Object> OBJECTS = new ArrayList<>();
     private static boolean hasSent;
+    private static boolean hasLoadedRemoting;
 
     public static void main(String[] arguments) throws Exception {
         PrintStream replies = new PrintStream(System.out, true, UTF_8);
@@ -260,8 +265,29 @@ public final class Driver {
         return Map.of("id", result.getMsgId(), "offsetId", offsetId);
     }
 
+    /**
+     * mqadmin gives each request 5 s. On a busy machine, a new JVM needs that long to load the
+     * classes for its first request, so make that one here. The server may refuse it.
+     */
+    private static void loadRemoting(String address) throws Exception {
+        var config = new NettyClientConfig();
+        config.setConnectTimeoutMillis(TIMEOUT_MS);
+        var client = new NettyRemotingClient(config);
+        client.start();
+        try {
+            var command = RemotingCommand.createRequestCommand(GET_BROKER_CLUSTER_INFO, null);
+            client.invokeSync(address, command, TIMEOUT_MS);
+        } finally {
+            client.shutdown();
+        }
+    }
+
     /** Runs the command's main method, and returns what it prints. */
-    private static String mqadmin(Request request) {
+    private static String mqadmin(Request request) throws Exception {
+        if (!hasLoadedRemoting) {
+            loadRemoting(request.address);
+            hasLoadedRemoting = true;
+        }
         var output = new ByteArrayOutputStream();
         PrintStream errors = System.err;
         System.setOut(new PrintStream(output, true, UTF_8));

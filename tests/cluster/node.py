@@ -22,6 +22,7 @@ class Node:
         self.address = f"127.0.0.1:{self.port}"
         self._log = root.with_suffix(".log")
         self._log.touch()
+        self._run_start = 0
 
     @property
     def output(self):
@@ -30,12 +31,23 @@ class Node:
 
     def serve(self, *options):
         """Starts the server, and waits until it has opened the store."""
-        before = self.output.count('"state"')
+        return self.launch(*options).wait_until_open()
+
+    def launch(self, *options):
+        """Starts the server without waiting for it."""
+        self._run_start = len(self.output)
         command = [*self.launcher, os.environ["SPANLOG"], "serve", "--json", *self.timeouts]
         command += ["--root", self.root]
         with self._log.open("a") as log:
             self.process = subprocess.Popen([*command, *options], stdout=log, stderr=log)
-        wait_until(lambda: self.output.count('"state"') > before or self.process.poll())
+        return self
+
+    def wait_until_open(self):
+        return self.wait_for_output('"state"')
+
+    def wait_for_output(self, text, count=1):
+        """Waits until this run has printed `text` so often. The server must keep running."""
+        wait_until(lambda: self.output.count(text, self._run_start) >= count or self.process.poll())
         assert self.process.poll() is None, self.output
         return self
 

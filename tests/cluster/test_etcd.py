@@ -221,11 +221,11 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     etcd = create_etcd()
     nodes = [create_node(name) for name in "abc"]
 
-    def serve(node):
+    def launch(node):
         disks = [f"--directory={tmp_path}/{node.root.name}-{disk}" for disk in (1, 2)]
-        return node.serve(*flags(node, etcd), SMALL_SEGMENTS, "--lease=2s", *disks)
+        return node.launch(*flags(node, etcd), SMALL_SEGMENTS, "--lease=2s", *disks)
 
-    wait_for_members(etcd, [serve(node) for node in nodes])
+    wait_for_members(etcd, [launch(node).wait_until_open() for node in nodes])
     bodies = [letter * 40_000 for letter in "abcdef"]
     for body in bodies:
         append(nodes, body)
@@ -238,21 +238,22 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     segments = sorted((tmp_path / "a-2").glob("0*"))
 
     # As far as it can know, the other nodes have lost even more.
-    with ThreadPoolExecutor() as pool:
-        started = pool.submit(serve, nodes[0])
-        wait_until(lambda: nodes[0].output.count("waiting for another node") > 1)
-        assert segments and all(path.exists() for path in segments)
-        for node in nodes[1:]:
-            serve(node)
-        started.result()
+    launch(nodes[0]).wait_for_output("waiting for another node", count=2)
+    assert segments and all(path.exists() for path in segments)
+    for node in nodes[1:]:
+        launch(node).wait_until_open()
+    nodes[0].wait_until_open()
     wait_for_members(etcd, nodes)
     wait_until(lambda: nodes[0].bodies() == bodies)
     assert not (tmp_path / "a-1").exists()
 
-    # Only etcd still knows that these segments belong to the group.
+    # Only etcd still knows that these segments belong to the group, so the node waits for it.
     nodes[1].stop()
     shutil.rmtree(nodes[1].root)
-    serve(nodes[1])
+    etcd.kill()
+    launch(nodes[1]).wait_for_output("waiting for another node", count=2)
+    etcd.start()
+    nodes[1].wait_until_open()
     wait_until(lambda: nodes[1].bodies() == bodies)
 
 

@@ -9,13 +9,24 @@ use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::EtcdArgs;
 use crate::decide::has_whole_log;
-use crate::keys::{Group, SEGMENT_SIZE};
+use crate::keys::{Group, SEGMENT_SIZE, View};
 use crate::session::Session;
 
 /// Number of leases for which a damaged store is kept, because a disk may be mounted late.
 const GRACE_LEASES: u32 = 5;
 
 const POLL: Duration = Duration::from_millis(20);
+
+/// What etcd has shown about the log of a damaged store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    /// etcd is down, or the other nodes may lack acknowledged messages.
+    Unknown,
+    /// Other nodes have all acknowledged messages.
+    Replaceable,
+    /// The log is not known to be a copy of that of the group.
+    Unrelated,
+}
 
 impl EtcdArgs {
     /// Opens the store of a node, and updates `options` to those that it was opened with: it is
@@ -37,25 +48,27 @@ impl EtcdArgs {
         *options = complete(options.clone())?;
         let disk = OsDisk::for_store(root)?;
         let name = self.advertise.clone().or(options.peer_listen.map(|at| at.to_string()));
-        let mut has_copy = None;
+        let mut verdict = Verdict::Unknown;
         while !is_canceled() {
             let error = match self.try_open(root, options, is_canceled) {
                 Err(error) if is_damage(&error) => error,
                 Err(error) if error.kind() == ErrorKind::Full => {
                     log::warn!("waiting for room: {error}");
                     sleep(self.lease);
+                    // The other nodes may have ended meanwhile.
+                    verdict = Verdict::Unknown;
                     continue;
                 }
                 outcome => return outcome,
             };
-            if has_copy == Some(true) {
+            if verdict == Verdict::Replaceable {
                 log::warn!("discarding the log, to copy it from the group: {error}");
                 *options = match Store::discard_log(&disk, root, options) {
                     // Another process of this node is opening the store. Opening waits for it, and
                     // shows whether the damage is still there.
                     Err(error) if error.kind() == ErrorKind::Locked => {
                         log::warn!("cannot discard the log yet: {error}");
-                        has_copy = None;
+                        verdict = Verdict::Unknown;
                         continue;
                     }
                     outcome => outcome?,
@@ -64,7 +77,8 @@ impl EtcdArgs {
             }
             let saved = Store::saved_group(&disk, root).unwrap_or_default();
             // Segment directories may have outlived the disk of the root, and the id with it.
-            let may_have_new_root = error.kind() == ErrorKind::Foreign && has_copy.is_none();
+            let may_have_new_root =
+                error.kind() == ErrorKind::Foreign && verdict == Verdict::Unknown;
             if saved.is_none() && !may_have_new_root {
                 return Err(error);
             }
@@ -77,7 +91,7 @@ impl EtcdArgs {
             };
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
             let session = Session::start(self, Some(&group))?;
-            has_copy = Some(self.watch_for_copy(&session, &is_copy_of, is_canceled));
+            verdict = self.watch_for_copy(&session, &is_copy_of, is_canceled);
         }
         Ok(None)
     }
@@ -99,29 +113,38 @@ impl EtcdArgs {
         Store::open(root, options.clone()).map(Some)
     }
 
-    /// Waits for the grace period. Returns true if other nodes had all acknowledged
+    /// Waits for the grace period. The log is replaceable if other nodes had all acknowledged
     /// messages for the last two leases. The key of a node that has ended does not last so long.
     fn watch_for_copy(
         &self,
         session: &Session,
         is_copy_of: &dyn Fn(&Group) -> bool,
         is_canceled: &dyn Fn() -> bool,
-    ) -> bool {
+    ) -> Verdict {
         let start = Instant::now();
         let mut last_without = start;
+        let mut verdict = Verdict::Unknown;
         while start.elapsed() < self.lease * GRACE_LEASES && !is_canceled() {
             session.keep_lease();
-            let view = session.view().unwrap_or_default();
-            if !view
-                .group
-                .as_ref()
-                .is_some_and(|group| is_copy_of(group) && has_whole_log(&view, group))
-            {
+            verdict = session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
+            if verdict != Verdict::Replaceable {
                 last_without = Instant::now();
             }
             sleep(POLL);
         }
-        last_without.elapsed() > self.lease * 2
+        match verdict {
+            Verdict::Replaceable if last_without.elapsed() <= self.lease * 2 => Verdict::Unknown,
+            verdict => verdict,
+        }
+    }
+}
+
+/// Returns what one view shows. It may still have the keys of nodes that have ended.
+fn judge(view: &View, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
+    match view.group.as_ref().filter(|group| is_copy_of(group)) {
+        Some(group) if has_whole_log(view, group) => Verdict::Replaceable,
+        Some(_) => Verdict::Unknown,
+        None => Verdict::Unrelated,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::directory::retention::{Directory, Move, MovePlanner};
+use crate::disk::Deadline;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::error::{Error, ErrorKind, Result};
@@ -32,7 +33,10 @@ const PLAN_MS: u64 = 1000;
 /// Time after which a plan is out of date and failed moves are tried again, in milliseconds.
 const RETRY_MS: u64 = 10_000;
 
-/// How often a caller that waits checks the progress.
+/// How long a node that does not lead waits to learn that a segment is acknowledged.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a caller or a step that waits checks the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The progress of the moves of segments between directories.
@@ -82,6 +86,8 @@ struct Work {
     failed_targets: BTreeSet<u64>,
     /// The last of these failures.
     failure: Option<Error>,
+    /// The end of a segment whose acknowledgement a drain waits for, and until when.
+    awaited: Option<(Position, Deadline)>,
 }
 
 /// How far the log reached before a plan. The plan need not have considered later segments.
@@ -266,11 +272,12 @@ impl Mover {
             return sleep(POLL_INTERVAL);
         }
         let now_ms = self.engine.clock.now_ms();
-        if let Next::At(time_ms) = self.step(now_ms)
-            && self.report().remaining_segments > 0
-        {
-            let pause_ms = time_ms.saturating_sub(self.engine.clock.now_ms()).max(0);
-            sleep(Duration::from_millis(pause_ms.unsigned_abs()));
+        let Next::At(time_ms) = self.step(now_ms) else { return };
+        let pause_ms = time_ms.saturating_sub(self.engine.clock.now_ms()).max(0);
+        let pause = Duration::from_millis(pause_ms.unsigned_abs());
+        // A longer pause without moves means that the caller has its outcome.
+        if pause <= POLL_INTERVAL || self.report().remaining_segments > 0 {
+            sleep(pause);
         }
     }
 
@@ -301,8 +308,13 @@ impl Mover {
                 // They were out of date. The next plan may have other targets.
                 return Next::Soon;
             }
-            self.note_if_blocked(work, before);
-            return Next::At(now_ms.saturating_add_unsigned(PLAN_MS));
+            let outlook = self.may_drain_soon(work, before);
+            let pause_ms = match outlook {
+                Ok(true) => millis(POLL_INTERVAL),
+                Ok(false) | Err(_) => PLAN_MS,
+            };
+            self.note_blocked(outlook.err());
+            return Next::At(now_ms.saturating_add_unsigned(pause_ms));
         }
         let rate = self.engine.policy().move_rate;
         // A flush of the log may have to wait for the bytes of a step.
@@ -335,6 +347,9 @@ impl Mover {
         let is_due = is_idle || now_ms.abs_diff(work.planned_ms) >= RETRY_MS;
         if !is_outdated && (work.relocation.is_some() || !is_due) {
             return;
+        }
+        if is_outdated {
+            work.awaited = None;
         }
         if is_outdated || now_ms.abs_diff(work.retried_ms) >= RETRY_MS {
             work.retried_ms = now_ms;
@@ -539,14 +554,8 @@ impl Mover {
         }
     }
 
-    /// Records why draining directories still have segments. Requires: no move is planned.
-    fn note_if_blocked(&self, work: &mut Work, before: LogExtent) {
-        let directories = self.engine.directories.registry().directories;
-        let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
-        let blocked = match &work.failure {
-            Some(failure) => Some(failure.duplicate()),
-            None => draining.find_map(|directory| self.check_not_stuck(directory, before).err()),
-        };
+    /// Records why draining directories still have segments.
+    fn note_blocked(&self, blocked: Option<Error>) {
         let mut schedule = self.schedule.lock();
         if schedule.is_outdated || self.engine.is_closed() {
             return;
@@ -559,30 +568,50 @@ impl Mover {
         schedule.blocked = blocked;
     }
 
-    /// Fails unless a directory for which no move is planned is empty, or the next plan may have
-    /// one. May wait for followers.
-    fn check_not_stuck(&self, directory: &Directory, before: LogExtent) -> Result<()> {
+    /// Returns true if the next plan may move a segment out of a draining directory, and false if
+    /// there is no such segment. Requires: no move is planned.
+    ///
+    /// # Errors
+    /// The reason why nothing moves.
+    fn may_drain_soon(&self, work: &mut Work, before: LogExtent) -> Result<bool> {
+        if let Some(failure) = &work.failure {
+            return Err(failure.duplicate());
+        }
         let log = &self.engine.log;
         let snapshot = log.snapshot();
-        let oldest = snapshot.segments().iter().find(|one| one.directory() == directory.id);
-        let Some(oldest) = oldest else { return Ok(()) };
+        let directories = self.engine.directories.registry().directories;
+        let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
+        let remaining = draining.find_map(|directory| {
+            let oldest = snapshot.segments().iter().find(|one| one.directory() == directory.id)?;
+            Some((directory, oldest))
+        });
+        let Some((directory, oldest)) = remaining else { return Ok(false) };
         // An append that began before the role changed has added it.
         if before.last_base < Some(oldest.base()) {
-            return Ok(());
+            return Ok(true);
         }
-        let end = oldest.end();
-        let is_awaited = |acknowledged: Option<Position>| acknowledged.is_some_and(|to| to < end);
-        if log.appended() < end || !is_awaited(before.acknowledged) {
+        let is_complete = before.last_base > Some(oldest.base()) || log.appended() >= oldest.end();
+        let was_unacknowledged = before.acknowledged.is_some_and(|end| end < oldest.end());
+        if !is_complete || !was_unacknowledged {
             return Err(self.no_room(directory, bytes_in(&snapshot, directory.id)));
         }
-        // A stalled follower must not hold up every step.
-        let is_reported = self.schedule.lock().blocked.is_some();
-        if !is_reported {
-            self.engine.make_visible(end)?;
-        }
-        if is_awaited(log.acks.acknowledged()) {
+        self.check_acknowledged_in_time(work, oldest)?;
+        Ok(true)
+    }
+
+    /// Fails once the acknowledgement of `segment` is overdue. It does not wait, because a stalled
+    /// follower must not hold up other moves.
+    fn check_acknowledged_in_time(&self, work: &mut Work, segment: &Segment) -> Result<()> {
+        let acks = &self.engine.log.acks;
+        let end = segment.end();
+        let deadline = match work.awaited {
+            Some((awaited, deadline)) if awaited == end => deadline,
+            _ => Deadline::after(acks.timeout().unwrap_or(LEADER_TIMEOUT)),
+        };
+        work.awaited = Some((end, deadline));
+        if deadline.remaining().is_zero() && acks.acknowledged() < Some(end) {
             let text = "cannot move a segment until its records are acknowledged";
-            return Err(Error::new(ErrorKind::Unreplicated, text).at(oldest.path()));
+            return Err(Error::new(ErrorKind::Unreplicated, text).at(segment.path()));
         }
         Ok(())
     }

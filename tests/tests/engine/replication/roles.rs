@@ -68,13 +68,27 @@ fn the_drain_of_a_leader_waits_for_its_follower() {
         options: machine.options.directory("/a").directory("/b"),
         ..machine
     });
-    let leader = first.with(&[("min_followers", "1")]).open();
-    let _follower = second.open();
+    let first = first.with(&[("min_followers", "1")]);
+    let leader = first.open();
+    let follower = second.open();
     wait_for_followers(&leader, 1);
     append(&leader, 0..1);
+    drop(follower);
     let last = leader.segments().unwrap().pop().unwrap().path;
-    leader.drain(last.parent().unwrap()).unwrap();
-    leader.remove_directory(last.parent().unwrap()).unwrap();
+    let directory = last.parent().unwrap();
+    drop(leader);
+
+    let leader = first.with(&[("replication_timeout", "10ms")]).open();
+    assert_eq!(leader.drain(directory).unwrap_err().kind(), ErrorKind::Unreplicated);
+    drop(leader);
+
+    let leader = first.open();
+    thread::scope(|scope| {
+        let draining = scope.spawn(|| leader.drain(directory));
+        let _follower = second.open();
+        draining.join().unwrap().unwrap();
+    });
+    leader.remove_directory(directory).unwrap();
     check(&leader, 0..1);
 }
 

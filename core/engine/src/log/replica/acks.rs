@@ -152,6 +152,12 @@ impl Acks {
         Term(self.term.load(Ordering::Acquire))
     }
 
+    /// Returns how long callers wait for followers, or `None` unless this node leads.
+    #[must_use]
+    pub fn timeout(&self) -> Option<Duration> {
+        self.state.lock().timeout
+    }
+
     /// Lets callers wait for followers, at most for `timeout`.
     pub fn begin_term(&self, timeout: Duration) {
         self.state.lock().timeout = Some(timeout);

@@ -155,7 +155,9 @@ impl<'a> Unfinished<'a> {
             if let Some(progress) = state.queues.get(&queue.id()) {
                 let bounds = queue.bounds();
                 let mut moved = progress.moved_below(progress.moved.originals_from(bounds));
-                moved.extend(progress.moved_ahead(bounds.max.get()));
+                // A backup may have only copies of the last jobs, delivered or not.
+                let past_end = bounds.max.get()..progress.moved.end();
+                moved.extend(progress.moved.pieces(past_end, &|at| progress.unfinished_from(at)));
                 jobs.copies.extend(moved.iter().filter_map(Piece::copies));
                 for piece in progress.moved_below(bounds.max.get()) {
                     let found = copies_in_gaps(engine, queue, &piece)?;

@@ -50,6 +50,8 @@ struct Excerpt {
     pending: JobCounts,
     /// The offsets of the first ones that are not dead.
     sample: Vec<u64>,
+    /// Those of them that have copies.
+    moved_sample: Vec<Piece>,
     lost: Vec<Range<u64>>,
     /// The unfinished messages of which only copies are left, apart from the dead ones.
     moved: Vec<Piece>,
@@ -68,7 +70,12 @@ impl Excerpt {
         }
         let moved = progress.moved.copied_below(min, &|at| progress.alive_from(at));
         let alive = progress.pending().range(min..).filter(|(_, one)| one.stage != Stage::Dead);
-        let sample = alive.map(|(&at, _)| at).take(SAMPLED.min(progress.alive())).collect();
+        let sample: Vec<u64> =
+            alive.map(|(&at, _)| at).take(SAMPLED.min(progress.alive())).collect();
+        let sample_end = sample.last().map_or(min, |last| last + 1).min(progress.moved.end());
+        let mut moved_sample =
+            progress.moved.pieces(min..sample_end, &|at| progress.alive_from(at));
+        moved_sample.retain(|piece| piece.copy.is_some());
         Self {
             floor: progress.floor(),
             next: progress.next(),
@@ -77,13 +84,17 @@ impl Excerpt {
             moved_counts,
             ahead: progress.moved_ahead(min),
             sample,
+            moved_sample,
             lost: progress.lost.offsets.clone(),
         }
     }
 
-    fn sum_of_pending(&self, queue: &ConsumeQueue) -> Result<Sum> {
-        let mut bytes = 0;
-        for run in self.sample.chunk_by(|one, next| one + 1 == *next) {
+    fn sum_of_pending(&self, engine: &Engine, queue: &ConsumeQueue) -> Result<Sum> {
+        let mut bytes = sum_of_only_copied(engine, queue, &self.moved_sample)?.bytes;
+        // Cleaning may have deleted originals since the sample was taken.
+        let min = queue.bounds().min.get();
+        let kept = &self.sample[self.sample.partition_point(|&offset| offset < min)..];
+        for run in kept.chunk_by(|one, next| one + 1 == *next) {
             bytes += Sum::of(queue, run[0]..run[0] + run.len() as u64)?.bytes;
         }
         let messages = self.pending.ready + self.pending.running + self.pending.delayed;
@@ -201,17 +212,19 @@ impl CursorView<'_> {
             let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
             let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
             let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored).plus(copied);
-            let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(queue)?);
+            let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(self.engine, queue)?);
             let first = excerpt.sample.first().copied().unwrap_or(excerpt.next.max(min));
+            let first_moved = excerpt.moved_sample.first().or(excerpt.ahead.first());
+            let first_moved = first_moved.map(|piece| piece.offsets.start);
             lag = Lag { messages, bytes, age_ms: None };
             if let Some((offset, oldest)) = queue.next_entry(first, bounds.max.get())?
                 && messages > 0
             {
-                lag.age_ms = self.age_ms(id, offset);
+                lag.age_ms = self.age_ms(id, first_moved.unwrap_or(offset).min(offset));
                 let earliest: &mut Position = report.position.get_or_insert(oldest.position);
                 *earliest = oldest.position.min(*earliest);
-            } else if let Some(piece) = excerpt.ahead.first() {
-                lag.age_ms = self.age_ms(id, piece.offsets.start);
+            } else if let Some(offset) = first_moved {
+                lag.age_ms = self.age_ms(id, offset);
             }
             report.counts.ready += waiting.messages + excerpt.pending.ready;
             report.counts.running += excerpt.pending.running;

@@ -241,6 +241,28 @@ fn a_quota_counts_moved_jobs_whose_originals_a_backup_never_got() {
     assert_eq!((error.kind(), error.topic()), (ErrorKind::Full, Some(TOPIC)));
 }
 
+/// Seed 21000059. The queue of the backup ends before the second job, which a worker has taken.
+#[test]
+fn a_quota_counts_delivered_jobs_after_the_last_original_of_a_backup() {
+    let (_, store) = new_store(options());
+    let (_, backup) = new_store(options().deliver(false));
+    let update = || {
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+    };
+    let cursor = workers(&store);
+    put(&store, &["a"]);
+    update();
+    put(&store, &["b"]);
+    pass(&store);
+    assert_eq!(take(&cursor).0, ["a1", "b1"]);
+    cursor.flush().unwrap();
+    update();
+    let bytes = store.topic_usage(Some(TOPIC), 1).unwrap()[0].counted_bytes;
+    assert_eq!(backup.topic_usage(Some(TOPIC), 1).unwrap()[0].counted_bytes, bytes);
+    assert_eq!(workers(&backup).lag().unwrap().bytes, bytes);
+}
+
 /// The backup has the original of the first job, and only a copy of the second one.
 #[test]
 fn a_backup_counts_each_job_once_although_it_lacks_some_originals() {

@@ -12,7 +12,7 @@ use spanlog::read::Boundary;
 use spanlog::repair::Verification;
 use spanlog::{
     CursorOptions, Durability, Error, ErrorKind, Message, Options, Queue, QueueOffset,
-    QueueOptions, ReadLimits,
+    QueueOptions, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
@@ -572,4 +572,71 @@ fn a_rewind_reports_dropped_records_whatever_they_left_of_their_segment() {
         let error = before.and_then(|()| pop()).expect_err("the reader learns of the loss");
         assert_eq!(error.kind(), ErrorKind::Gone, "{len} bytes");
     }
+}
+
+#[test]
+fn closing_removes_the_keys_of_messages_that_a_crash_has_taken() {
+    // Only the next key corrected the header and the slots of the index (seed 20004991).
+    let options = options().index_slots(Some(16)).index_entries(Some(64));
+    let append_key = |mem: &Arc<MemDisk>, key, now_ms| {
+        let store = open_at(mem, options.clone(), now_ms).unwrap();
+        store.append(&Message::new(TOPIC, 0, b"body").keys(&[key])).unwrap();
+        store.close().unwrap();
+    };
+    let mem = Arc::new(MemDisk::new());
+    append_key(&mem, "kept", NOW_MS);
+    let dir = Path::new(ROOT).join("index");
+    let path = dir.join(&mem.list(&dir).unwrap()[0].name);
+    let before = mem.read(&path).unwrap().unwrap();
+    let running = open(&mem, options.clone()).unwrap();
+    let at_crash = mem.kill();
+    drop(running);
+    append_key(&mem, "lost", NOW_MS + 1);
+    let after = mem.read(&path).unwrap().unwrap();
+
+    let header_end = 40;
+    let slots_end = header_end + 16 * 4;
+    for written in [0..header_end, header_end..slots_end, 0..after.len()] {
+        let mut torn = before.clone();
+        torn[written.clone()].copy_from_slice(&after[written.clone()]);
+        assert_ne!(torn[..slots_end], before[..slots_end]);
+        let mem = Arc::new(at_crash.kill());
+        mem.write(&path, &torn);
+        open(&mem, options.clone()).unwrap().close().unwrap();
+        let found = mem.crash(&mut lose_all_changes()).read(&path).unwrap().unwrap();
+        assert_eq!(found[..slots_end], before[..slots_end], "{written:?}");
+    }
+}
+
+#[test]
+fn a_reader_does_not_follow_the_writer_into_a_truncated_file() {
+    // It had listed the segments before the writer began the next one elsewhere (seed 21000711).
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    let append_bytes = |store: &Store, len| store.append(&Message::new(TOPIC, 0, &vec![1; len]));
+    append_bytes(&store, 2500).unwrap();
+    let first = store.segments().unwrap().remove(0).path;
+    let unfinished = mem.read(&first).unwrap().unwrap();
+    append_bytes(&store, 3000).unwrap();
+    let second = store.segments().unwrap().remove(1).path;
+    let mem = Arc::new(mem.kill());
+    mem.write(&first, &unfinished);
+    mem.set_read_only(second.parent().unwrap(), true);
+    let writer = open(&mem, options()).unwrap();
+    assert!(mem.stat(&second).unwrap().is_some());
+
+    let early_reader = open(&mem, options().read_only(true)).unwrap();
+    let disk = Arc::new(FaultDisk::new(mem));
+    let mapping = disk.pause(Operation::Map);
+    thread::scope(|scope| {
+        let opening = scope.spawn(|| open(&disk, options().read_only(true)).unwrap());
+        mapping.wait();
+        let appended = append_bytes(&writer, 2000);
+        mapping.wait();
+        let reader = opening.join().unwrap();
+        let end = appended.unwrap().end;
+        early_reader.refresh().unwrap();
+        assert_eq!(early_reader.watermarks().unwrap().appended, end);
+        assert_eq!(reader.watermarks().unwrap().appended, end);
+    });
 }

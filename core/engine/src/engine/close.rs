@@ -3,12 +3,14 @@
 //! [`Engine::close`] refuses further calls. The caller then stops the background steps, and
 //! [`Engine::shut_down`] makes everything durable and closes the files.
 
+use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, sync_last_name};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::files::ABORT;
 use crate::index::condition::WaitCondition;
 use crate::log::LogState;
+use crate::record::MessageView;
 
 impl Engine {
     /// Marks the store as closed and wakes all waiters. Returns false if it was closed before.
@@ -84,9 +86,37 @@ fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
         // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
         return Ok(());
     }
+    if let Err(error) = finish_key_recovery(engine) {
+        log::warn!("the key index still needs recovery: {error}");
+        return Ok(());
+    }
     engine.disk.remove(&engine.root.join(ABORT))?;
     engine.disk.sync_dir(&engine.root)?;
     // Refill the reserve: the next open needs an inode.
     engine.directories.reserve().refill();
     Ok(())
+}
+
+fn finish_key_recovery(engine: &Engine) -> Result<()> {
+    // Excludes a rebuild.
+    let _indexing = engine.indexer.lock();
+    engine.keys.finish_recovery(|position| store_ms_at(engine, position))
+}
+
+/// Returns the store time of a record, or `None` if it is deleted or destroyed.
+fn store_ms_at(engine: &Engine, position: Position) -> Result<Option<i64>> {
+    let mut reader = engine.log.reader();
+    if position < reader.start() || reader.lost_range(position).is_some() {
+        return Ok(None);
+    }
+    let directory = reader.segment_at(position)?.directory();
+    // Closing does not wait for a disk that hangs.
+    let read = engine.directories.drives().call_to_read(directory, move || {
+        let Some(span) = reader.record(position)? else { return Ok(None) };
+        Ok(MessageView::parse(reader.bytes(span)).ok().map(|view| view.store_ms()))
+    });
+    match read {
+        Err(error) if error.kind() == ErrorKind::Corrupt => Ok(None),
+        read => read,
+    }
 }

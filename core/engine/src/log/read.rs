@@ -338,7 +338,7 @@ impl LogReader {
         Ok(self.maps.len() - 1)
     }
 
-    pub(super) fn segment_at(&self, position: Position) -> Result<&Arc<Segment>> {
+    pub(crate) fn segment_at(&self, position: Position) -> Result<&Arc<Segment>> {
         if position < self.start {
             return Err(Error::new(ErrorKind::Gone, "retention deleted that part of the log")
                 .with_offset(position.get())

@@ -396,7 +396,7 @@ impl ReadOnlyView {
     fn catch_up(&self, seen: &mut Seen) -> Result<()> {
         loop {
             let saved = self.saved_watermarks()?.unwrap_or_default();
-            let outcome = self.advance(seen, saved.start, saved.flushed);
+            let outcome = self.advance(seen, &saved);
             if outcome.is_ok() && self.engine.log.start() >= saved.start {
                 return Ok(());
             }
@@ -406,7 +406,8 @@ impl ReadOnlyView {
         }
     }
 
-    fn advance(&self, seen: &mut Seen, start: Position, flushed: Position) -> Result<()> {
+    fn advance(&self, seen: &mut Seen, saved: &SavedWatermarks) -> Result<()> {
+        let start = saved.start;
         if start > seen.scan.position() {
             // The writer has deleted the records that come next.
             let is_known = start < self.known_end(&seen.scan);
@@ -414,7 +415,7 @@ impl ReadOnlyView {
                 self.restart_at(seen, start);
             }
         }
-        self.read_new_records(seen, flushed)?;
+        self.read_new_records(seen, saved)?;
         self.follow_start(start)
     }
 
@@ -436,14 +437,21 @@ impl ReadOnlyView {
         snapshot.last().map_or(scan.position(), |last| last.end())
     }
 
-    /// Reads all new records, also in new segments. The writer has `flushed` everything below that
-    /// position.
-    fn read_new_records(&self, seen: &mut Seen, flushed: Position) -> Result<()> {
+    /// Reads all new records, also in new segments.
+    fn read_new_records(&self, seen: &mut Seen, saved: &SavedWatermarks) -> Result<()> {
+        let flushed = saved.flushed;
         let mut count = 0;
         let limit = self.acknowledged()?;
         loop {
+            // A failed file may have truncated records. If the writer has reached its position,
+            // only a new listing has the file in which the log continues.
+            let position = seen.scan.position();
+            if self.next_failed_base(saved, position) == Some(position) {
+                self.find_segments(seen, self.engine.log.start())?;
+            }
+            let failed_base = self.next_failed_base(saved, position + 1);
             let scan = &mut seen.scan;
-            scan.set_limit(Published::until(limit));
+            scan.set_limit(Published::until(failed_base.unwrap_or(limit).min(limit)));
             let scanned = scan.run(&mut |view| {
                 self.engine.queues.apply(&view);
                 count += 1;
@@ -463,6 +471,9 @@ impl ReadOnlyView {
             if scan.position() >= limit {
                 return Ok(());
             }
+            if Some(scan.position()) == failed_base {
+                continue;
+            }
             // Durable records after the last one read are in another file: the segment was moved,
             // or its file was replaced.
             let continues = stop == StopReason::LastSegment || flushed > scan.position();
@@ -470,6 +481,14 @@ impl ReadOnlyView {
                 return Ok(());
             }
         }
+    }
+
+    /// Returns the first base from `position` on whose known file is marked as failed.
+    fn next_failed_base(&self, saved: &SavedWatermarks, position: Position) -> Option<Position> {
+        let snapshot = self.engine.log.snapshot();
+        let later = snapshot.segments().iter().rev().take_while(|one| one.base() >= position);
+        let failed = later.filter(|one| saved.has_failed(one.directory(), one.base()));
+        failed.map(|one| one.base()).min()
     }
 
     /// Makes everything before `end` visible to readers.

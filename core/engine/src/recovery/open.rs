@@ -36,7 +36,7 @@ use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
-use crate::recovery::survey::{Survey, find_root};
+use crate::recovery::survey::{Survey, find_root, read_watermarks};
 
 /// A store that was opened and recovered. No background step runs yet.
 pub struct Opened<T> {
@@ -105,13 +105,51 @@ fn open_read_only<T>(
         retry_reading(|| {
             let deleted = read_deletions(disk.as_ref(), &root)?;
             let survey = Survey::checked(&disk, clock, &root, options)?;
+            let saved = survey.watermarks.clone();
             let opened = survey.recover(clock, &mut false, load)?;
+            if let Some(saved) = saved {
+                check_none_superseded(&opened.engine, &saved, || {
+                    Survey::new(&disk, clock, &root, options)
+                })?;
+            }
             if let Some(deleted) = deleted {
                 check_none_forgotten(&opened.engine, &deleted)?;
             }
             Ok(opened)
         })
     })
+}
+
+/// Fails with `Gone` if a read-only opening has followed the writing process into a file that
+/// recovery had cut off the log, but could not delete. The writer continues in another file, which
+/// only a new `survey` has.
+fn check_none_superseded(
+    engine: &Engine,
+    saved: &SavedWatermarks,
+    survey: impl FnOnce() -> Result<Survey>,
+) -> Result<()> {
+    let snapshot = engine.log.snapshot();
+    let unflushed = snapshot.segments().iter().filter(|one| one.base() >= saved.flushed);
+    let mut failed: Vec<_> = unflushed.collect();
+    if failed.is_empty() {
+        return Ok(());
+    }
+    // The writer may have recovered the store meanwhile.
+    let latest = read_watermarks(engine.disk.as_ref(), &engine.root)?.unwrap_or_default();
+    failed.retain(|one| {
+        [saved, &latest].iter().any(|marks| marks.has_failed(one.directory(), one.base()))
+    });
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let current = survey()?.snapshot;
+    for segment in failed {
+        if current.find(segment.base()).is_none_or(|found| found.path() != segment.path()) {
+            let text = "the segment was replaced while the store was being opened";
+            return Err(Error::new(ErrorKind::Gone, text).at(segment.path()));
+        }
+    }
+    Ok(())
 }
 
 /// Adds the process that opened the store last to a `Locked` error, from the `abort` file: the

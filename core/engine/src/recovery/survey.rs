@@ -143,7 +143,7 @@ fn has_log_elsewhere(disk: &dyn Disk, root: &Path, options: &Options) -> Result<
     Ok(false)
 }
 
-fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermarks>> {
+pub(super) fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermarks>> {
     SavedWatermarks::read(disk, &private_dir(root).join(WATERMARKS))
 }
 

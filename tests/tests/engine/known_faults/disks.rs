@@ -73,6 +73,30 @@ fn a_kill_and_a_lost_disk_reuse_no_offset() {
     known_fault("crash-and-lost-segment-reuse-offsets", offset >= u64::from(21 / QUEUES));
 }
 
+/// Found by seed 20001000.
+#[test]
+fn the_start_of_the_log_outlives_one_file() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..100);
+    let first = store.segments().unwrap().remove(0).path;
+    let bytes = disk.read(&first).unwrap().unwrap();
+    trim_all(&store);
+    drop(store);
+    // A disk that is offline during the deletion keeps the file.
+    disk.write(&first, &bytes);
+    open(&Arc::new(disk.kill()), options()).unwrap();
+
+    disk.lose(&Path::new(ROOT).join(".spanlog/marks"));
+    let refusal = open(&disk, options()).err().map(|error| error.kind());
+    assert!(matches!(refusal, None | Some(ErrorKind::Offline)), "{refusal:?}");
+    known_fault("expired-segment-stops-an-opening", refusal.is_none());
+
+    open(&Arc::new(disk.kill()), options().allow_offline(true)).unwrap();
+    disk.lose(&first);
+    open(&disk, options()).unwrap();
+}
+
 #[test]
 fn reserved_offsets_outlive_one_file() {
     let disk = Arc::new(MemDisk::new());

@@ -39,7 +39,7 @@ pub(super) struct Active {
     /// The last record, and how many of its entries were written, including those in earlier files.
     pub(super) partial: (Position, usize),
     /// The store time of the last entry, if the header does not count that entry yet.
-    unsaved_ms: Option<i64>,
+    pub(super) unsaved_ms: Option<i64>,
 }
 
 impl Active {

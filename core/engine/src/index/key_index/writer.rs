@@ -26,6 +26,29 @@ impl KeyIndex {
         debug_assert!(self.is_writable(), "keys are only added to a writable index");
         KeyWriter { index: self, active: self.active.lock(), is_sparing: false }
     }
+
+    /// Durably corrects the header and the slots of the last file after a crash, unless a new entry
+    /// has done so. In a store that was closed cleanly, every program trusts them.
+    ///
+    /// `store_ms` returns the store time of the record at a position, or `None` if it is gone.
+    pub(crate) fn finish_recovery(
+        &self,
+        store_ms: impl FnOnce(Position) -> Result<Option<i64>>,
+    ) -> Result<()> {
+        let files = self.files();
+        let Some(last) = files.last().filter(|_| self.is_writable()) else { return Ok(()) };
+        let summary = last.summary();
+        if last.linked.load(Ordering::Relaxed) || summary.count >= last.shape.entries {
+            return Ok(());
+        }
+        let end_ms = if summary.count > 1 { store_ms(summary.end)? } else { None };
+        self.remove_stray_files()?;
+        let mut active = Active::resume(last, true)?;
+        active.unsaved_ms = end_ms;
+        active.save_header()?;
+        last.is_dirty.store(true, Ordering::Relaxed);
+        self.sync()
+    }
 }
 
 impl Drop for KeyWriter<'_> {

@@ -15,6 +15,9 @@ use crate::session::Session;
 /// Number of leases for which a damaged store is kept, because a disk may be mounted late.
 const GRACE_LEASES: u32 = 5;
 
+/// With its default timeouts, etcd grants no shorter lease.
+const MIN_LEASE: Duration = Duration::from_secs(2);
+
 const POLL: Duration = Duration::from_millis(20);
 
 /// What etcd has shown about the log of a damaged store.
@@ -121,10 +124,11 @@ impl EtcdArgs {
         is_copy_of: &dyn Fn(&Group) -> bool,
         is_canceled: &dyn Fn() -> bool,
     ) -> Verdict {
+        let lease = self.lease.max(MIN_LEASE);
         let start = Instant::now();
         let mut last_without = start;
         let mut verdict = Verdict::Unknown;
-        while start.elapsed() < self.lease * GRACE_LEASES && !is_canceled() {
+        while start.elapsed() < lease * GRACE_LEASES && !is_canceled() {
             session.keep_lease();
             verdict = session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
             if verdict != Verdict::Replaceable {
@@ -133,7 +137,7 @@ impl EtcdArgs {
             sleep(POLL);
         }
         match verdict {
-            Verdict::Replaceable if last_without.elapsed() <= self.lease * 2 => Verdict::Unknown,
+            Verdict::Replaceable if last_without.elapsed() <= lease * 2 => Verdict::Unknown,
             verdict => verdict,
         }
     }

@@ -9,13 +9,14 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
-use spanlog::repair::StoreCopy;
+use spanlog::repair::{FindingKind, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, files, open, open_at, options, survivors,
+    NOW_MS, ROOT, TOPIC, append, bare_options, files, fixed_clock, open, open_at, options,
+    survivors,
 };
 
 use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
@@ -67,6 +68,25 @@ fn a_complete_restore_misses_nothing() {
     let restored = store.restore("/backup").unwrap();
     assert_eq!(survivors(&store).numbers, before);
     known_fault("restore-misses-unused-offsets", restored.missing.is_empty());
+}
+
+#[test]
+fn a_crash_leaves_no_trace_in_the_key_index_of_a_restored_store() {
+    let disk = Arc::new(MemDisk::new());
+    append(&open(&disk, options()).unwrap(), 0..6);
+    let store = open(&disk, options()).unwrap();
+    copy(&store, &open_backup(&disk, "/backup")).unwrap();
+    let directory = active_directory(&store);
+    let disk = Arc::new(disk.kill());
+    // The header has the store time of a message that the crash has taken.
+    let (index, _) = files(disk.as_ref(), &Path::new(ROOT).join("index")).remove(0);
+    disk.flip(&index, 15, 1).unwrap();
+    abandon(&disk, &directory).close().unwrap();
+    open(&disk, bare_options()).unwrap().restore("/backup").unwrap();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    let has_trace = verification.findings().iter().any(|found| found.kind == FindingKind::Key);
+    known_fault("crash-leaves-traces-of-keys", !has_trace);
 }
 
 #[test]

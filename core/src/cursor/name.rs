@@ -4,6 +4,8 @@ use spanlog_engine::base::crc::checksum;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::check_topic;
 
+use crate::journal::DEAD_LETTERS;
+
 /// Maximum length of a cursor's name.
 const MAX_NAME_BYTES: usize = 250;
 
@@ -27,7 +29,7 @@ pub fn check_name(name: &str) -> Result<()> {
 /// Returns the topic for messages that the cursor `name` could not process. It is valid for each
 /// name (`FORMAT.md`, section 8).
 pub fn dead_letter_topic(name: &str) -> String {
-    let topic = format!("%DLQ%{name}");
+    let topic = format!("{DEAD_LETTERS}{name}");
     if check_topic(&topic).is_ok() {
         return topic;
     }
@@ -35,10 +37,10 @@ pub fn dead_letter_topic(name: &str) -> String {
     for character in name.chars().take(KEPT_CHARACTERS) {
         kept.push(if character.is_ascii_alphanumeric() { character } else { '_' });
     }
-    format!("%DLQ%{kept}%{:08x}", checksum(name.as_bytes()))
+    format!("{DEAD_LETTERS}{kept}%{:08x}", checksum(name.as_bytes()))
 }
 
 /// Returns true if `topic` may be a result of [`dead_letter_topic`].
 pub fn is_dead_letter_topic(topic: &str) -> bool {
-    topic.starts_with("%DLQ%")
+    topic.starts_with(DEAD_LETTERS)
 }

@@ -274,7 +274,8 @@ impl Store {
     ///
     /// # Errors
     /// - `Invalid`: the bytes do not continue the log, whose end is the error's limit; the segment
-    ///   lengths differ; or the store is read-only, shared, or a node of a replication group.
+    ///   lengths differ; a forgotten topic begins again while this store has its earlier records;
+    ///   or the store is read-only, shared, or a node of a replication group.
     /// - `Corrupt`: a record is invalid, or was written for another position.
     /// - `Full`, `Offline`, `Io`, `Poisoned`, `Closed`: as [`Store::append`].
     ///

@@ -5,14 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::log::LogState;
 use spanlog_engine::record::check_topic;
 
 use crate::journal::format::Change;
+use crate::journal::notices::forgotten_before;
 use crate::journal::values::Values;
 
 /// The prefix of the keys of deleted topics.
 pub const DELETED: &str = "!";
+
+/// The prefix of the topics of dead letters, which cursors of other topics refer to.
+pub const DEAD_LETTERS: &str = "%DLQ%";
 
 /// The key of the time at which deleted topics were last forgotten.
 pub(super) const FORGOTTEN: &str = "$forgotten";
@@ -51,6 +58,38 @@ pub(super) fn changes_between(old: &Deletions, new: &Deletions) -> Vec<Change> {
         }
     }
     changes
+}
+
+/// Returns the deletions of a store that has copied these values with the log of another one.
+pub(super) fn copied_deletions(engine: &Engine, values: &Values) -> Result<Deletions> {
+    let queues = engine.queues();
+    let mut ends = decode_deletions(values);
+    // This store has forgotten the others, so they would hide the next messages of those names.
+    ends.retain(|(topic, id), _| queues.find(topic, *id).is_some_and(|one| one.had_messages()));
+    // The values lack a deletion if its topic was forgotten, or if a failover has undone it.
+    let has_failovers = engine.log().status().is(LogState::Following);
+    for (name, end) in queues.deletions() {
+        if !ends.contains_key(&name)
+            && let Some(queue) = queues.find(&name.0, name.1)
+            && (!has_failovers || seems_forgotten(values, &queue)?)
+        {
+            ends.insert(name, end);
+        }
+    }
+    Ok(ends)
+}
+
+/// Returns true if a leader may have forgotten the queue, and its deletion can hide nothing that
+/// the group needs. Jobs and dead letters may have moved to later records.
+fn seems_forgotten(values: &Values, queue: &ConsumeQueue) -> Result<bool> {
+    let before = forgotten_before(values);
+    let prefix = format!("{}/", queue.topic());
+    let next_entry = values.entries_from(Included(&prefix)).next();
+    let has_cursor = next_entry.is_some_and(|(key, _)| key.starts_with(&prefix));
+    if before == Position::ZERO || has_cursor || queue.topic().starts_with(DEAD_LETTERS) {
+        return Ok(false);
+    }
+    Ok(queue.first_at(before)? >= queue.deleted_below().min(queue.bounds().max.get()))
 }
 
 /// Makes the engine hide exactly these messages, durably, as far as their queues reach.

@@ -26,6 +26,7 @@ use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::Deletions;
 use crate::journal::format::{Change, Moment, change_bytes};
+use crate::journal::notices::{FORGOTTEN_BEFORE, SLAVE_END};
 use crate::journal::policy::{
     POLICY, apply_policy, encode_options, encode_policy, has_group_options,
 };
@@ -61,7 +62,7 @@ const MAX_REPLAYED_PARTS: u64 = 4;
 
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
     /// The options in the map replace those of the store. The leader of a standby keeps its own.
     adopts_policy: AtomicBool,
     /// A change of the options has begun, and is not durable yet.
@@ -93,12 +94,7 @@ pub fn copied_to(values: &Values) -> Option<Position> {
     number_at(values, COPIED).map(Position::new)
 }
 
-/// Returns true if the store has ever been part of a group, or is a copy of such a store.
-pub fn was_replicated(values: &Values) -> bool {
-    values.get(ORIGIN).is_some()
-}
-
-fn number_at(values: &Values, key: &str) -> Option<u64> {
+pub(super) fn number_at(values: &Values, key: &str) -> Option<u64> {
     Some(u64::from_be_bytes(values.get(key)?.try_into().ok()?))
 }
 
@@ -471,7 +467,7 @@ impl Journal {
     }
 
     /// Copies the changes to the log for followers, and returns its end.
-    fn publish(&self) -> Result<Position> {
+    pub(super) fn publish(&self) -> Result<Position> {
         log_changes(&self.engine)?;
         let end = self.engine.log().appended();
         self.engine.publish_appended()?;
@@ -536,7 +532,7 @@ impl Journal {
         }
         let mut outcome = Ok(());
         if self.engine.log().status().is(LogState::Following) {
-            outcome = self.follow().map(drop);
+            outcome = self.follow();
         } else if self.term() != 0 && self.engine.unlogged().is_set() {
             outcome = self.publish().map(drop);
         }
@@ -589,21 +585,22 @@ impl Journal {
         Ok(())
     }
 
-    /// Applies the changes that have arrived with the records of another store. Returns true if
-    /// there were any.
-    pub fn follow(&self) -> Result<bool> {
-        let has_changed = self.with(|state| {
-            let before = state.content.moment.next;
+    /// Applies the changes that have arrived with the records of another store.
+    pub fn follow(&self) -> Result<()> {
+        self.with(|state| {
             state.catch_up(&self.engine)?;
-            state.apply_deletions(&self.engine)?;
-            Ok(state.content.moment.next != before)
+            state.apply_deletions(&self.engine)
         })?;
         if self.is_incomplete() && !self.with(|state| Ok(state.is_incomplete()))? {
             self.flush()?;
         }
         self.publish_expired();
-        self.follow_policy()?;
-        Ok(has_changed)
+        self.follow_policy()
+    }
+
+    /// Returns the offset after the records of changes that the map reflects, if it is usable.
+    pub fn applied(&self) -> Option<u64> {
+        Some(self.state.lock().as_ref().ok()?.content.moment.next)
     }
 
     /// Deletes the messages of queues below these offsets, durably. This works on a full disk.
@@ -655,6 +652,7 @@ impl Journal {
     /// Forgets deleted topics, durably, so that their names begin at offset 0. Those that are in
     /// use again stay deleted.
     pub fn forget_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
+        self.check_leading()?;
         // An entry that says how far they have expired would hide their next messages.
         self.fit_expired()?;
         let outcome = self.remove_topics(topics);
@@ -667,8 +665,8 @@ impl Journal {
         self.with(|state| state.write(engine, &mut [state.forgetting_time(engine)], true))?;
         self.flush()?;
         begin_forgetting(engine, topics)?;
-        self.with(|state| state.remove_deletions(engine, topics))?;
-        self.flush()?;
+        self.with(|state| state.remove_deletions(engine))?;
+        self.flush_and_publish()?;
         // With the lock, because another thread may delete one of them again.
         self.with(|_| {
             end_forgetting(engine, topics);
@@ -763,6 +761,10 @@ impl Journal {
         if !self.is_usable() {
             return Ok(());
         }
+        if !self.engine.log().status().is(LogState::EndMissing) {
+            // This node may have forgotten other topics than the last leader.
+            self.hide_deleted()?;
+        }
         let origin = (ORIGIN.to_owned(), Some(self.origin().to_be_bytes().to_vec()));
         let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine)?));
         self.with(|state| {
@@ -847,6 +849,10 @@ impl Journal {
             state.content.apply(&mut (SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
             let end = engine.log().appended().get();
             state.content.apply(&mut (COPIED.to_owned(), Some(end.to_be_bytes().to_vec())));
+            // These are positions in the log of the other store.
+            for key in [FORGOTTEN_BEFORE, SLAVE_END] {
+                state.content.apply(&mut (key.to_owned(), None));
+            }
             // The other store may have deleted records that no copy has got.
             state.content.set_all_unlogged();
             Ok(())

@@ -13,6 +13,7 @@
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
 //! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
 //! `sizing` decides how long the file is. `image` writes it and `source` reads it in parts.
+//! `notices` tell followers which deleted topics to forget.
 //!
 //! # Lock order
 //!
@@ -26,6 +27,7 @@ mod file;
 mod format;
 mod image;
 mod map;
+mod notices;
 mod policy;
 mod reading;
 mod records;
@@ -40,11 +42,14 @@ mod topics;
 mod values;
 
 pub(crate) use content::Content;
-pub(crate) use deletions::{DELETED, Deletions, decode_deletion, forgotten_ms};
+pub(crate) use deletions::{DEAD_LETTERS, DELETED, Deletions, decode_deletion, forgotten_ms};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{CURSORS, Change, TABLE};
-pub(crate) use map::{IDS, Journal, copied_to, source_of, was_replicated};
+pub(crate) use map::{IDS, Journal, copied_to, source_of};
+#[cfg(feature = "replication")]
+pub(crate) use notices::decode_notice;
+pub(crate) use notices::slave_end;
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use sizing::Claim;

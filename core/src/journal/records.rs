@@ -30,7 +30,7 @@ const MAX_PART_BYTES: u64 = 256 << 10;
 const MIN_PART_BYTES: usize = 1 << 10;
 
 /// Returns the maximum length of a part in this store.
-fn max_part_bytes(engine: &Engine) -> usize {
+pub(super) fn max_part_bytes(engine: &Engine) -> usize {
     MAX_PART_BYTES.min(engine.directories().segment_limit() / 4) as usize
 }
 

@@ -1,6 +1,5 @@
 //! [`State`]: keeps the map in memory, the file and the records of the log in agreement.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::background::charged_bytes;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
-use spanlog_engine::engine::deletions::latest_store_ms;
+use spanlog_engine::engine::deletions::{is_being_forgotten, latest_store_ms};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
@@ -17,7 +16,8 @@ use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{
-    DELETED, Deletions, FORGOTTEN, changes_between, decode_deletions, forgotten_ms, save_deletions,
+    DELETED, Deletions, FORGOTTEN, changes_between, copied_deletions, decode_deletions,
+    forgotten_ms, save_deletions,
 };
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
@@ -244,10 +244,11 @@ impl State {
         (FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec()))
     }
 
-    /// Removes topics from the deleted ones, in the map and then in the engine.
-    pub fn remove_deletions(&mut self, engine: &Engine, topics: &BTreeSet<String>) -> Result<()> {
+    /// Removes the deletions of the queues that are being forgotten, from the map and then from the
+    /// engine.
+    pub fn remove_deletions(&mut self, engine: &Engine) -> Result<()> {
         let mut kept = engine.queues().deletions();
-        kept.retain(|(topic, _), _| !topics.contains(topic));
+        kept.retain(|(topic, id), _| !is_being_forgotten(engine, topic, *id));
         let mut changes = changes_between(&decode_deletions(self.content.values()), &kept);
         changes.push(self.forgetting_time(engine));
         self.write(engine, &mut changes, true)?;
@@ -256,10 +257,19 @@ impl State {
 
     /// Tells the engine which topics another store has deleted.
     pub fn apply_deletions(&mut self, engine: &Engine) -> Result<()> {
-        if self.has_new_deletions {
-            // Also fewer ones: an old leader may have deleted a topic that the group still has.
-            save_deletions(engine, decode_deletions(self.content.values()))?;
+        while self.has_new_deletions {
+            engine.index_if_possible();
+            let ends = copied_deletions(engine, self.content.values())?;
+            // A name may have begun again meanwhile. The log has the end of its deletion before
+            // that.
+            engine.index_if_possible();
             self.has_new_deletions = false;
+            let mut outcome = self.catch_up(engine);
+            if outcome.is_ok() && !self.has_new_deletions {
+                outcome = save_deletions(engine, ends);
+            }
+            self.has_new_deletions |= outcome.is_err();
+            outcome?;
         }
         Ok(())
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -16,7 +15,8 @@ use crate::encoding::Bytes;
 use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::epochs::{common_end, epoch_at, last_number};
-use crate::replication::incoming::append_whole;
+use crate::replication::forget::forget_skipped;
+use crate::replication::incoming::{Source, append_whole};
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
@@ -84,7 +84,9 @@ fn follow(
         node.set_report(turn, diverged(at, &text));
         return upstream.peer.call(Request::Diverged(at));
     }
-    if node.engine.log().appended() < upstream.status.start {
+    let log = node.engine.log();
+    let may_be_restarting = log.start() > Position::ZERO && log.start() == log.appended();
+    if log.appended() < upstream.status.start || may_be_restarting {
         upstream.restart()?;
     }
     upstream.copy(network.local_address().map(|address| address.port()))
@@ -198,17 +200,22 @@ impl Upstream<'_> {
         Err(Error::new(ErrorKind::Corrupt, text).at(engine.root()).with_offset(position.get()))
     }
 
-    /// Continues at the start of the leader's log, which is past the end of this one.
+    /// Continues at the start of the leader's log, which is past the end of this one. After an
+    /// interruption, the next connection repeats the call.
     fn restart(&mut self) -> Result<()> {
         let node = self.node;
-        let start = self.status.start;
+        let start = self.status.start.max(node.engine.log().start());
         let mut offsets = NextOffsets::new();
         loop {
             let Bytes(bytes) = self.peer.call(Request::Offsets(start, offsets.len()))?;
-            let Some(OffsetTable { queues, .. }) = OffsetTable::decode(bytes) else {
+            let Some(OffsetTable { position, queues, .. }) = OffsetTable::decode(bytes) else {
                 let text = "the leader's queue offsets are invalid";
                 return Err(Error::new(ErrorKind::Corrupt, text));
             };
+            if position < start && start == node.engine.log().start() {
+                // A new leader may need this follower before it can index that far.
+                return Ok(());
+            }
             let known = offsets.len();
             offsets.extend(queues.into_iter().map(|(queue, bounds)| (queue, bounds.max)));
             if offsets.len() == known {
@@ -216,8 +223,13 @@ impl Upstream<'_> {
             }
         }
         let _changing = node.lock_in(self.turn)?;
-        log::info!("the leader's log begins at {start}: starting again there");
+        log::info!("starting again at {start}, with the leader's offsets");
         node.cleaner.restart_at(start, &offsets)?;
+        // Only now are their records gone. Those that have begun again need their offsets then.
+        if forget_skipped(node, &offsets)? {
+            node.cleaner.restart_at(start, &offsets)?;
+        }
+        node.journal.drop_outdated_deletions()?;
         (node.set_fenced)(true);
         Ok(())
     }
@@ -257,7 +269,7 @@ impl Upstream<'_> {
         loop {
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
-            let is_stopped = !store(engine, fetch.position, &records)?;
+            let is_stopped = !store(node, fetch.position, &records)?;
             node.grants.follow(records.grant, records.end);
             fetch.position = log.flushed();
             set_replicated(engine, records.acknowledged.min(fetch.position));
@@ -293,13 +305,15 @@ impl Upstream<'_> {
 }
 
 /// Appends the records at `position` durably. Returns false if there is no room for them.
-fn store(engine: &Engine, position: Position, records: &Records<'_>) -> Result<bool> {
+fn store(node: &Node, position: Position, records: &Records<'_>) -> Result<bool> {
+    let engine = &node.engine;
     if position < records.grant.start {
         return Err(Error::new(ErrorKind::Gone, "the leader has deleted the next records"));
     }
     let Records { bytes: Bytes(bytes), is_draining, .. } = *records;
     let purpose = if is_draining { Purpose::DrainingCopy } else { Purpose::Copy };
-    let appended = append_whole(engine, position, bytes, purpose);
+    let source = Source::Leader { start: records.grant.start, acknowledged: records.acknowledged };
+    let appended = append_whole(node, source, position, bytes, purpose);
     engine.log().flush_to(engine.log().appended())?;
     match appended {
         Err(error) if error.kind() == ErrorKind::Full => Ok(false),

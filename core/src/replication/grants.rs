@@ -86,6 +86,13 @@ impl Grants {
         }
     }
 
+    /// At a follower: applies a start of the leader's log at once. Requires: the log has the jobs
+    /// that were moved from before it.
+    pub fn raise_start(&self, start: Position) {
+        let grant = &mut self.exchange.lock().grant;
+        grant.start = grant.start.max(start);
+    }
+
     /// At a leader whose log begins at `start`: returns what followers may delete now. The
     /// background step considers `wanted`, so a later call returns the answer to it.
     #[must_use]

@@ -12,6 +12,20 @@ use spanlog_engine::record::{
     is_padding,
 };
 
+use crate::replication::forget::forget_before;
+use crate::replication::node::Node;
+
+/// Where the bytes come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A leader with this start of its log, which knows it to be `acknowledged` that far.
+    Leader { start: Position, acknowledged: Position },
+    /// A RocketMQ master.
+    Master,
+    /// The caller of `append_log`.
+    Caller,
+}
+
 /// The first part of a record or padding, which waits in memory for its rest.
 #[derive(Debug, Default)]
 pub struct Incoming {
@@ -28,13 +42,15 @@ impl Incoming {
     /// bytes of the last call. After an error, only the end of the log is accepted.
     pub fn append(
         &mut self,
-        engine: &Engine,
+        node: &Node,
+        source: Source,
         position: Position,
         bytes: &[u8],
         purpose: Purpose,
     ) -> Result<()> {
+        let engine = &node.engine;
         let before = engine.log().appended();
-        let outcome = self.try_append(engine, position, bytes, purpose);
+        let outcome = self.try_append(node, source, position, bytes, purpose);
         if engine.log().appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
             engine.notifiers().prepare.notify_always();
         }
@@ -47,11 +63,13 @@ impl Incoming {
 
     fn try_append(
         &mut self,
-        engine: &Engine,
+        node: &Node,
+        source: Source,
         position: Position,
         bytes: &[u8],
         purpose: Purpose,
     ) -> Result<()> {
+        let engine = &node.engine;
         engine.log().admit(purpose)?;
         self.seek(engine, position, purpose)?;
         self.next += bytes.len() as u64;
@@ -71,6 +89,7 @@ impl Incoming {
             if len == 0 {
                 return Ok(());
             }
+            let len = forget_before(node, source, self.start, &self.bytes[..len])?;
             append_at(engine, self.start, &self.bytes[..len], purpose)?;
             let written = self.start..self.start + len as u64;
             self.advance(written.end);
@@ -107,11 +126,13 @@ impl Incoming {
 
 /// Appends whole records, or the header of a padding, at the end of the log.
 pub fn append_whole(
-    engine: &Engine,
+    node: &Node,
+    source: Source,
     position: Position,
     bytes: &[u8],
     purpose: Purpose,
 ) -> Result<()> {
+    let engine = &node.engine;
     if bytes.is_empty() {
         return Ok(());
     }
@@ -124,7 +145,7 @@ pub fn append_whole(
         return Ok(());
     }
     let mut incoming = Incoming::default();
-    incoming.append(engine, position, bytes, purpose)?;
+    incoming.append(node, source, position, bytes, purpose)?;
     let text = "the leader has sent a part of a record";
     if incoming.bytes.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
 }

@@ -1,13 +1,13 @@
 //! Answers the requests of other nodes, and counts the acknowledgements of followers.
 
+use std::iter;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
-use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::log::LogState;
 use spanlog_engine::read::Watcher;
 
@@ -37,11 +37,20 @@ pub struct Session<'a> {
     journal_end: Position,
     /// The end of the records that were sent last.
     sent_end: Position,
+    /// The offsets that are still to be sent. They are from one moment, because topics may be
+    /// forgotten between two requests.
+    unsent_offsets: NextOffsets,
 }
 
 impl<'a> Session<'a> {
     pub fn new(node: &'a Node, address: SocketAddr) -> Self {
-        Self { node, address, journal_end: Position::ZERO, sent_end: Position::ZERO }
+        Self {
+            node,
+            address,
+            journal_end: Position::ZERO,
+            sent_end: Position::ZERO,
+            unsent_offsets: NextOffsets::new(),
+        }
     }
 
     /// Answers requests until the connection fails.
@@ -52,7 +61,7 @@ impl<'a> Session<'a> {
             receive(stream, &mut frame, MAX_REQUEST_BYTES)?;
             let bytes = match decode(&frame)? {
                 Request::Read(position) => read_unverified(node, position),
-                Request::Offsets(position, known) => first_offsets(node, position, known),
+                Request::Offsets(position, known) => self.offsets(position, known),
                 Request::Copy(position, epoch) => read_copy(node, position, epoch),
                 Request::Status => {
                     send(stream, &status(node))?;
@@ -69,6 +78,18 @@ impl<'a> Session<'a> {
             };
             send(stream, &bytes.as_deref().map(Bytes))?;
         }
+    }
+
+    /// See [`Request::Offsets`].
+    fn offsets(&mut self, position: Position, known: usize) -> Result<Vec<u8>> {
+        let engine = &self.node.engine;
+        engine.index_to(position)?;
+        let indexed = engine.indexed().min(position);
+        if known == 0 {
+            self.unsent_offsets = first_offsets(self.node, position)?;
+        }
+        let next = iter::from_fn(|| self.unsent_offsets.pop_first()).take(MAX_QUEUES);
+        Ok(OffsetTable::of_ends(indexed, &next.collect()).encode())
     }
 
     /// Counts the acknowledgement of a follower, and returns the next records in `bytes`.
@@ -239,27 +260,21 @@ fn read_unverified(node: &Node, position: Position) -> Result<Vec<u8>> {
     if is_in_log { log.raw().read_copyable(position, FETCH_BYTES) } else { Ok(Vec::new()) }
 }
 
-/// See [`Request::Offsets`]. Queues that begin at 0 are omitted.
-fn first_offsets(node: &Node, position: Position, known: usize) -> Result<Vec<u8>> {
-    let all = node.engine.queues();
-    node.engine.index_to(position)?;
-    let mut queues = Vec::new();
-    for queue in all.all() {
-        let first = QueueOffset::new(all.first_at(&queue, position)?);
+/// Returns the first offset of each queue at `position`, unless it is 0.
+fn first_offsets(node: &Node, position: Position) -> Result<NextOffsets> {
+    let queues = node.engine.queues();
+    let mut offsets = NextOffsets::new();
+    for queue in queues.all() {
+        let first = QueueOffset::new(queues.first_at(&queue, position)?);
         if first > QueueOffset::ZERO {
-            let key = (queue.topic().to_owned(), queue.id());
-            queues.push((key, Bounds { min: first, max: first }));
-        }
-        if queues.len() == known.saturating_add(MAX_QUEUES) {
-            break;
+            offsets.insert((queue.topic().to_owned(), queue.id()), first);
         }
     }
     // Otherwise retention has raised some of the offsets in the meantime.
     if node.engine.log().start() > position {
         return Err(Error::new(ErrorKind::Gone, "the leader has deleted more of its log"));
     }
-    let queues = queues.into_iter().skip(known).collect();
-    Ok(OffsetTable::of_bounds(position, queues).encode())
+    Ok(offsets)
 }
 
 /// Stops a leader outside a group if it has lost acknowledged records in a restart, for example

@@ -6,9 +6,10 @@
 //! `replica` gives a `node` its role, and `replicator` its threads. A follower fetches records
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
 //! tells the engine what its `followers` have (`acks`): only that is visible to readers. It also
-//! `grants` what they may delete. `epochs` finds where two logs part, `scrub` finds corrupt
-//! records, `repair` replaces them, and `master` and `slave` speak RocketMQ's HA protocol. Without
-//! the Cargo feature `replication`, only `assignment`, `membership` and `report` remain.
+//! `grants` what they may delete, and they `forget` the topics that it does. `epochs` finds where
+//! two logs part, `scrub` finds corrupt records, `repair` replaces them, and `master` and `slave`
+//! speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only `assignment`,
+//! `membership` and `report` remain.
 //!
 //! # Lock order
 //!
@@ -27,6 +28,8 @@ mod epochs;
 mod follow;
 #[cfg(feature = "replication")]
 mod followers;
+#[cfg(feature = "replication")]
+mod forget;
 #[cfg(feature = "replication")]
 mod grants;
 #[cfg(feature = "replication")]

@@ -15,7 +15,7 @@ use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
-pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x03";
+pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x04";
 
 /// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;
@@ -34,7 +34,8 @@ pub enum Request {
     /// Returns the `Bytes` at a position, unverified, or none past the end.
     Read(Position),
     /// Returns the first offset of each queue at this position, as the `Bytes` of an offset table,
-    /// without this many queues that the sender already has.
+    /// without this many queues that the sender has got on this connection. The table has an
+    /// earlier position if the receiver cannot index that far yet.
     Offsets(Position, usize),
     /// Returns verified records as `Bytes`, if the receiver has this position from the same epoch.
     /// Fails with `Invalid` if the position is within a record.

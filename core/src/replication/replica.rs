@@ -18,6 +18,7 @@ use crate::replication::acks::{require_acks, set_replicated};
 use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
 use crate::replication::grants::Grants;
+use crate::replication::incoming::Source;
 use crate::replication::membership::{MAX_NUMBER, Membership, read_membership};
 use crate::replication::network::Network;
 use crate::replication::node::{ASSIGNMENT_TIME, Changing, CurrentRole, Node, waiting};
@@ -392,7 +393,7 @@ impl Replica {
             let text = "cannot append raw bytes to a replicated store";
             return Err(Error::new(ErrorKind::Invalid, text).at(engine.root()));
         }
-        let outcome = incoming.append(engine, position, bytes, Purpose::Copy);
+        let outcome = incoming.append(&self.node, Source::Caller, position, bytes, Purpose::Copy);
         let end = engine.log().appended();
         // Later appends take their offsets from the queues.
         let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));

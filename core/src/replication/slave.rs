@@ -125,10 +125,18 @@ fn send_log(
     mut boundary: Position,
 ) -> Result<()> {
     let mut heartbeat = Deadline::after(HEARTBEAT);
+    let mut saved_end = Position::ZERO;
     while node.state.lock().turn == turn {
         let mut bytes = next_bytes(node, next, heartbeat.remaining())?;
         boundary = last_boundary(&bytes, next, boundary)?;
         bytes.truncate((boundary - next) as usize);
+        if saved_end <= boundary {
+            match node.journal.raise_slave_end(boundary) {
+                Ok(end) => saved_end = end,
+                // The node may need this slave to take over. It forgets no topics until then.
+                Err(error) => log::debug!("cannot save the position of a slave yet: {error}"),
+            }
+        }
         if !bytes.is_empty() || heartbeat.remaining().is_zero() {
             let len = (bytes.len() as u32).to_be_bytes();
             stream.write_all(&[&next.get().to_be_bytes()[..], &len, &bytes].concat())?;

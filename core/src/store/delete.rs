@@ -10,7 +10,7 @@ use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::record::{check_topic, is_system_topic};
 
-use crate::journal::{Limits, was_replicated};
+use crate::journal::{Limits, slave_end};
 use crate::store::LocalStore;
 
 /// Bytes of the capacity for each deleted queue that is remembered. They take about 0.5 % of it.
@@ -72,11 +72,14 @@ impl LocalStore {
 
     /// Forgets these topics unless they have at most `kept` queues.
     pub(crate) fn forget_topics(&self, kept: usize) -> Result<()> {
-        if self.journal.term() != 0 || self.engine.queues().deletions().len() <= kept {
+        if self.engine.queues().deletions().len() <= kept {
             return Ok(());
         }
-        // This opening may only lack the options of its group.
-        if self.journal.read(was_replicated)? {
+        self.engine.log().status().check_not(LogState::Following)?;
+        let is_replicated = self.replica.is_replicated();
+        // RocketMQ would not index the messages of a name that begins again. A slave cannot
+        // continue once the log has passed its end.
+        if is_replicated && self.engine.log().start() < self.journal.read(slave_end)? {
             return Ok(());
         }
         self.cleaner.release_empty_queues()?;
@@ -87,6 +90,9 @@ impl LocalStore {
             return Ok(());
         }
         self.ids.end_topics(&topics)?;
+        if is_replicated {
+            self.journal.announce_forgetting(&topics)?;
+        }
         let outcome = self
             .cursors
             .with_unused_topics(&mut topics, |topics| self.journal.forget_topics(topics));

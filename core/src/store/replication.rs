@@ -32,14 +32,18 @@ impl LocalStore {
 
     /// See [`Store::append_log`](crate::Store::append_log).
     pub(crate) fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        let outcome = self.replica.append_log(position, bytes);
-        self.ids.reset();
-        let end = outcome?;
-        if self.journal.is_usable() && self.journal.follow()? {
-            self.ids.reset();
-            self.cursors.reload()?;
+        let applied = self.journal.applied();
+        let mut outcome = self.replica.append_log(position, bytes);
+        if outcome.is_ok() && self.journal.is_usable() {
+            outcome = self.journal.follow().and(outcome);
         }
-        Ok(end)
+        self.ids.reset();
+        // Also after an error, which may have come after some of the changes.
+        if self.journal.applied() != applied {
+            self.cursors.reload()?;
+            self.limit_deleted_topics();
+        }
+        outcome
     }
 
     pub(crate) fn replication(&self) -> Result<Replication> {

@@ -171,7 +171,7 @@ class Catalog:
             escaped = escape_topic(queue.name)
             topic = escaped[0] + escaped[1:].replace("%2E", ".")
             return replace(queue, topic=topic, cursor=_CURSOR)
-        # A store never forgets the name of a topic, so temporary queues reuse a few. Their tags
+        # Each new topic takes files of its own, so temporary queues reuse a few. Their tags
         # separate the messages of queues that have had the same one.
         used = {other.topic for other in self.queues()}
         topics = (f"{_TEMPORARY_TOPIC}{number}" for number in itertools.count())

@@ -19,7 +19,7 @@ use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
-use crate::engine::changes::JOURNAL_TOPIC;
+use crate::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{QueueRef, is_removed};
 use crate::index::indexer::RecordInfo;
@@ -300,6 +300,13 @@ pub fn write_changes(engine: &Engine, body: &[u8], purpose: Purpose) -> Result<R
         engine.notifiers.prepare.notify();
     }
     Ok(receipt)
+}
+
+/// Writes a record of [`NOTICE_QUEUE`].
+pub fn write_notice(engine: &Engine, body: &[u8]) -> Result<()> {
+    engine.log.admit(Purpose::Changes)?;
+    let messages = [Message::new(JOURNAL_TOPIC, NOTICE_QUEUE, body)];
+    engine.write_records(&messages, u32::MAX, Purpose::Changes, false).map(drop)
 }
 
 /// Appends a record of another store. Only its position is changed; its queue continues after it.

@@ -11,6 +11,9 @@ use crate::log::Purpose;
 /// The system topic whose queue 0 has the records of the changes.
 pub const JOURNAL_TOPIC: &str = "rmq_sys_journal";
 
+/// The queue of that topic whose records name the queues that a leader is about to forget.
+pub const NOTICE_QUEUE: u32 = 1;
+
 /// Something above the engine whose changes belong into the log.
 pub trait Changes: Send + Sync {
     /// Writes the changes that the log lacks with [`write_changes`], and then calls

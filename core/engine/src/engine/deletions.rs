@@ -5,12 +5,12 @@
 //!
 //! Topics are forgotten in an order that leaves no old offset in a file once a name can begin at 0
 //! again: [`begin_forgetting`], their removal from all lists of deleted topics, [`end_forgetting`].
-//! Whether that fails or not, [`keep_remaining`] follows.
+//! Whether that fails or not, [`keep_remaining`] follows. A copy of the log uses [`reset_queues`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::base::offsets::QueueOffset;
+use crate::base::offsets::{Position, QueueOffset};
 use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
@@ -19,8 +19,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DELETIONS, private_dir, with_remedy};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::condition::group_of;
-use crate::index::consume_queue::forget;
-use crate::log::{LogState, is_replicated};
+use crate::index::consume_queue::{ConsumeQueue, forget, is_forgotten};
+use crate::log::LogState;
 use crate::options::OnDamage;
 
 /// Decodes the file at `path`.
@@ -53,11 +53,7 @@ impl Engine {
 /// Returns the deleted topics of which only the offsets are left, and for which no caller waits,
 /// unless they have at most `kept` queues.
 pub fn forgettable_topics(engine: &Engine, kept: usize) -> Result<BTreeSet<String>> {
-    let Engine { log, queues, waiting, .. } = engine;
-    // Another node may still have the records, and could not index offset 0 after them.
-    if is_replicated(log) {
-        return Ok(BTreeSet::new());
-    }
+    let Engine { queues, waiting, .. } = engine;
     let mut topics = forget::forgettable(queues, kept);
     if topics.is_empty() {
         return Ok(topics);
@@ -91,6 +87,12 @@ pub fn begin_forgetting(engine: &Engine, topics: &BTreeSet<String>) -> Result<()
     Checkpointer::new(engine).omit_forgotten()
 }
 
+/// Returns true if [`begin_forgetting`] has included this queue, and it has had no message since.
+#[must_use]
+pub fn is_being_forgotten(engine: &Engine, topic: &str, id: u32) -> bool {
+    engine.queues.find(topic, id).is_some_and(|queue| is_forgotten(&queue))
+}
+
 /// Removes topics from memory, unless they are in use again. Requires: no file lists them, and no
 /// other thread deletes a topic.
 pub fn end_forgetting(engine: &Engine, topics: &BTreeSet<String>) {
@@ -114,6 +116,40 @@ pub fn keep_remaining(
     }
     let saved = Checkpointer::new(engine).omit_forgotten();
     saved.and(delete(ends))
+}
+
+/// Returns true if the queue has indexed a record at or after `position`, deleted or not.
+pub fn has_records_from(queue: &ConsumeQueue, position: Position) -> Result<bool> {
+    Ok(queue.first_at(position)? < queue.entry_bounds().max.get())
+}
+
+/// Forgets queues that the source of this copy has forgotten, durably, even if they are in use.
+/// Requires: `names` are in order, none of their records is in the log, and no other thread appends
+/// or deletes a topic.
+pub fn reset_queues(engine: &Engine, names: &[(String, u32)]) -> Result<()> {
+    let queues = &engine.queues;
+    queues.raise_min(engine.log.start())?;
+    let mut deletions = queues.deletions();
+    let mut reset = Vec::new();
+    for name in names {
+        deletions.remove(name);
+        reset.push(queues.find_or_create(&name.0, name.1).into_owned());
+    }
+    let omitted = Checkpointer::new(engine).omit_reset(&reset).and_then(|()| {
+        engine.directories.write_with_reserve(|| engine.set_deletions(deletions.clone()))
+    });
+    if omitted.is_err() {
+        forget::cancel_forgetting(queues, &names.iter().map(|name| name.0.clone()).collect());
+        return omitted;
+    }
+    drop(reset);
+    // A checkpoint must not see a queue of which only some offsets are cleared.
+    let _checkpointer = Checkpointer::new(engine);
+    let mut indexing = engine.indexer.lock();
+    indexing.forget_queues();
+    forget::follow_forgotten(queues, names);
+    forget::remove_cleared(queues);
+    Ok(())
 }
 
 fn save_deletions(engine: &Engine, ends: &BTreeMap<(String, u32), u64>) -> Result<()> {

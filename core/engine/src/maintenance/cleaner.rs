@@ -33,7 +33,7 @@ use crate::directory::retention::{
 use crate::disk::lacks_space;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, is_dated_by_index, last_store_ms};
 use crate::log::Purpose;
 use crate::maintenance::cleaner::state::{Progress, Schedule};
@@ -343,6 +343,32 @@ impl Cleaner {
             }
         }
         self.engine.probe();
+        Ok(())
+    }
+
+    /// At a follower: deletes the segments before `end` now. Requires: [`Agreement::start`] is not
+    /// before it.
+    ///
+    /// # Errors
+    /// `Locked` if one has to be kept, or any error of the disk.
+    pub fn follow_trim(&self, end: Position) -> Result<()> {
+        let mut schedule = self.deleting.lock();
+        let engine = &self.engine;
+        // Checked under the lock: `close` waits for it.
+        engine.check_open()?;
+        // The last segment is never deleted, and a crash may have lost the empty one after it.
+        engine.log.raw().open_segment()?;
+        schedule.restart();
+        let now_ms = engine.clock.now_ms();
+        for decision in self.plan(now_ms, false).decisions.iter().filter(|one| one.base < end) {
+            if !decision.deletes {
+                let text = format!("cannot delete a segment as the leader has: {}", decision.text);
+                let error = Error::new(ErrorKind::Locked, text).at(&engine.root);
+                return Err(error.with_offset(decision.base.get()));
+            }
+            self.delete_first(decision, now_ms)?;
+        }
+        engine.probe();
         Ok(())
     }
 

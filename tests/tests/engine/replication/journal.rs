@@ -8,7 +8,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits};
 use spanlog_tests::rounds::seeds;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options};
+use spanlog_tests::small_store::{ROOT, TOPIC, append};
 
 use super::healing::move_on;
 use super::{
@@ -233,25 +233,4 @@ fn a_follower_reserves_room_for_the_backlog() {
         leader.append(&jobs[0]).unwrap();
         machines[1].disk.stat(path.as_ref()).unwrap().is_some_and(|file| file.len > 2 * 4096)
     });
-}
-
-/// The standby still has the old records, and would ignore a message at offset 0.
-#[test]
-fn a_leader_that_is_opened_without_its_options_keeps_deleted_names() {
-    let limits = Limits { deleted_queues: 0, ..Limits::DEFAULT };
-    let [first, _] = pair();
-    let machine = first.with_disk(MemDisk::with_limits(limits));
-    let message = Message::new("reply", 0, b"");
-    let leader = machine.open();
-    leader.append(&message).unwrap();
-    leader.delete_topic("reply", false).unwrap();
-    leader.close().unwrap();
-
-    let store = Machine { disk: machine.disk.clone(), options: bare_options() }.open();
-    for _ in 0..3 {
-        store.append(&Message::new("filler", 0, &[7; 3000])).unwrap();
-    }
-    store.trim(store.watermarks().unwrap().appended).unwrap();
-    store.delete_topic("other", false).unwrap();
-    assert_eq!(store.append(&message).unwrap().queue_offset.get(), 1);
 }

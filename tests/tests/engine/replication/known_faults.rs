@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use spanlog::internal::Limits;
-use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::Clock;
 use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC};
 
-use super::{Machine, pair, wait_for, wait_for_copy, wait_for_followers};
+use super::{Machine, pair, wait_for, wait_for_followers};
 
 /// The clock of the standby stands still, so the power fails before its next checkpoint. Reporting
 /// the corruption would be right too.
@@ -42,29 +41,6 @@ fn a_crashed_standby_keeps_acknowledged_messages_after_a_corrupt_one() {
         }
     };
     known_fault("crashed-follower-truncates-at-damage", is_right);
-}
-
-#[test]
-fn a_group_forgets_deleted_topics() {
-    let limits = Limits { deleted_queues: 0, ..Limits::DEFAULT };
-    let machines = pair().map(|machine| machine.with_disk(MemDisk::with_limits(limits)));
-    let [leader, standby] = machines.each_ref().map(Machine::open);
-    wait_for_followers(&leader, 1);
-    leader.append(&Message::new("reply", 0, b"")).unwrap();
-    leader.delete_topic("reply", false).unwrap();
-    while leader.segments().unwrap().len() < 2 {
-        leader.append(&Message::new(TOPIC, 0, &[7; 3000])).unwrap();
-    }
-    leader.flush().unwrap();
-    wait_for_copy(&standby, &leader);
-    let folder = format!("{ROOT}/consumequeue/reply");
-    wait_for(&leader, |_| leader.trim(leader.watermarks().unwrap().appended).unwrap().get() > 0);
-    wait_for(&standby, |_| standby.watermarks().unwrap().start.get() > 0);
-    for machine in &machines {
-        wait_for(&leader, |_| machine.disk.stat(folder.as_ref()).unwrap().is_none());
-    }
-    leader.delete_topic("other", false).unwrap();
-    known_fault("groups-keep-deleted-names", leader.bounds("reply", 0).unwrap().is_none());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of the raw log, and of replication over real connections. There is no etcd: each test is
 //! the agent of its group. `tests/cluster` has real processes, etcd and RocketMQ.
 
+mod forgotten;
 mod healing;
 mod journal;
 mod known_faults;
@@ -20,6 +21,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::report::{Replication, ReplicationState};
@@ -65,6 +67,11 @@ impl Machine {
 
     fn with_disk(&self, disk: MemDisk) -> Self {
         Self { disk: disk.into(), options: self.options.clone() }
+    }
+
+    /// Returns the machine with a new disk, whose store remembers no deleted topic.
+    fn forgetful(&self) -> Self {
+        self.with_disk(MemDisk::with_limits(Limits { deleted_queues: 0, ..Limits::DEFAULT }))
     }
 
     /// Returns the machine after a power failure that loses all that was not flushed.

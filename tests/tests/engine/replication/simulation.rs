@@ -1,8 +1,8 @@
 //! A group of three under random failovers, partitions, kills, power failures and retention.
 //!
-//! A thread on each node appends, reads and works on jobs, also on a leader that does not know yet
-//! that it was replaced. The test's thread causes the faults, and follows the rules of an agent. A
-//! seed determines its choices, but not the timing of the threads.
+//! A thread on each node appends, reads, deletes topics and works on jobs, also on a leader that
+//! does not know yet that it was replaced. The test's thread causes the faults, and follows the
+//! rules of an agent. A seed determines its choices, but not the timing of the threads.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +24,9 @@ use super::{Link, Machine, assignment, follow_at, group, report, wait_for, wait_
 
 const EVENTS: usize = 60;
 
+/// The number of names of short-lived topics.
+const NAMES: usize = 6;
+
 /// What the users of the group were told. Each message has a random number as its body.
 #[derive(Default)]
 struct Ledger {
@@ -33,6 +36,56 @@ struct Ledger {
     delayed: Vec<u64>,
     /// The epoch in which the acknowledgement of a job was flushed, at the latest.
     flushed: HashMap<QueueOffset, u64>,
+    /// The short-lived topics that no thread is using.
+    topics: Vec<ShortTopic>,
+}
+
+/// A topic that is deleted, perhaps forgotten, and used again.
+#[derive(Default)]
+struct ShortTopic {
+    name: String,
+    /// The messages that were acknowledged since the last attempt to delete it.
+    kept: Vec<(QueueOffset, Position)>,
+    /// The deletion of its messages before this position was acknowledged.
+    deleted: Position,
+}
+
+impl ShortTopic {
+    fn append(&mut self, store: &Store) -> Result<()> {
+        let receipt = store.append(&Message::new(&self.name, 0, b"reply"))?;
+        if let Some((last, _)) = self.kept.last() {
+            assert!(*last < receipt.queue_offset, "{} was forgotten, but not deleted", self.name);
+        }
+        self.kept.push((receipt.queue_offset, receipt.position));
+        self.check(store)
+    }
+
+    fn delete(&mut self, store: &Store) -> Result<()> {
+        let end = store.replication()?.acknowledged.unwrap_or_default();
+        self.kept.clear();
+        store.delete_topic(&self.name, false)?;
+        self.deleted = self.deleted.max(end);
+        Ok(())
+    }
+
+    /// Requires: the store has all that was acknowledged.
+    fn check(&self, store: &Store) -> Result<()> {
+        let name = &self.name;
+        let read_one = |offset| -> Result<Option<Position>> {
+            let batch = store.read(name, 0, offset, ReadLimits::new().max_messages(1))?;
+            Ok(batch.iter().next().map(|stored| stored.position()))
+        };
+        // Reading the state applies the deletions that have arrived.
+        store.state("any")?;
+        if let Some(first) = read_one(store.bounds(name, 0)?.unwrap_or_default().min)? {
+            assert!(first >= self.deleted, "a deleted message of {name} has returned");
+        }
+        for &(offset, position) in &self.kept {
+            let is_found = read_one(offset)? == Some(position);
+            assert!(is_found || position < store.watermarks()?.start, "{name} has lost {offset}");
+        }
+        Ok(())
+    }
 }
 
 impl Ledger {
@@ -91,14 +144,29 @@ fn run_jobs(store: &Store, ledger: &Mutex<Ledger>, cursor: &mut Option<Cursor>) 
     Ok(())
 }
 
+fn use_short_topic(store: &Store, ledger: &Mutex<Ledger>, rng: &mut Rng) -> Result<()> {
+    // Refused deletions would leave no message to check.
+    if store.replication()?.state != ReplicationState::Leading {
+        return Ok(());
+    }
+    let mut topic = {
+        let topics = &mut ledger.lock().unwrap().topics;
+        topics.swap_remove(rng.usize(..topics.len()))
+    };
+    let outcome = if rng.u8(..3) == 0 { topic.append(store) } else { topic.delete(store) };
+    ledger.lock().unwrap().topics.push(topic);
+    outcome
+}
+
 fn work(store: &Store, ledger: &Mutex<Ledger>, is_stopped: &AtomicBool, mut rng: Rng) {
     use ErrorKind::{Closed, Gone, LeaseLost, NotLeader, Offline, Unreplicated};
     let mut cursor = None;
     let mut next = QueueOffset::ZERO;
     while !is_stopped.load(Ordering::Relaxed) {
-        let outcome = match rng.u8(..5) {
+        let outcome = match rng.u8(..7) {
             0 => read(store, ledger, next).map(|end| next = end),
             1 => run_jobs(store, ledger, &mut cursor),
+            2..4 => use_short_topic(store, ledger, &mut rng),
             _ => append(store, ledger, &mut rng),
         };
         if let Err(error) = outcome {
@@ -149,9 +217,12 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let ledger = Arc::default();
+        let topic = |number| ShortTopic { name: format!("reply{number}"), ..Default::default() };
+        let topics = (0..NAMES).map(topic).collect();
+        let ledger = Arc::new(Mutex::new(Ledger { topics, ..Ledger::default() }));
         let nodes = group().map(|machine| {
-            Node::start(machine.with(&[("replication_timeout", "50ms")]), &ledger, rng.fork())
+            let machine = machine.forgetful().with(&[("replication_timeout", "50ms")]);
+            Node::start(machine, &ledger, rng.fork())
         });
         let in_sync = Vec::new();
         let assigned = Vec::new();
@@ -312,6 +383,7 @@ impl World {
         assert_eq!(numbers.len(), ledger.messages.len(), "a message was delivered twice");
         assert!(ledger.delayed.iter().all(|number| numbers.contains(number)), "a delay was lost");
         for node in &self.nodes {
+            ledger.topics.iter().for_each(|topic| topic.check(&node.store).unwrap());
             node.store.close().unwrap();
             node.machine.verify();
         }

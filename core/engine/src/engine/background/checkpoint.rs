@@ -14,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::index::consume_queue::{IndexEntry, release, shorten};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, forget, release, shorten};
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
 use crate::options::millis;
@@ -97,6 +97,15 @@ impl<'a> Checkpointer<'a> {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Io, "cannot replace the offset floors").at(&self.engine.root))
+    }
+
+    /// Deletes the files of queues without records, and omits them like forgotten ones.
+    pub(crate) fn omit_reset(mut self, reset: &[Arc<ConsumeQueue>]) -> Result<()> {
+        self.engine.check_open()?;
+        // An older offset table would ask for the files.
+        self.save(Occasion::Running)?;
+        forget::begin_resetting(&self.engine.queues, reset)?;
+        self.omit_forgotten()
     }
 
     fn save(&mut self, occasion: Occasion) -> Result<()> {

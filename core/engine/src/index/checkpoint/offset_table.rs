@@ -37,7 +37,7 @@ pub struct OffsetTable {
 impl OffsetTable {
     /// Creates a table that only contains offsets. They were assigned below `position`.
     #[must_use]
-    pub(crate) fn of_ends(position: Position, ends: &NextOffsets) -> Self {
+    pub fn of_ends(position: Position, ends: &NextOffsets) -> Self {
         let queues = ends.iter().map(|(key, &end)| (key.clone(), Bounds { min: end, max: end }));
         Self::of_bounds(position, queues.collect())
     }

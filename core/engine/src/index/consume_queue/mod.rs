@@ -28,7 +28,7 @@ pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
 pub use queue::release::last_deleted_position;
 pub use queue::{Bounds, ConsumeQueue};
-pub(crate) use queue::{forget, is_removed, release, shorten};
+pub(crate) use queue::{forget, is_forgotten, is_removed, release, shorten};
 pub use queues::{Queues, needs_rebuild};
 pub(crate) use queues::{file_bytes_before, is_valid_queue};
 pub use sizes::{Sizes, estimate_bytes, sum_bytes};

@@ -248,13 +248,15 @@ impl ConsumeQueue {
         gap_limit: &mut GapLimit,
     ) -> bool {
         let mut state = self.state.0.lock();
-        let before = state.entries.len();
+        // The number of entries does not show it, because the queue may begin again.
+        let mut has_added = false;
         for (number, entry) in entries.iter().enumerate() {
             if self.accepts(&mut state, first + number as u64, entry, has_checksum, gap_limit) {
                 state.entries.extend_from_slice(&entry.encode());
+                has_added = true;
             }
         }
-        state.entries.len() > before && !std::mem::replace(&mut state.is_listed, true)
+        has_added && !std::mem::replace(&mut state.is_listed, true)
     }
 
     /// Returns true if the entry for `offset` continues the queue and must be appended. Fills the
@@ -565,7 +567,7 @@ pub(super) fn set_removed(queue: &ConsumeQueue) {
 }
 
 /// Returns true if the queue is being forgotten, so that its offset is no longer saved.
-pub(super) fn is_forgotten(queue: &ConsumeQueue) -> bool {
+pub(crate) fn is_forgotten(queue: &ConsumeQueue) -> bool {
     queue.forgotten_end.load(Ordering::Acquire) == queue.next()
 }
 
@@ -580,10 +582,11 @@ fn begin_again(queue: &ConsumeQueue, state: &mut Unwritten) {
     queue.files.storage.has_begun_again.store(true, Ordering::Release);
 }
 
-/// Makes a queue that the writing process has forgotten like a new one.
+/// Makes a queue that another process or store has forgotten like a new one.
 fn clear_offsets(queue: &ConsumeQueue, state: &mut Unwritten) {
     queue.files.forget();
-    *state = Unwritten { is_listed: state.is_listed, ..Unwritten::default() };
+    let Unwritten { is_listed, is_changed, .. } = *state;
+    *state = Unwritten { is_listed, is_changed, ..Unwritten::default() };
     // The total of the topic stays, because waiters rely on its growth.
     for offset in [&queue.max, &queue.min, &queue.written, &queue.reserved, &queue.next.0] {
         offset.store(0, Ordering::Release);

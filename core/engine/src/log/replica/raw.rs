@@ -142,6 +142,11 @@ impl<'a> RawLog<'a> {
         Ok(())
     }
 
+    /// Creates the next segment if the log ends where that begins.
+    pub(crate) fn open_segment(&self) -> Result<()> {
+        Appender::new(self.log, Purpose::DrainingCopy)?.open_segment().map(drop)
+    }
+
     /// Makes the log continue at `base`, a later segment, without any of its records. The files
     /// wait for [`Log::remove_expired_files`]. Requires: the log is fenced, durable and
     /// acknowledged.

@@ -2,12 +2,13 @@
 //! like new ones (docs/design/decisions/102-short-lived-topics.md).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::release::{end_if_empty, is_released};
+use super::release::{delete_files, end_if_empty, is_released, sync_deletions};
 use super::{begin_again, clear_offsets, is_forgotten};
 use crate::base::offsets::QueueOffset;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 use crate::record::is_system_topic;
 
@@ -56,8 +57,30 @@ pub(crate) fn begin_forgetting(queues: &Queues, topics: &BTreeSet<String>) -> Re
     Ok(())
 }
 
+/// Like [`begin_forgetting`], for queues of a copy that may have files and may not be deleted.
+/// Requires: the same as [`delete_files`].
+pub(crate) fn begin_resetting(queues: &Queues, reset: &[Arc<ConsumeQueue>]) -> Result<()> {
+    let mut unused = Vec::new();
+    for queue in reset {
+        let end = queue.entry_bounds().max.get();
+        if !is_released(queue, end) {
+            unused.push((Arc::clone(queue), end));
+        }
+    }
+    delete_files(queues, &unused)?;
+    if let Some((queue, _)) = unused.iter().find(|(queue, end)| !is_released(queue, *end)) {
+        let text = "cannot forget a queue whose index entries could not be written";
+        return Err(Error::new(ErrorKind::Io, text).at(&queue.files.dir));
+    }
+    sync_deletions(queues)?;
+    for queue in reset {
+        queue.forgotten_end.store(queue.next(), Ordering::Release);
+    }
+    Ok(())
+}
+
 /// Removes a topic that no file lists any more, unless it is in use again. Requires: the index
-/// lock and the append lock are held, or the store is read-only.
+/// lock is held and no thread appends, or the store is read-only.
 pub(crate) fn remove_forgotten(queues: &Queues, topic: &str) {
     queues.table.remove_topic(topic, may_be_removed);
 }
@@ -105,8 +128,8 @@ pub(crate) fn possibly_forgotten(queues: &Queues) -> Vec<(String, u32)> {
     names
 }
 
-/// Forgets some of the queues that [`possibly_forgotten`] has returned. Those of a topic that is in
-/// use stay in memory, like new ones. Returns true if any has had messages.
+/// Forgets queues, ordered by name, that another process or store has forgotten. Those of a topic
+/// that is in use stay in memory, like new ones. Returns true if any has had messages.
 pub(crate) fn follow_forgotten(queues: &Queues, names: &[(String, u32)]) -> bool {
     let mut had_messages = false;
     for (topic, id) in names {
@@ -119,6 +142,20 @@ pub(crate) fn follow_forgotten(queues: &Queues, names: &[(String, u32)]) -> bool
         remove_forgotten(queues, &of_topic[0].0);
     }
     had_messages
+}
+
+/// Removes the topics that were in use at an earlier [`follow_forgotten`], and no longer are.
+/// Requires: the same as [`remove_forgotten`].
+pub(crate) fn remove_cleared(queues: &Queues) {
+    let mut topics = BTreeSet::new();
+    for queue in queues.all() {
+        if !queue.had_messages() && may_be_removed(&queue) {
+            topics.insert(queue.topic().to_owned());
+        }
+    }
+    for topic in topics {
+        remove_forgotten(queues, &topic);
+    }
 }
 
 /// Has a queue of a read-only store begin again if it has no records, and ends after `end`.

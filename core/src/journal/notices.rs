@@ -1,0 +1,137 @@
+//! The journal's part in forgetting the deleted topics of a replicated store (decision 107).
+//!
+//! A *notice* is a record with the entries of deleted queues that the leader is about to forget.
+
+use std::collections::BTreeSet;
+
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::append::write_notice;
+#[cfg(feature = "replication")]
+use spanlog_engine::engine::deletions::reset_queues;
+use spanlog_engine::error::Result;
+
+use crate::journal::deletions::{Deletions, changes_between};
+#[cfg(feature = "replication")]
+use crate::journal::deletions::{decode_deletion, decode_deletions, save_deletions};
+#[cfg(feature = "replication")]
+use crate::journal::format::decode_changes;
+use crate::journal::format::{Change, change_bytes, put_change};
+use crate::journal::map::{Journal, number_at};
+use crate::journal::records::max_part_bytes;
+use crate::journal::values::Values;
+
+/// The key of [`forgotten_before`].
+pub(super) const FORGOTTEN_BEFORE: &str = "$forgotten-before";
+
+/// The key of [`slave_end`].
+pub(super) const SLAVE_END: &str = "$slave-end";
+
+/// How far that position is set ahead, so that it rarely changes.
+#[cfg(feature = "replication")]
+const SLAVE_SEGMENTS: u64 = 64;
+
+/// Returns a position before which all records of forgotten topics are.
+pub(super) fn forgotten_before(values: &Values) -> Position {
+    Position::new(number_at(values, FORGOTTEN_BEFORE).unwrap_or(0))
+}
+
+/// Returns a position before which the logs of all RocketMQ slaves end, or 0 if there was none.
+pub fn slave_end(values: &Values) -> Position {
+    Position::new(number_at(values, SLAVE_END).unwrap_or(0))
+}
+
+fn position_change(key: &str, position: Position) -> Change {
+    (key.to_owned(), Some(position.get().to_be_bytes().to_vec()))
+}
+
+/// Returns the valid entries in the body of a notice.
+#[cfg(feature = "replication")]
+pub fn decode_notice(body: &[u8]) -> Deletions {
+    let changes = decode_changes(body).unwrap_or_default();
+    changes.iter().filter_map(|(key, value)| decode_deletion(key, value.as_ref()?)).collect()
+}
+
+impl Journal {
+    /// Has the followers forget deleted topics without records, and waits for them like an append.
+    pub fn announce_forgetting(&self, topics: &BTreeSet<String>) -> Result<()> {
+        let engine = &self.engine;
+        let mut ends = engine.queues().deletions();
+        ends.retain(|(topic, _), _| topics.contains(topic));
+        let before = self.read(forgotten_before)?.max(engine.log().start());
+        self.write(&mut [position_change(FORGOTTEN_BEFORE, before)])?;
+        // A follower obeys a notice at once, so no failover may undo the end of their ids.
+        self.replicate()?;
+        let max_bytes = max_part_bytes(engine);
+        let mut body = Vec::new();
+        for (key, value) in changes_between(&Deletions::new(), &ends) {
+            let value = value.expect("no entry is removed");
+            if body.len() + change_bytes(&key, &value) > max_bytes {
+                write_notice(engine, &body)?;
+                body.clear();
+            }
+            put_change(&mut body, &key, Some(&value));
+        }
+        write_notice(engine, &body)?;
+        self.replicate()
+    }
+
+    /// Like [`Journal::make_durable`], and also sends the log to followers that it does not wait
+    /// for.
+    fn replicate(&self) -> Result<()> {
+        self.publish()?;
+        self.make_durable()
+    }
+
+    /// Like [`reset_queues`], and removes their deletions from the map.
+    #[cfg(feature = "replication")]
+    pub fn reset_queues(&self, names: &[(String, u32)]) -> Result<()> {
+        let engine = &self.engine;
+        if !self.is_usable() {
+            return reset_queues(engine, names);
+        }
+        self.with(|state| {
+            let mut listed = decode_deletions(state.content.values());
+            listed.retain(|name, _| names.binary_search(name).is_ok());
+            let mut changes = changes_between(&listed, &Deletions::new());
+            changes.push(state.forgetting_time(engine));
+            state.write(engine, &mut changes, true)
+        })?;
+        self.flush()?;
+        // With the lock, because other threads apply deletions.
+        self.with(|_| reset_queues(engine, names))
+    }
+
+    /// Removes all deletions if the log has skipped changes, in which their names may have begun
+    /// again. The leader's whole map follows. Requires: the log is empty.
+    #[cfg(feature = "replication")]
+    pub fn drop_outdated_deletions(&self) -> Result<()> {
+        let engine = &self.engine;
+        if !self.is_usable() {
+            return Ok(());
+        }
+        self.with(|state| {
+            state.catch_up(engine)?;
+            if !state.is_incomplete() {
+                return Ok(());
+            }
+            let listed = decode_deletions(state.content.values());
+            state.write(engine, &mut changes_between(&listed, &Deletions::new()), true)?;
+            save_deletions(engine, Deletions::new())
+        })?;
+        self.flush()
+    }
+
+    /// Raises [`slave_end`] above `end`, and returns it.
+    #[cfg(feature = "replication")]
+    pub fn raise_slave_end(&self, end: Position) -> Result<Position> {
+        let engine = &self.engine;
+        self.with(|state| {
+            if slave_end(state.content.values()) <= end {
+                self.check_leading()?;
+                let ahead = end + SLAVE_SEGMENTS * engine.options().segment_size;
+                state.write(engine, &mut [position_change(SLAVE_END, ahead)], true)?;
+            }
+            Ok(slave_end(state.content.values()))
+        })
+    }
+}

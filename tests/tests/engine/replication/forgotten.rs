@@ -1,0 +1,288 @@
+//! All copies of a log forget the same deleted topics, and index a name that begins again.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use spanlog::internal::disk::Disk;
+use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::small_store::{ROOT, TOPIC};
+
+use super::{
+    Machine, elect, elect_linked, group, log_from, pair, report, start_write, wait_for,
+    wait_for_copy,
+};
+
+const REPLY: &str = "reply";
+
+fn send(store: &Store, topic: &str, queue: u32, body: &str) -> u64 {
+    store.append(&Message::new(topic, queue, body.as_bytes())).unwrap().queue_offset.get()
+}
+
+fn bodies(store: &Store, queue: u32) -> Vec<String> {
+    let first = store.bounds(REPLY, queue).unwrap().unwrap_or_default().min;
+    let batch = store.read(REPLY, queue, first, ReadLimits::new()).unwrap();
+    let bodies = batch.iter().map(|stored| stored.decode().unwrap().stored_body().to_vec());
+    bodies.map(|body| String::from_utf8(body).unwrap()).collect()
+}
+
+/// Appends to another topic until a new segment begins, and returns its base.
+fn next_segment(store: &Store) -> Position {
+    let end = store.watermarks().unwrap().appended;
+    loop {
+        store.append(&Message::new(TOPIC, 0, &[7; 500])).unwrap();
+        let base = store.segments().unwrap().last().unwrap().base;
+        if base > end {
+            return base;
+        }
+    }
+}
+
+/// Uses two queues of [`REPLY`] and deletes it. Returns the base of a segment after its records.
+fn use_and_delete(store: &Store) -> Position {
+    for queue in [0, 0, 0, 1] {
+        send(store, REPLY, queue, "old");
+    }
+    store.delete_topic(REPLY, false).unwrap();
+    next_segment(store)
+}
+
+/// Deletes the log before `start`, and returns when the store has forgotten `topic`. That passes
+/// over a queue at which a background step is just looking.
+fn forget(store: &Store, topic: &str, start: Position) {
+    wait_for(store, |_| store.trim(start).unwrap() >= start);
+    wait_for(store, |_| {
+        store.delete_topic("unused", false).unwrap();
+        store.bounds(topic, 0).unwrap().is_none()
+    });
+}
+
+#[test]
+fn a_group_forgets_deleted_topics() {
+    let machines = group::<2>().map(|machine| machine.forgetful());
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    // Their names need several notices.
+    let topics = Vec::from_iter((0..20).map(|number| format!("{REPLY}{number:0100}")));
+    for topic in &topics {
+        send(&leader, topic, 0, "old");
+        leader.delete_topic(topic, false).unwrap();
+    }
+    let start = next_segment(&leader);
+    for topic in &topics {
+        forget(&leader, topic, start);
+        assert_eq!(follower.bounds(topic, 0).unwrap(), None);
+    }
+    drop((leader, follower));
+    for machine in &machines {
+        machine.verify();
+        let folders = machine.disk.list(format!("{ROOT}/consumequeue").as_ref()).unwrap();
+        assert!(!folders.iter().any(|folder| folder.name.starts_with(REPLY)));
+        let store = machine.open();
+        assert!(topics.iter().all(|topic| store.bounds(topic, 0).unwrap().is_none()));
+    }
+}
+
+#[test]
+fn a_name_that_has_begun_again_keeps_its_jobs_in_a_failover() {
+    let machines = group::<2>().map(|machine| machine.forgetful());
+    let [first, second] = machines.each_ref().map(Machine::open);
+    elect(&first, 1, &[&second]);
+    // It keeps the entries of the old messages in memory.
+    let reader = machines[1].open_read_only();
+    let start = use_and_delete(&first);
+    wait_for_copy(&second, &first);
+    reader.refresh().unwrap();
+    // A caller at the follower still has the old queue.
+    let _batch = second.read(REPLY, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    forget(&first, REPLY, start);
+    drop(first.cursor(REPLY, "workers", CursorOptions::new()).unwrap());
+    assert_eq!(send(&first, REPLY, 0, "new"), 0);
+    elect(&second, 2, &[&first]);
+    assert_eq!(send(&second, REPLY, 1, "other"), 0);
+    let cursor = second.cursor(REPLY, "workers", CursorOptions::new()).unwrap();
+    assert_eq!(cursor.poll(ReadLimits::new(), Default::default()).unwrap().len(), 2);
+    wait_for_copy(&first, &second);
+    second.close().unwrap();
+    reader.refresh().unwrap();
+    for store in [&first, &reader] {
+        assert_eq!([bodies(store, 0), bodies(store, 1)], [["new"], ["other"]]);
+    }
+}
+
+/// The notice is written, but the leader does not forget the topic.
+#[test]
+fn a_topic_that_is_used_while_the_followers_are_told_continues_and_keeps_its_deletion() {
+    let machines = group::<2>().map(|machine| machine.forgetful());
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    let link = elect_linked(&leader, &follower);
+    let start = use_and_delete(&leader);
+    wait_for(&leader, |_| leader.trim(start).unwrap() == start);
+    send(&leader, "other", 0, "");
+    link.set_stalled(true);
+    let deleting = start_write(&leader, |leader| leader.delete_topic("other", false));
+    let sending = start_write(&leader, |leader| send(leader, REPLY, 0, "new"));
+    link.set_stalled(false);
+    deleting.join().unwrap().unwrap();
+    assert_eq!(sending.join().unwrap(), 3);
+    let list = machines[0].disk.read(format!("{ROOT}/.spanlog/deleted").as_ref()).unwrap().unwrap();
+    assert_eq!(String::from_utf8_lossy(&list).matches(REPLY).count(), 2, "one for each queue");
+    elect(&follower, 2, &[&leader]);
+    send(&follower, REPLY, 1, "other");
+    wait_for_copy(&leader, &follower);
+    for store in [&leader, &follower] {
+        assert_eq!([bodies(store, 0), bodies(store, 1)], [["new"], ["other"]]);
+    }
+}
+
+/// Returns a leader that has forgotten [`REPLY`] and used it again, and a closed standby that still
+/// has the old records. Without `has_notice`, the leader had lost the file with its role.
+fn reused_without_standby(has_notice: bool) -> (Arc<Store>, Machine) {
+    let [first, second] = pair().map(|machine| machine.forgetful());
+    let leader = first.open();
+    let start = use_and_delete(&leader);
+    wait_for_copy(&second.open(), &leader);
+    drop(leader);
+    if !has_notice {
+        first.disk.remove(format!("{ROOT}/.spanlog/replication").as_ref()).unwrap();
+    }
+    // Opened without the options of replication, as by a command.
+    forget(&Machine { disk: first.disk.clone(), ..Machine::new(&[]) }.open(), REPLY, start);
+    let leader = first.open();
+    assert_eq!(send(&leader, REPLY, 0, "new"), 0);
+    (leader, second)
+}
+
+/// Lets the standby catch up after its disk has failed at each call in turn. `check` gets it after
+/// its promotion.
+fn catch_up_after_failures(leader: &Store, standby: &Machine, check: impl Fn(&Store)) {
+    let end = leader.watermarks().unwrap().appended;
+    let mut rng = fastrand::Rng::with_seed(1);
+    for nth in 1.. {
+        let failing = standby.with_disk(standby.disk.kill());
+        let disk = Arc::new(FaultDisk::new(failing.disk.clone()));
+        disk.fail_from(nth);
+        let Ok(store) = failing.open_on(disk.clone()) else { continue };
+        wait_for(&store, |report| report.flushed >= end || !disk.fired().is_empty());
+        let has_failed = !disk.fired().is_empty();
+        let machine = failing.with_disk(failing.disk.crash(&mut || rng.bool()));
+        drop(store);
+        let store = machine.open();
+        wait_for(&store, |report| report.can_lead && report.acknowledged >= Some(end));
+        store.promote(true).unwrap();
+        check(&store);
+        drop(store);
+        machine.verify();
+        if !has_failed {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_follower_that_was_away_forgets_the_topic_before_it_stores_the_new_one() {
+    let (leader, standby) = reused_without_standby(true);
+    catch_up_after_failures(&leader, &standby, |store| {
+        assert_eq!(bodies(store, 0), ["new"]);
+        assert_eq!(send(store, REPLY, 0, "next"), 1);
+        // If the disk has failed at the notice, the other queue stays deleted.
+        assert!(store.queues().unwrap().iter().all(|queue| queue.queue == 0));
+    });
+}
+
+#[test]
+fn a_follower_needs_no_notice_to_index_a_name_that_begins_again() {
+    let (leader, standby) = reused_without_standby(false);
+    catch_up_after_failures(&leader, &standby, |store| {
+        assert_eq!(bodies(store, 0), ["new"]);
+        assert_eq!(send(store, REPLY, 0, "next"), 1);
+    });
+}
+
+/// It sees neither the notice nor offset 0.
+#[test]
+fn a_follower_that_starts_again_forgets_the_topics_of_the_part_that_it_skips() {
+    let (leader, standby) = reused_without_standby(true);
+    let start = next_segment(&leader);
+    wait_for(&leader, |_| leader.trim(start).unwrap() == start);
+    assert_eq!(send(&leader, REPLY, 0, "later"), 1);
+    catch_up_after_failures(&leader, &standby, |store| {
+        assert_eq!(bodies(store, 0), ["later"]);
+        assert_eq!(send(store, REPLY, 0, "next"), 2);
+        assert_eq!(store.bounds(REPLY, 1).unwrap(), None);
+    });
+}
+
+/// The queue ends at the offset at which its earlier namesake was deleted.
+#[test]
+fn a_follower_that_starts_again_takes_no_topic_for_an_earlier_deleted_one() {
+    let (leader, standby) = reused_without_standby(true);
+    assert_eq!(send(&leader, REPLY, 1, "new"), 0);
+    let start = next_segment(&leader);
+    wait_for(&leader, |_| leader.trim(start).unwrap() == start);
+    let store = standby.open();
+    wait_for_copy(&store, &leader);
+    store.promote(true).unwrap();
+    assert_eq!(store.queues().unwrap().iter().filter(|queue| queue.topic == REPLY).count(), 2);
+}
+
+/// The topic has no records, like a forgotten one.
+#[test]
+fn a_failover_undoes_the_deletion_of_a_topic_whose_jobs_have_moved() {
+    let [first, second] = group::<2>().map(|machine| machine.forgetful().open());
+    let link = elect_linked(&first, &second);
+    drop(first.cursor("jobs", "workers", CursorOptions::new()).unwrap());
+    send(&first, "jobs", 0, "paid");
+    forget(&first, REPLY, use_and_delete(&first));
+    link.set_stalled(true);
+    let deleting = start_write(&first, |first| first.delete_topic("jobs", false));
+    elect(&second, 2, &[&first]);
+    deleting.join().unwrap().unwrap_err();
+    wait_for_copy(&first, &second);
+    elect(&first, 3, &[&second]);
+    let cursor = first.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    assert_eq!(cursor.poll(ReadLimits::new(), Default::default()).unwrap().len(), 1);
+}
+
+#[test]
+fn a_raw_copy_takes_a_name_again_once_its_old_records_are_gone() {
+    let [original, copy] = [(); 2].map(|()| Machine::new(&[]).forgetful().open());
+    let update = || {
+        let end = copy.watermarks().unwrap().appended;
+        copy.append_log(end, &log_from(&original, end))
+    };
+    let start = use_and_delete(&original);
+    update().unwrap();
+    forget(&original, REPLY, start);
+    next_segment(&original);
+    update().unwrap();
+    assert!(bodies(&copy, 0).is_empty(), "the deleted messages have returned");
+    send(&original, REPLY, 0, "new");
+    assert_eq!(update().unwrap_err().kind(), ErrorKind::Invalid);
+    copy.trim(start).unwrap();
+    update().unwrap();
+    assert_eq!(bodies(&copy, 0), ["new"]);
+}
+
+/// RocketMQ would ignore the messages below the old end of the queue.
+#[test]
+fn no_name_begins_again_while_a_rocketmq_slave_can_continue() {
+    let machines = group::<2>().map(|machine| machine.forgetful());
+    let [first, second] = machines.each_ref().map(Machine::open);
+    elect(&first, 1, &[&second]);
+    let mut slave = TcpStream::connect(report(&first).address.unwrap()).unwrap();
+    slave.write_all(&[0; 8]).unwrap();
+    slave.read_exact(&mut [0; 12]).unwrap();
+    drop(slave);
+    let mut start = use_and_delete(&first);
+    elect(&second, 2, &[&first]);
+    wait_for(&second, |_| second.trim(start).unwrap() == start);
+    second.delete_topic("unused", false).unwrap();
+    assert_eq!(second.bounds(REPLY, 0).unwrap().unwrap().max.get(), 3);
+    for _ in 0..65 {
+        start = next_segment(&second);
+    }
+    forget(&second, REPLY, start);
+    assert_eq!(send(&second, REPLY, 0, "new"), 0);
+}

@@ -12,8 +12,7 @@ use spanlog_engine::log::LogState;
 use spanlog_engine::record::check_topic;
 
 use crate::journal::format::Change;
-use crate::journal::notices::forgotten_before;
-use crate::journal::values::Values;
+use crate::journal::values::{Values, number_at};
 
 /// The prefix of the keys of deleted topics.
 pub const DELETED: &str = "!";
@@ -27,6 +26,22 @@ pub(super) const FORGOTTEN: &str = "$forgotten";
 /// Returns that time in milliseconds since 1970, if any topic was ever forgotten.
 pub fn forgotten_ms(values: &Values) -> Option<i64> {
     Some(i64::from_be_bytes(values.get(FORGOTTEN)?.try_into().ok()?))
+}
+
+/// The key of [`forgotten_before`].
+pub(super) const FORGOTTEN_BEFORE: &str = "$forgotten-before";
+
+/// The key of [`slave_end`].
+pub(super) const SLAVE_END: &str = "$slave-end";
+
+/// Returns a position before which all records of forgotten topics are.
+pub(super) fn forgotten_before(values: &Values) -> Position {
+    Position::new(number_at(values, FORGOTTEN_BEFORE).unwrap_or(0))
+}
+
+/// Returns a position before which the logs of all RocketMQ slaves end, or 0 if there was none.
+pub fn slave_end(values: &Values) -> Position {
+    Position::new(number_at(values, SLAVE_END).unwrap_or(0))
 }
 
 /// The first offset that is not deleted, by topic and queue.

@@ -24,9 +24,8 @@ use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
 
 use crate::journal::content::{Content, ENDLESS};
-use crate::journal::deletions::Deletions;
+use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, SLAVE_END};
 use crate::journal::format::{Change, Moment, change_bytes};
-use crate::journal::notices::{FORGOTTEN_BEFORE, SLAVE_END};
 use crate::journal::policy::{
     POLICY, apply_policy, encode_options, encode_policy, has_group_options,
 };
@@ -38,7 +37,7 @@ use crate::journal::sizing::Claim;
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
 use crate::journal::topics::{Unpublished, decode_expirations, has_outdated_expiration};
-use crate::journal::values::Values;
+use crate::journal::values::{Values, number_at};
 use crate::options::Options;
 
 /// The key of the id of the store from which this one was last copied.
@@ -92,10 +91,6 @@ pub fn source_of(values: &Values) -> Option<u64> {
 /// Returns the end of the log of a backup after its last complete copy.
 pub fn copied_to(values: &Values) -> Option<Position> {
     number_at(values, COPIED).map(Position::new)
-}
-
-pub(super) fn number_at(values: &Values, key: &str) -> Option<u64> {
-    Some(u64::from_be_bytes(values.get(key)?.try_into().ok()?))
 }
 
 impl Journal {

@@ -42,14 +42,15 @@ mod topics;
 mod values;
 
 pub(crate) use content::Content;
-pub(crate) use deletions::{DEAD_LETTERS, DELETED, Deletions, decode_deletion, forgotten_ms};
+pub(crate) use deletions::{
+    DEAD_LETTERS, DELETED, Deletions, decode_deletion, forgotten_ms, slave_end,
+};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{CURSORS, Change, TABLE};
 pub(crate) use map::{IDS, Journal, copied_to, source_of};
 #[cfg(feature = "replication")]
 pub(crate) use notices::decode_notice;
-pub(crate) use notices::slave_end;
 pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use sizing::Claim;

@@ -4,41 +4,28 @@
 
 use std::collections::BTreeSet;
 
+#[cfg(feature = "replication")]
+use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::write_notice;
 #[cfg(feature = "replication")]
 use spanlog_engine::engine::deletions::reset_queues;
 use spanlog_engine::error::Result;
 
-use crate::journal::deletions::{Deletions, changes_between};
+use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, changes_between, forgotten_before};
 #[cfg(feature = "replication")]
-use crate::journal::deletions::{decode_deletion, decode_deletions, save_deletions};
+use crate::journal::deletions::{
+    SLAVE_END, decode_deletion, decode_deletions, save_deletions, slave_end,
+};
 #[cfg(feature = "replication")]
 use crate::journal::format::decode_changes;
 use crate::journal::format::{Change, change_bytes, put_change};
-use crate::journal::map::{Journal, number_at};
+use crate::journal::map::Journal;
 use crate::journal::records::max_part_bytes;
-use crate::journal::values::Values;
 
-/// The key of [`forgotten_before`].
-pub(super) const FORGOTTEN_BEFORE: &str = "$forgotten-before";
-
-/// The key of [`slave_end`].
-pub(super) const SLAVE_END: &str = "$slave-end";
-
-/// How far that position is set ahead, so that it rarely changes.
+/// How far [`slave_end`] is set ahead, so that it rarely changes.
 #[cfg(feature = "replication")]
 const SLAVE_SEGMENTS: u64 = 64;
-
-/// Returns a position before which all records of forgotten topics are.
-pub(super) fn forgotten_before(values: &Values) -> Position {
-    Position::new(number_at(values, FORGOTTEN_BEFORE).unwrap_or(0))
-}
-
-/// Returns a position before which the logs of all RocketMQ slaves end, or 0 if there was none.
-pub fn slave_end(values: &Values) -> Position {
-    Position::new(number_at(values, SLAVE_END).unwrap_or(0))
-}
 
 fn position_change(key: &str, position: Position) -> Change {
     (key.to_owned(), Some(position.get().to_be_bytes().to_vec()))
@@ -84,21 +71,21 @@ impl Journal {
 
     /// Like [`reset_queues`], and removes their deletions from the map.
     #[cfg(feature = "replication")]
-    pub fn reset_queues(&self, names: &[(String, u32)]) -> Result<()> {
+    pub fn reset_queues(&self, offsets: &NextOffsets) -> Result<()> {
         let engine = &self.engine;
         if !self.is_usable() {
-            return reset_queues(engine, names);
+            return reset_queues(engine, offsets);
         }
         self.with(|state| {
             let mut listed = decode_deletions(state.content.values());
-            listed.retain(|name, _| names.binary_search(name).is_ok());
+            listed.retain(|name, _| offsets.contains_key(name));
             let mut changes = changes_between(&listed, &Deletions::new());
             changes.push(state.forgetting_time(engine));
             state.write(engine, &mut changes, true)
         })?;
         self.flush()?;
         // With the lock, because other threads apply deletions.
-        self.with(|_| reset_queues(engine, names))
+        self.with(|_| reset_queues(engine, offsets))
     }
 
     /// Removes all deletions if the log has skipped changes, in which their names may have begun
@@ -109,11 +96,11 @@ impl Journal {
         if !self.is_usable() {
             return Ok(());
         }
+        self.follow()?;
+        if !self.with(|state| Ok(state.is_incomplete()))? {
+            return Ok(());
+        }
         self.with(|state| {
-            state.catch_up(engine)?;
-            if !state.is_incomplete() {
-                return Ok(());
-            }
             let listed = decode_deletions(state.content.values());
             state.write(engine, &mut changes_between(&listed, &Deletions::new()), true)?;
             save_deletions(engine, Deletions::new())

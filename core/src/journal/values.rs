@@ -25,6 +25,11 @@ pub struct Values {
     separate: BTreeMap<String, Vec<u8>>,
 }
 
+/// Returns the number that is the value of a key.
+pub(super) fn number_at(values: &Values, key: &str) -> Option<u64> {
+    Some(u64::from_be_bytes(values.get(key)?.try_into().ok()?))
+}
+
 impl Values {
     pub fn len(&self) -> usize {
         self.packed.len + self.separate.len()

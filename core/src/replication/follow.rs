@@ -15,8 +15,8 @@ use crate::encoding::Bytes;
 use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::epochs::{common_end, epoch_at, last_number};
-use crate::replication::forget::forget_skipped;
-use crate::replication::incoming::{Source, append_whole};
+use crate::replication::forget::{Source, forget_before, forget_skipped};
+use crate::replication::incoming::append_whole;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
@@ -201,7 +201,7 @@ impl Upstream<'_> {
     }
 
     /// Continues at the start of the leader's log, which is past the end of this one. After an
-    /// interruption, the next connection repeats the call.
+    /// interruption, the log is empty, and the next connection completes the work.
     fn restart(&mut self) -> Result<()> {
         let node = self.node;
         let start = self.status.start.max(node.engine.log().start());
@@ -213,7 +213,8 @@ impl Upstream<'_> {
                 return Err(Error::new(ErrorKind::Corrupt, text));
             };
             if position < start && start == node.engine.log().start() {
-                // A new leader may need this follower before it can index that far.
+                // A new leader may need this follower before it can index that far. A queue that
+                // ends too late is then corrected by its next record.
                 return Ok(());
             }
             let known = offsets.len();
@@ -223,15 +224,12 @@ impl Upstream<'_> {
             }
         }
         let _changing = node.lock_in(self.turn)?;
-        log::info!("starting again at {start}, with the leader's offsets");
-        node.cleaner.restart_at(start, &offsets)?;
-        // Only now are their records gone. Those that have begun again need their offsets then.
-        if forget_skipped(node, &offsets)? {
+        if node.engine.log().appended() < start {
+            log::info!("the leader's log begins at {start}: starting again there");
             node.cleaner.restart_at(start, &offsets)?;
+            (node.set_fenced)(true);
         }
-        node.journal.drop_outdated_deletions()?;
-        (node.set_fenced)(true);
-        Ok(())
+        forget_skipped(node, &offsets)
     }
 
     /// Returns true if the journal needs a whole copy. If `is_likely`, first applies the records
@@ -313,7 +311,8 @@ fn store(node: &Node, position: Position, records: &Records<'_>) -> Result<bool>
     let Records { bytes: Bytes(bytes), is_draining, .. } = *records;
     let purpose = if is_draining { Purpose::DrainingCopy } else { Purpose::Copy };
     let source = Source::Leader { start: records.grant.start, acknowledged: records.acknowledged };
-    let appended = append_whole(node, source, position, bytes, purpose);
+    let prepare = |at, bytes: &[u8]| forget_before(node, source, at, bytes);
+    let appended = append_whole(engine, position, bytes, purpose, &prepare);
     engine.log().flush_to(engine.log().appended())?;
     match appended {
         Err(error) if error.kind() == ErrorKind::Full => Ok(false),

@@ -4,7 +4,7 @@
 //! records, files and offsets. That depends on nothing but the record itself. The notices of a
 //! leader only make the space come back.
 
-use spanlog_engine::base::offsets::{NextOffsets, Position};
+use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
 use spanlog_engine::engine::deletions::has_records_from;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -13,8 +13,16 @@ use spanlog_engine::record::{Content, MessageView, classify_structure, is_system
 
 use crate::journal::{Deletions, decode_notice, forgotten_ms};
 use crate::replication::acks::set_replicated;
-use crate::replication::incoming::Source;
 use crate::replication::node::Node;
+
+/// Where the records come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A leader whose log begins at `start`, and is `acknowledged` that far.
+    Leader { start: Position, acknowledged: Position },
+    /// The caller of `append_log`.
+    Caller,
+}
 
 /// Forgets the queues that the first of these valid `records` requires, and returns the length of
 /// those that may be stored now. They begin at `start`, the end of the log.
@@ -28,7 +36,6 @@ pub fn forget_before(
     let limit = match source {
         Source::Leader { start, .. } => start.max(node.engine.log().start()),
         Source::Caller => node.engine.log().start(),
-        Source::Master => return Ok(records.len()),
     };
     let mut len = 0;
     while let Content::Record(view) = classify_structure(&records[len..], start.get() + len as u64)
@@ -51,22 +58,20 @@ pub fn forget_before(
     Ok(len)
 }
 
-/// Forgets the queues that end after the `offsets` at which an empty log continues. Returns true if
-/// there were any.
-pub fn forget_skipped(node: &Node, offsets: &NextOffsets) -> Result<bool> {
-    let mut names = Vec::new();
+/// Forgets the queues that end after the `offsets` at which an empty log continues.
+pub fn forget_skipped(node: &Node, offsets: &NextOffsets) -> Result<()> {
+    let mut lowered = NextOffsets::new();
     for queue in node.engine.queues().all() {
         let name = (queue.topic().to_owned(), queue.id());
-        let offset = offsets.get(&name).map_or(0, |offset| offset.get());
-        if offset < queue.next() && may_be_forgotten(node, &queue) {
-            names.push(name);
+        let offset = offsets.get(&name).copied().unwrap_or_default();
+        if offset.get() < queue.next() && may_be_forgotten(node, &queue) {
+            lowered.insert(name, offset);
         }
     }
-    if names.is_empty() {
-        return Ok(false);
+    if !lowered.is_empty() {
+        node.journal.reset_queues(&lowered)?;
     }
-    node.journal.reset_queues(&names)?;
-    Ok(true)
+    node.journal.drop_outdated_deletions()
 }
 
 fn may_be_forgotten(node: &Node, queue: &ConsumeQueue) -> bool {
@@ -102,7 +107,8 @@ fn begins_again(
 }
 
 fn obey_notice(node: &Node, source: Source, limit: Position, notice: &MessageView<'_>) {
-    if let Err(error) = forget(node, source, limit, decode_notice(notice.stored_body())) {
+    let ends = decode_notice(notice.stored_body());
+    if let Err(error) = forget(node, source, limit, ends, QueueOffset::ZERO) {
         log::warn!("keeping the names of deleted topics: {error}");
     }
 }
@@ -116,7 +122,8 @@ fn forget_earlier(
     view: &MessageView<'_>,
 ) -> Result<()> {
     let topic = view.topic();
-    forget(node, source, limit, Deletions::from([((topic.to_owned(), view.queue()), u64::MAX)]))?;
+    let ends = Deletions::from([((topic.to_owned(), view.queue()), u64::MAX)]);
+    forget(node, source, limit, ends, view.queue_offset())?;
     let has_forgotten = || matches!(node.journal.read(forgotten_ms), Ok(Some(_)));
     if source == Source::Caller && has_forgotten() && begins_again(node, source, limit, view)? {
         let text = format!(
@@ -140,14 +147,21 @@ fn acknowledge(node: &Node, source: Source) -> Result<()> {
 }
 
 /// Forgets the queues that have not passed their `ends`, and have no records from `limit` on.
-fn forget(node: &Node, source: Source, limit: Position, ends: Deletions) -> Result<()> {
+/// Their names continue at `next`.
+fn forget(
+    node: &Node,
+    source: Source,
+    limit: Position,
+    ends: Deletions,
+    next: QueueOffset,
+) -> Result<()> {
     let engine = &node.engine;
     acknowledge(node, source)?;
     engine.index_appended()?;
     if node.journal.is_usable() {
         node.journal.follow()?;
     }
-    let mut names = Vec::new();
+    let mut offsets = NextOffsets::new();
     let mut start = engine.log().start();
     for (name, end) in ends {
         let Some(queue) = engine.queues().find(&name.0, name.1) else { continue };
@@ -159,14 +173,14 @@ fn forget(node: &Node, source: Source, limit: Position, ends: Deletions) -> Resu
         while has_records_from(&queue, start)? {
             start += engine.options().segment_size;
         }
-        names.push(name);
+        offsets.insert(name, next);
     }
-    if names.is_empty() {
+    if offsets.is_empty() {
         return Ok(());
     }
     if engine.log().start() < start {
         node.grants.raise_start(start);
         node.cleaner.follow_trim(start)?;
     }
-    node.journal.reset_queues(&names)
+    node.journal.reset_queues(&offsets)
 }

@@ -12,19 +12,9 @@ use spanlog_engine::record::{
     is_padding,
 };
 
-use crate::replication::forget::forget_before;
-use crate::replication::node::Node;
-
-/// Where the bytes come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// A leader with this start of its log, which knows it to be `acknowledged` that far.
-    Leader { start: Position, acknowledged: Position },
-    /// A RocketMQ master.
-    Master,
-    /// The caller of `append_log`.
-    Caller,
-}
+/// Called with the end of the log and the valid records that are about to be stored there. Returns
+/// the length of those for which the store is ready, at least that of the first.
+pub type Prepare<'a> = &'a dyn Fn(Position, &[u8]) -> Result<usize>;
 
 /// The first part of a record or padding, which waits in memory for its rest.
 #[derive(Debug, Default)]
@@ -42,15 +32,14 @@ impl Incoming {
     /// bytes of the last call. After an error, only the end of the log is accepted.
     pub fn append(
         &mut self,
-        node: &Node,
-        source: Source,
+        engine: &Engine,
         position: Position,
         bytes: &[u8],
         purpose: Purpose,
+        prepare: Prepare<'_>,
     ) -> Result<()> {
-        let engine = &node.engine;
         let before = engine.log().appended();
-        let outcome = self.try_append(node, source, position, bytes, purpose);
+        let outcome = self.try_append(engine, position, bytes, purpose, prepare);
         if engine.log().appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
             engine.notifiers().prepare.notify_always();
         }
@@ -63,13 +52,12 @@ impl Incoming {
 
     fn try_append(
         &mut self,
-        node: &Node,
-        source: Source,
+        engine: &Engine,
         position: Position,
         bytes: &[u8],
         purpose: Purpose,
+        prepare: Prepare<'_>,
     ) -> Result<()> {
-        let engine = &node.engine;
         engine.log().admit(purpose)?;
         self.seek(engine, position, purpose)?;
         self.next += bytes.len() as u64;
@@ -89,7 +77,7 @@ impl Incoming {
             if len == 0 {
                 return Ok(());
             }
-            let len = forget_before(node, source, self.start, &self.bytes[..len])?;
+            let len = prepare(self.start, &self.bytes[..len])?;
             append_at(engine, self.start, &self.bytes[..len], purpose)?;
             let written = self.start..self.start + len as u64;
             self.advance(written.end);
@@ -126,13 +114,12 @@ impl Incoming {
 
 /// Appends whole records, or the header of a padding, at the end of the log.
 pub fn append_whole(
-    node: &Node,
-    source: Source,
+    engine: &Engine,
     position: Position,
     bytes: &[u8],
     purpose: Purpose,
+    prepare: Prepare<'_>,
 ) -> Result<()> {
-    let engine = &node.engine;
     if bytes.is_empty() {
         return Ok(());
     }
@@ -145,7 +132,7 @@ pub fn append_whole(
         return Ok(());
     }
     let mut incoming = Incoming::default();
-    incoming.append(node, source, position, bytes, purpose)?;
+    incoming.append(engine, position, bytes, purpose, prepare)?;
     let text = "the leader has sent a part of a record";
     if incoming.bytes.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
 }

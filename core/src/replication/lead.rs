@@ -10,6 +10,7 @@ use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::log::LogState;
 use spanlog_engine::read::Watcher;
+use spanlog_engine::record::is_system_topic;
 
 use crate::encoding::{Bytes, decode};
 use crate::replication::epochs::is_restart_at;
@@ -265,7 +266,13 @@ fn first_offsets(node: &Node, position: Position) -> Result<NextOffsets> {
     let queues = node.engine.queues();
     let mut offsets = NextOffsets::new();
     for queue in queues.all() {
-        let first = QueueOffset::new(queues.first_at(&queue, position)?);
+        // Read first, because it is only right while the queue has no later record.
+        let end = queue.reserved_end();
+        let mut first = QueueOffset::new(queues.first_at(&queue, position)?);
+        if first == queue.bounds().max && !is_system_topic(queue.topic()) {
+            // A follower must not forget the offsets of lost messages.
+            first = first.max(end);
+        }
         if first > QueueOffset::ZERO {
             offsets.insert((queue.topic().to_owned(), queue.id()), first);
         }

@@ -12,7 +12,6 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::Purpose;
 
 use crate::replication::compare::{find_difference, last_record};
-use crate::replication::incoming::Source;
 use crate::replication::network::{Network, Stream};
 use crate::replication::node::{Node, diverged, waiting};
 use crate::replication::report::{Replication, ReplicationState};
@@ -164,7 +163,7 @@ pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -
         let received = if bytes.is_empty() {
             Ok(())
         } else {
-            incoming.append(node, Source::Master, next, &bytes, Purpose::Copy)
+            incoming.append(engine, next, &bytes, Purpose::Copy, &|_, records| Ok(records.len()))
         };
         drop(incoming);
         next += bytes.len() as u64;

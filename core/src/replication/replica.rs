@@ -17,8 +17,8 @@ use crate::options::Options;
 use crate::replication::acks::{require_acks, set_replicated};
 use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
+use crate::replication::forget::{Source, forget_before};
 use crate::replication::grants::Grants;
-use crate::replication::incoming::Source;
 use crate::replication::membership::{MAX_NUMBER, Membership, read_membership};
 use crate::replication::network::Network;
 use crate::replication::node::{ASSIGNMENT_TIME, Changing, CurrentRole, Node, waiting};
@@ -393,7 +393,8 @@ impl Replica {
             let text = "cannot append raw bytes to a replicated store";
             return Err(Error::new(ErrorKind::Invalid, text).at(engine.root()));
         }
-        let outcome = incoming.append(&self.node, Source::Caller, position, bytes, Purpose::Copy);
+        let prepare = |at, records: &[u8]| forget_before(&self.node, Source::Caller, at, records);
+        let outcome = incoming.append(engine, position, bytes, Purpose::Copy, &prepare);
         let end = engine.log().appended();
         // Later appends take their offsets from the queues.
         let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));

@@ -257,6 +257,8 @@ fn prepare_corruption(world: &mut World) -> Checked<Vec<SegmentReport>> {
     let segments = world.shut_down(false)?;
     if world.rng.bool() {
         world.open()?;
+        // The opening completes moves, which renames their files.
+        return Ok(world.owner().segments()?);
     }
     Ok(segments)
 }

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::base::offsets::{Position, QueueOffset};
+use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
@@ -124,30 +124,28 @@ pub fn has_records_from(queue: &ConsumeQueue, position: Position) -> Result<bool
 }
 
 /// Forgets queues that the source of this copy has forgotten, durably, even if they are in use.
-/// Requires: `names` are in order, none of their records is in the log, and no other thread appends
-/// or deletes a topic.
-pub fn reset_queues(engine: &Engine, names: &[(String, u32)]) -> Result<()> {
+/// Their names continue at these offsets. Requires: none of their records is in the log, and no
+/// other thread appends or deletes a topic.
+pub fn reset_queues(engine: &Engine, offsets: &NextOffsets) -> Result<()> {
     let queues = &engine.queues;
     queues.raise_min(engine.log.start())?;
-    let mut deletions = queues.deletions();
-    let mut reset = Vec::new();
-    for name in names {
-        deletions.remove(name);
-        reset.push(queues.find_or_create(&name.0, name.1).into_owned());
-    }
-    let omitted = Checkpointer::new(engine).omit_reset(&reset).and_then(|()| {
+    let old_ends = queues.ends();
+    let old_deletions = queues.deletions();
+    let mut deletions = old_deletions.clone();
+    deletions.retain(|name, _| !offsets.contains_key(name));
+    let outcome = Checkpointer::new(engine).reset_queues(offsets).and_then(|()| {
         engine.directories.write_with_reserve(|| engine.set_deletions(deletions.clone()))
     });
-    if omitted.is_err() {
-        forget::cancel_forgetting(queues, &names.iter().map(|name| name.0.clone()).collect());
-        return omitted;
+    if outcome.is_err() {
+        // A file may still have the old offsets, so the next attempt has to find them too.
+        for (name, bounds) in old_ends.iter().filter(|(name, _)| offsets.contains_key(name)) {
+            queues.raise_next(&name.0, name.1, bounds.max);
+        }
+        queues.set_deletions(&old_deletions);
+        return outcome;
     }
-    drop(reset);
-    // A checkpoint must not see a queue of which only some offsets are cleared.
-    let _checkpointer = Checkpointer::new(engine);
     let mut indexing = engine.indexer.lock();
     indexing.forget_queues();
-    forget::follow_forgotten(queues, names);
     forget::remove_cleared(queues);
     Ok(())
 }

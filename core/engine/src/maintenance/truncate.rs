@@ -34,8 +34,8 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
 
 impl Cleaner {
     /// Deletes the whole log, which continues at `base`, and each queue at its offset in `offsets`.
-    /// For a copy that lacks records which its source has deleted. The call may be repeated.
-    /// Requires: the log is fenced and acknowledged, and no other thread copies records.
+    /// For a copy that lacks records which its source has deleted. Requires: the log is fenced
+    /// and acknowledged, and no other thread copies records.
     pub fn restart_at(&self, base: Position, offsets: &NextOffsets) -> Result<()> {
         let _schedule = self.deleting.lock();
         let engine = &self.engine;
@@ -43,10 +43,9 @@ impl Cleaner {
         engine.index_to(base)?;
         // First, because no record shows the offsets of queues whose messages have all expired.
         Checkpointer::new(engine).reserve_offsets(offsets)?;
-        if engine.log.start() < base {
-            let _indexing = engine.indexer.lock();
-            engine.log.raw().restart_at(base)?;
-        }
+        let indexing = engine.indexer.lock();
+        engine.log.raw().restart_at(base)?;
+        drop(indexing);
         self.engine.log.remove_expired_files()?;
         engine.index_to(base)?;
         // A queue with entries in memory would need fillers up to its new offset.

@@ -14,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, forget, release, shorten};
+use crate::index::consume_queue::{IndexEntry, forget, release, shorten};
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
 use crate::options::millis;
@@ -99,12 +99,13 @@ impl<'a> Checkpointer<'a> {
         Err(Error::new(ErrorKind::Io, "cannot replace the offset floors").at(&self.engine.root))
     }
 
-    /// Deletes the files of queues without records, and omits them like forgotten ones.
-    pub(crate) fn omit_reset(mut self, reset: &[Arc<ConsumeQueue>]) -> Result<()> {
+    /// Has queues without records continue at lower offsets, also in the offset table and the
+    /// floors. After an error, they may do so only in memory.
+    pub(crate) fn reset_queues(mut self, offsets: &NextOffsets) -> Result<()> {
         self.engine.check_open()?;
-        // An older offset table would ask for the files.
+        // An older offset table would ask for their files.
         self.save(Occasion::Running)?;
-        forget::begin_resetting(&self.engine.queues, reset)?;
+        forget::reset(&self.engine.queues, offsets)?;
         self.omit_forgotten()
     }
 

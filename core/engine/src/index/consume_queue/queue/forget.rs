@@ -2,12 +2,11 @@
 //! like new ones (docs/design/decisions/102-short-lived-topics.md).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::release::{delete_files, end_if_empty, is_released, sync_deletions};
 use super::{begin_again, clear_offsets, is_forgotten};
-use crate::base::offsets::QueueOffset;
+use crate::base::offsets::{NextOffsets, QueueOffset};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 use crate::record::is_system_topic;
@@ -57,14 +56,15 @@ pub(crate) fn begin_forgetting(queues: &Queues, topics: &BTreeSet<String>) -> Re
     Ok(())
 }
 
-/// Like [`begin_forgetting`], for queues of a copy that may have files and may not be deleted.
-/// Requires: the same as [`delete_files`].
-pub(crate) fn begin_resetting(queues: &Queues, reset: &[Arc<ConsumeQueue>]) -> Result<()> {
+/// Deletes the files of queues without records durably, and has them continue at these offsets.
+/// Requires: the same as [`delete_files`], and no thread appends.
+pub(crate) fn reset(queues: &Queues, offsets: &NextOffsets) -> Result<()> {
     let mut unused = Vec::new();
-    for queue in reset {
+    for (topic, id) in offsets.keys() {
+        let queue = queues.find_or_create(topic, *id).into_owned();
         let end = queue.entry_bounds().max.get();
-        if !is_released(queue, end) {
-            unused.push((Arc::clone(queue), end));
+        if !is_released(&queue, end) {
+            unused.push((queue, end));
         }
     }
     delete_files(queues, &unused)?;
@@ -73,10 +73,18 @@ pub(crate) fn begin_resetting(queues: &Queues, reset: &[Arc<ConsumeQueue>]) -> R
         return Err(Error::new(ErrorKind::Io, text).at(&queue.files.dir));
     }
     sync_deletions(queues)?;
-    for queue in reset {
-        queue.forgotten_end.store(queue.next(), Ordering::Release);
+    for ((topic, id), &offset) in offsets {
+        let queue = queues.find_or_create(topic, *id);
+        clear(&queue);
+        queue.reserve_below(offset);
     }
     Ok(())
+}
+
+/// Makes a queue like a new one, which may be removed until it gets an offset.
+fn clear(queue: &ConsumeQueue) {
+    clear_offsets(queue, &mut queue.state.0.lock());
+    queue.forgotten_end.store(0, Ordering::Release);
 }
 
 /// Removes a topic that no file lists any more, unless it is in use again. Requires: the index
@@ -128,15 +136,14 @@ pub(crate) fn possibly_forgotten(queues: &Queues) -> Vec<(String, u32)> {
     names
 }
 
-/// Forgets queues, ordered by name, that another process or store has forgotten. Those of a topic
-/// that is in use stay in memory, like new ones. Returns true if any has had messages.
+/// Forgets some of the queues that [`possibly_forgotten`] has returned. Those of a topic that is in
+/// use stay in memory, like new ones. Returns true if any has had messages.
 pub(crate) fn follow_forgotten(queues: &Queues, names: &[(String, u32)]) -> bool {
     let mut had_messages = false;
     for (topic, id) in names {
         let queue = queues.find(topic, *id).expect("one thread at a time removes queues");
         had_messages |= queue.had_messages();
-        clear_offsets(&queue, &mut queue.state.0.lock());
-        queue.forgotten_end.store(0, Ordering::Release);
+        clear(&queue);
     }
     for of_topic in names.chunk_by(|one, next| one.0 == next.0) {
         remove_forgotten(queues, &of_topic[0].0);
@@ -144,7 +151,7 @@ pub(crate) fn follow_forgotten(queues: &Queues, names: &[(String, u32)]) -> bool
     had_messages
 }
 
-/// Removes the topics that were in use at an earlier [`follow_forgotten`], and no longer are.
+/// Removes the topics whose queues were all [`reset`] to 0, unless they are in use.
 /// Requires: the same as [`remove_forgotten`].
 pub(crate) fn remove_cleared(queues: &Queues) {
     let mut topics = BTreeSet::new();

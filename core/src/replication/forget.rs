@@ -68,9 +68,7 @@ pub fn forget_skipped(node: &Node, offsets: &NextOffsets) -> Result<()> {
             lowered.insert(name, offset);
         }
     }
-    if !lowered.is_empty() {
-        node.journal.reset_queues(&lowered)?;
-    }
+    reset_queues(node, &lowered)?;
     node.journal.drop_outdated_deletions()
 }
 
@@ -175,12 +173,17 @@ fn forget(
         }
         offsets.insert(name, next);
     }
-    if offsets.is_empty() {
-        return Ok(());
-    }
     if engine.log().start() < start {
         node.grants.raise_start(start);
         node.cleaner.follow_trim(start)?;
     }
-    node.journal.reset_queues(&offsets)
+    reset_queues(node, &offsets)
+}
+
+fn reset_queues(node: &Node, offsets: &NextOffsets) -> Result<()> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    // Cleaning could otherwise give a queue the first offset that it had before.
+    node.cleaner.between_deletions(|| node.journal.reset_queues(offsets))
 }

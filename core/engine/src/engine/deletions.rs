@@ -125,7 +125,7 @@ pub fn has_records_from(queue: &ConsumeQueue, position: Position) -> Result<bool
 
 /// Forgets queues that the source of this copy has forgotten, durably, even if they are in use.
 /// Their names continue at these offsets. Requires: none of their records is in the log, and no
-/// other thread appends or deletes a topic.
+/// other thread appends, cleans or deletes a topic.
 pub fn reset_queues(engine: &Engine, offsets: &NextOffsets) -> Result<()> {
     let queues = &engine.queues;
     queues.raise_min(engine.log.start())?;

@@ -372,6 +372,12 @@ impl Cleaner {
         Ok(())
     }
 
+    /// Calls `work` while no segment is deleted, and no queue is trimmed.
+    pub fn between_deletions<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _schedule = self.deleting.lock();
+        work()
+    }
+
     /// Frees the space of deleted segments that readers no longer use. Requires: the lock
     /// `deleting` is held, so that no segment is added meanwhile.
     fn unmap_released(&self) {

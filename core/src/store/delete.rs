@@ -8,6 +8,7 @@ use spanlog_engine::engine::deletions::forgettable_topics;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::record::{check_topic, is_system_topic};
 
 use crate::journal::{Limits, slave_end};
@@ -46,6 +47,12 @@ impl LocalStore {
         // Messages first: after a crash in between, a new cursor would deliver them again.
         self.cursors.clear(&cursors, || self.delete_messages(topic))?;
         self.limited.forget_usage(topic);
+        // Only its files may show the end of a queue whose records are offline.
+        if offline_positions(&self.engine).is_empty()
+            && let Err(error) = self.cleaner.release_orphans(topic)
+        {
+            log::debug!("cannot delete the files of queues without messages: {error}");
+        }
         for cursor in cursors {
             match self.cursors.remove(topic, &cursor.name) {
                 // Its last handle removes it, or has just done so.

@@ -70,6 +70,28 @@ fn a_deleted_topic_leaves_no_files_and_keeps_its_offset() {
     assert_eq!(count_from(&open(&disk, bare_options()).unwrap(), "reply", 50), 1);
 }
 
+/// Seed 22012099. Neither the log nor the offset table knows the second queue.
+#[test]
+fn a_deleted_topic_leaves_no_files_of_a_queue_whose_records_were_all_lost() {
+    for few_queues in [0, 100] {
+        let disk = Arc::new(MemDisk::with_limits(Limits { few_queues, ..LIMITS }));
+        let store = open(&disk, bare_options()).unwrap();
+        put(&store, "reply");
+        store.close().unwrap();
+        let folder = Path::new(ROOT).join("consumequeue/reply/1");
+        disk.make_dir_unsynced(&folder).unwrap();
+        disk.replace(&folder.join("00000000000000000000"), &[0; 400]).unwrap();
+
+        let store = open(&disk, bare_options()).unwrap();
+        store.delete_topic("reply", false).unwrap();
+        pass_log(&store);
+        assert_eq!(folders(&disk), [""; 0]);
+        store.append(&Message::new("reply", 1, b"")).unwrap();
+        store.close().unwrap();
+        assert_eq!(files(disk.as_ref(), &folder).len(), 1);
+    }
+}
+
 #[test]
 fn many_expired_topics_lose_their_files_but_never_their_offsets() {
     for (count, kept) in [(2, 2), (10, 0)] {

@@ -35,6 +35,21 @@ impl Cleaner {
         self.release_queues().map(drop)
     }
 
+    /// Deletes the files of those queues of a deleted topic of which the store knows no message.
+    /// Cleaning does not find them. Requires: no part of the log is offline.
+    pub fn release_orphans(&self, topic: &str) -> Result<()> {
+        let engine = &self.engine;
+        let orphans = release::orphans(&engine.queues, topic)?;
+        if orphans.is_empty() {
+            return Ok(());
+        }
+        let _checkpointer = Checkpointer::new(engine);
+        // After the final checkpoint, the files belong to the next process that opens the store.
+        engine.check_open()?;
+        release::delete_files(&engine.queues, &orphans)?;
+        release::sync_deletions(&engine.queues)
+    }
+
     /// Called before each decision to delete unexpired segments, so that none is deleted for space
     /// that holds no messages. Requires: the lock `deleting` is held.
     pub(super) fn fit_files(&self) {

@@ -122,6 +122,27 @@ pub(crate) fn unused(queues: &Queues, is_whole: bool) -> Result<Vec<Unused>> {
     Ok(deleted)
 }
 
+/// Returns the queues of a topic that have a directory, although no message of theirs is known. A
+/// crash or damage has taken all their records.
+pub(crate) fn orphans(queues: &Queues, topic: &str) -> Result<Vec<Unused>> {
+    let mut ids = Vec::new();
+    for name in queues.directories(&queues.dir.join(topic))? {
+        if let Ok(id) = name.parse()
+            && queues.find(topic, id).is_none_or(|queue| !queue.had_messages())
+        {
+            ids.push(id);
+        }
+    }
+    if ids.is_empty() || queues.is_batch_topic(topic) {
+        return Ok(Vec::new());
+    }
+    // The file system may have listed a topic that differs in case.
+    if !queues.directories(&queues.dir)?.iter().any(|name| name == topic) {
+        return Ok(Vec::new());
+    }
+    Ok(ids.into_iter().map(|id| (queues.find_or_create(topic, id).into_owned(), 0)).collect())
+}
+
 /// Deletes the directories of these queues, and those of their topics if they are empty then.
 /// Requires: the checkpoint lock is held, and the saved offset table has no messages for them.
 pub(crate) fn delete_files(queues: &Queues, unused: &[Unused]) -> Result<()> {

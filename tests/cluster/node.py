@@ -29,6 +29,10 @@ class Node:
         """The reports and warnings of all runs."""
         return self._log.read_text()
 
+    def describe(self):
+        """Returns the last reports and warnings."""
+        return "\n".join(f"{self.root.name}: {line}" for line in self.output.splitlines()[-4:])
+
     def serve(self, *options):
         """Starts the server, and waits until it has opened the store."""
         return self.launch(*options).wait_until_open()
@@ -47,7 +51,10 @@ class Node:
 
     def wait_for_output(self, text, count=1):
         """Waits until this run has printed `text` so often. The server must keep running."""
-        wait_until(lambda: self.output.count(text, self._run_start) >= count or self.process.poll())
+        wait_until(
+            lambda: self.output.count(text, self._run_start) >= count or self.process.poll(),
+            self.describe,
+        )
         assert self.process.poll() is None, self.output
         return self
 
@@ -64,6 +71,12 @@ class Node:
 
     def bodies(self):
         return [message["body"] for message in self.run("read")]
+
+    def wait_for_bodies(self, bodies):
+        wait_until(
+            lambda: self.bodies() == bodies,
+            lambda: f"{[body[:10] for body in self.bodies()]}\n{self.describe()}",
+        )
 
     def report(self):
         return self.run("replication")[0]

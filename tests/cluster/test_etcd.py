@@ -54,7 +54,10 @@ def wait_for_members(etcd, nodes):
     def members():
         return {node.address: node.report()["incarnation"] for node in nodes}
 
-    wait_until(lambda: state(etcd).get("in_sync") == members(), lambda: state(etcd))
+    def describe():
+        return "\n".join([str(state(etcd)), *(node.describe() for node in nodes)])
+
+    wait_until(lambda: state(etcd).get("in_sync") == members(), describe)
 
 
 def find_leader(nodes):
@@ -244,7 +247,7 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
         launch(node).wait_until_open()
     nodes[0].wait_until_open()
     wait_for_members(etcd, nodes)
-    wait_until(lambda: nodes[0].bodies() == bodies)
+    nodes[0].wait_for_bodies(bodies)
     assert not (tmp_path / "a-1").exists()
 
     # Only etcd still knows that these segments belong to the group, so the node waits for it.
@@ -254,7 +257,7 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     launch(nodes[1]).wait_for_output("waiting for another node", count=2)
     etcd.start()
     nodes[1].wait_until_open()
-    wait_until(lambda: nodes[1].bodies() == bodies)
+    nodes[1].wait_for_bodies(bodies)
 
 
 def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the_log(
@@ -266,7 +269,7 @@ def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the
     for body in bodies:
         append(nodes, body)
     node = nodes[0]
-    wait_until(lambda: node.bodies() == bodies)
+    node.wait_for_bodies(bodies)
     node.stop()
     wait_for_members(etcd, nodes[1:])
     (node.root / f"commitlog/{1 << 16:020}").unlink()
@@ -298,7 +301,7 @@ def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the
         wait_until(lambda: has_reached(started.done))
         started.result()
     assert "cannot discard the log yet" in node.output
-    wait_until(lambda: node.bodies() == bodies)
+    node.wait_for_bodies(bodies)
 
 
 def test_a_leader_that_loses_a_segment_while_it_runs_copies_the_log_again(create_etcd, create_node):

@@ -20,12 +20,12 @@ def test_follower_survives_kills_and_replaces_its_master(create_broker, create_n
     sent = client.send(names, "orders", range(25), size=100_000)
     follower = create_node("follower").serve(*options)
     sent += client.send(names, "orders", range(25, 50))
-    wait_until(lambda: follower.bodies() == bodies(sent))
+    follower.wait_for_bodies(bodies(sent))
 
     follower.kill()
     sent += client.send(names, "orders", range(50, 65), size=70_000)
     follower.serve(*options)
-    wait_until(lambda: follower.bodies() == bodies(sent))
+    follower.wait_for_bodies(bodies(sent))
 
     master.kill()
     follower.wait_for("waiting")
@@ -80,5 +80,5 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
         node.serve(*options).wait_for("following")
         wait_until(lambda node=node: node.bodies()[-len(kept) :] == kept)
     wait_until(lambda: "begins at 131072" in (behind.report()["problem"] or ""))
-    wait_until(lambda: empty.bodies() == kept)
+    empty.wait_for_bodies(kept)
     assert_equal_logs(empty, master, segments=4)

@@ -15,10 +15,14 @@ const SKIP_PREFIX: &str = "skipped: ";
 
 const SLOWEST_COUNT: usize = 5;
 
+/// The summary repeats this much of each failure, because a service may keep only the end of a log.
+const REASON_LINES: usize = 20;
+
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     Passed,
-    Failed,
+    /// Contains what the runner says about it, which may be nothing.
+    Failed(String),
     /// Contains the reason.
     Skipped(String),
 }
@@ -28,6 +32,12 @@ pub struct TestResult {
     pub name: String,
     pub outcome: Outcome,
     pub duration: Duration,
+}
+
+impl TestResult {
+    pub fn has_failed(&self) -> bool {
+        matches!(self.outcome, Outcome::Failed(_))
+    }
 }
 
 /// Parses the JUnit XML of cargo-nextest, pytest or Node.js.
@@ -53,8 +63,8 @@ fn from_test_case(case: Node) -> TestResult {
 
 fn outcome(case: Node) -> Outcome {
     let child = |name: &str| case.children().find(|node| node.has_tag_name(name));
-    if child("failure").is_some() || child("error").is_some() {
-        return Outcome::Failed;
+    if let Some(failure) = child("failure").or_else(|| child("error")) {
+        return Outcome::Failed(failure.text().unwrap_or_default().to_owned());
     }
     if let Some(skipped) = child("skipped") {
         return Outcome::Skipped(skipped.attribute("message").unwrap_or_default().to_owned());
@@ -71,7 +81,7 @@ fn outcome(case: Node) -> Outcome {
 /// Returns "N passed, N failed, N skipped".
 pub fn totals(tests: &[TestResult]) -> String {
     let passed = tests.iter().filter(|test| test.outcome == Outcome::Passed).count();
-    let failed = tests.iter().filter(|test| test.outcome == Outcome::Failed).count();
+    let failed = tests.iter().filter(|test| test.has_failed()).count();
     format!("{passed} passed, {failed} failed, {} skipped", tests.len() - passed - failed)
 }
 
@@ -85,8 +95,8 @@ pub fn fail_unexpected_skips(tests: &mut [TestResult]) {
         if let Outcome::Skipped(reason) = &test.outcome
             && !is_expected_skip(test)
         {
-            test.name += &format!(": skipped ({reason}), but not in tests/expected-skips.txt");
-            test.outcome = Outcome::Failed;
+            let text = format!("skipped ({reason}), but not in tests/expected-skips.txt");
+            test.outcome = Outcome::Failed(text);
         }
     }
 }
@@ -103,8 +113,11 @@ pub fn summarize(mut tests: Vec<TestResult>) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for test in &tests {
         match &test.outcome {
-            Outcome::Failed => {
+            Outcome::Failed(reason) => {
                 println!("FAILED: {}", test.name);
+                for line in reason.lines().take(REASON_LINES) {
+                    println!("    {line:.200}");
+                }
                 code = ExitCode::FAILURE;
             }
             Outcome::Skipped(reason) if !is_expected_skip(test) => {
@@ -126,7 +139,7 @@ mod tests {
         let xml = "<testsuites><testsuite>
             <testcase classname='a' name='b' time='1.5'><system-out>not skipped: </system-out>
             </testcase>
-            <testcase name='c'><failure>\u{1b}[31m</failure></testcase>
+            <testcase name='c'><failure>\u{1b}[31mlate</failure></testcase>
             <testcase name='d'><error/></testcase>
             <testcase name='e'><skipped message='no Docker'/></testcase>
             <testcase name='f'><system-out>one\nskipped: no root\n</system-out></testcase>
@@ -135,6 +148,7 @@ mod tests {
         let tests = from_junit(xml).unwrap();
         assert_eq!(tests[0].name, "a b");
         assert_eq!(tests[0].duration, Duration::from_millis(1500));
+        assert_eq!(tests[1].outcome, Outcome::Failed("[31mlate".to_owned()));
         assert_eq!(tests[3].outcome, Outcome::Skipped("no Docker".to_owned()));
         assert_eq!(tests[4].outcome, Outcome::Skipped("no root".to_owned()));
         assert_eq!(totals(&tests), "1 passed, 2 failed, 3 skipped");

@@ -150,7 +150,7 @@ impl<'a> Step<'a> {
             Ok(()) => Outcome::Passed,
             Err(error) => {
                 self.print_failure(&error);
-                Outcome::Failed
+                Outcome::Failed(format!("{error:#}"))
             }
         };
         self.record(name, outcome, self.elapsed.get() - before);
@@ -171,7 +171,7 @@ impl<'a> Step<'a> {
             bail!("the runner did not write {}", report.display());
         };
         let tests = results::from_junit(&xml)?;
-        let has_failure = tests.iter().any(|test| test.outcome == Outcome::Failed);
+        let has_failure = tests.iter().any(TestResult::has_failed);
         let has_pass = tests.iter().any(|test| test.outcome == Outcome::Passed);
         for test in tests {
             self.record(&test.name, test.outcome, test.duration);
@@ -203,12 +203,12 @@ impl<'a> Step<'a> {
     fn finish(&self, outcome: Result<()>) -> bool {
         if let Err(error) = outcome {
             self.print_failure(&error);
-            self.record(&format!("{error:#}"), Outcome::Failed, Duration::ZERO);
+            self.record(&format!("{error:#}"), Outcome::Failed(String::new()), Duration::ZERO);
         }
         let prefix = format!("{}: ", self.name);
         let mut tests = self.session.results();
         tests.retain(|test| test.name.starts_with(&prefix));
-        let has_failure = tests.iter().any(|test| test.outcome == Outcome::Failed);
+        let has_failure = tests.iter().any(TestResult::has_failed);
         if tests.is_empty() && self.elapsed.get().is_zero() {
             return true;
         }

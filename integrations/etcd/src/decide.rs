@@ -391,6 +391,9 @@ impl Leadership {
 /// is not registered, has a wrong disk. Either a member has not restarted, or one of
 /// `min_followers` others is right.
 pub fn has_whole_log(view: &View, group: &Group) -> bool {
+    if is_outdated(view, group) {
+        return false;
+    }
     let is_valid = |node: &&Node| {
         node.can_lead && node.group_id == group.group_id && node.progress >= Some(group.floor)
     };

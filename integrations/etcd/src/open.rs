@@ -116,8 +116,8 @@ impl EtcdArgs {
         Store::open(root, options.clone()).map(Some)
     }
 
-    /// Waits for the grace period. The log is replaceable if other nodes had all acknowledged
-    /// messages for the last two leases. The key of a node that has ended does not last so long.
+    /// Waits at least for the grace period. The log is replaceable once other nodes have had all
+    /// acknowledged messages for two leases. The key of a node that has ended lasts less long.
     fn watch_for_copy(
         &self,
         session: &Session,
@@ -127,19 +127,20 @@ impl EtcdArgs {
         let lease = self.lease.max(MIN_LEASE);
         let start = Instant::now();
         let mut last_without = start;
-        let mut verdict = Verdict::Unknown;
-        while start.elapsed() < lease * GRACE_LEASES && !is_canceled() {
+        while !is_canceled() {
             session.keep_lease();
-            verdict = session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
+            let verdict = session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
             if verdict != Verdict::Replaceable {
                 last_without = Instant::now();
             }
+            let is_doubtful =
+                verdict == Verdict::Replaceable && last_without.elapsed() <= lease * 2;
+            if start.elapsed() >= lease * GRACE_LEASES && !is_doubtful {
+                return verdict;
+            }
             sleep(POLL);
         }
-        match verdict {
-            Verdict::Replaceable if last_without.elapsed() <= lease * 2 => Verdict::Unknown,
-            verdict => verdict,
-        }
+        Verdict::Unknown
     }
 }
 

@@ -7,7 +7,7 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::report::ReplicationState::{Leading, Waiting};
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
-use crate::decide::Decider;
+use crate::decide::{Decider, has_whole_log};
 use crate::keys::{Group, View};
 
 const TICK_MS: u64 = 50;
@@ -451,4 +451,16 @@ fn the_floor_stops_an_election_among_empty_disks() {
     assert!(!world.acknowledges_within(3 * LEASE_MS) && !world.has_lost);
     world.start(2);
     assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+}
+
+/// The members that a backup of etcd names may have left the set since.
+#[test]
+fn no_log_is_discarded_on_the_word_of_an_outdated_etcd() {
+    let mut world = World::new(0, 3, 1);
+    let old = world.group().clone();
+    world.kill(world.leader());
+    assert!(world.acknowledges_within(3 * LEASE_MS));
+    world.run(LEASE_MS);
+    assert!(has_whole_log(&world.etcd, world.group()));
+    assert!(!has_whole_log(&world.etcd, &old));
 }

@@ -474,7 +474,13 @@ fn copied_end(
         let is_just_forgotten = original.is_empty()
             && source_ends.get(&name).is_some_and(|&end| last < end)
             && source.bounds(&queue.topic, queue.queue)?.is_none();
-        if is_lost || is_just_forgotten || original.status() == ReadStatus::TooSmall {
+        let is_deleted = match original.status() {
+            ReadStatus::TooSmall => true,
+            // The first offset of the queue has not followed the start of the log yet.
+            ReadStatus::Removed => !original.has_met_loss(),
+            _ => false,
+        };
+        if is_lost || is_just_forgotten || is_deleted {
             continue;
         }
         let copied = identity(&copied, last);

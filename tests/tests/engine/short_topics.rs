@@ -763,6 +763,30 @@ fn a_backup_can_be_updated_whenever_its_source_deletes_and_forgets_a_topic() {
     }
 }
 
+/// Seed 22018095. After a failure, the queues of a reader can begin before its log.
+#[test]
+fn a_backup_can_be_updated_by_a_reader_that_has_failed_to_follow_retention() {
+    for nth in 1.. {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        put(&store, "reply");
+        copy(&store, &backup).unwrap();
+        fill_segment(&store);
+        put(&store, "reply");
+        let failing = Arc::new(FaultDisk::new(disk));
+        let reader = open(&failing, bare_options().read_only(true)).unwrap();
+        store.trim(store.watermarks().unwrap().appended).unwrap();
+        failing.fail_nth(Operation::List, nth, Failure::Io);
+        drop(reader.refresh());
+        if failing.fired().is_empty() {
+            return;
+        }
+        copy(&reader, &backup).unwrap();
+        assert_eq!(count_from(&backup, "reply", 0), 2);
+    }
+}
+
 /// Lets a paused thread run until its next call of `operation`.
 fn pause_again(disk: &FaultDisk, pause: &Barrier, operation: Operation) -> Arc<Barrier> {
     let next = disk.pause(operation);

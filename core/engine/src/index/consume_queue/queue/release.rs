@@ -137,7 +137,8 @@ pub(crate) fn orphans(queues: &Queues, topic: &str) -> Result<Vec<Unused>> {
         return Ok(Vec::new());
     }
     // The file system may have listed a topic that differs in case.
-    if !queues.directories(&queues.dir)?.iter().any(|name| name == topic) {
+    let is_listed = queues.directories(&queues.dir)?.iter().any(|name| name == topic);
+    if !is_listed || queues.claim(topic).is_err() {
         return Ok(Vec::new());
     }
     Ok(ids.into_iter().map(|id| (queues.find_or_create(topic, id).into_owned(), 0)).collect())

@@ -429,6 +429,10 @@ impl JournalFile {
             // If the root was moved, there will be no new file, and this one is still its journal.
             drop(file.sync());
             self.abandon();
+            // The caller's lock keeps a change from creating the file meanwhile.
+            if let Some(directories) = self.directories.upgrade() {
+                directories.drives().wait_for_deletion();
+            }
         }
         if self.is_stale || self.file.is_none() && self.flushed < self.written {
             self.start_half(content, flush_log)?;

@@ -1,6 +1,7 @@
 //! Whether the root of an open store still works.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::directory::drive::{FREEZE_CHECK_MS, SLICE, UNUSED_NAME};
 use crate::directory::drives::Drives;
@@ -12,6 +13,9 @@ use crate::error::{Error, ErrorKind, Result};
 /// The slices in which the disk of the root has to answer. Only reports depend on that, so it gets
 /// longer than the other disks.
 const ROOT_ANSWER_SLICES: u32 = 10;
+
+/// The time in which a program that deletes a root gets from any of its files to the registry.
+const DELETION_TIME: Duration = Duration::from_millis(500);
 
 impl Drives {
     /// Returns why the root was offline at the last probe, if it was.
@@ -28,6 +32,14 @@ impl Drives {
         let Ok(Some(why)) = self.why_root_is_absent() else { return Ok(()) };
         let text = format!("the root is offline: {why}");
         Err(Error::new(ErrorKind::Offline, text).at(&self.machine.root))
+    }
+
+    /// Waits until [`Drives::check_root`] can tell whether a file that has vanished was only the
+    /// first one of the root. `rm -r` would fail if that file were created again.
+    pub fn wait_for_deletion(&self) {
+        if self.check_root().is_ok() {
+            self.machine.pool.pause(DELETION_TIME);
+        }
     }
 
     /// Updates [`Drives::root_failure`], and logs a change.

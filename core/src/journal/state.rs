@@ -106,6 +106,17 @@ impl State {
         Moment { position: position.max(engine.log().visible().end()), next }
     }
 
+    /// Like [`State::now`], while the end of the log may be offline. When those records are back,
+    /// neither they nor a torn write among them may undo the change.
+    #[cold]
+    fn now_without_end(&mut self, engine: &Engine) -> Moment {
+        let end = engine.log().appended().min(engine.log().durable_limit());
+        if self.content.moment.next != ENDLESS.next {
+            self.restart(Moment { position: end, next: ENDLESS.next });
+        }
+        Moment { position: self.content.moment.position.max(end), next: ENDLESS.next }
+    }
+
     /// Saves and applies changes, which get the old values. Unless `has_room`, they need a longer
     /// file.
     pub fn write(&mut self, engine: &Engine, changes: &mut [Change], has_room: bool) -> Result<()> {
@@ -113,13 +124,11 @@ impl State {
             return Ok(());
         }
         engine.notifiers().flush.keep_active();
-        if engine.log().status().is(LogState::EndMissing)
-            && self.content.moment.next != ENDLESS.next
-        {
-            // The records that are offline must not undo these changes when they are back.
-            self.restart(Moment { position: engine.log().appended(), next: ENDLESS.next });
-        }
-        let moment = self.now(engine);
+        let moment = if engine.log().status().is(LogState::EndMissing) {
+            self.now_without_end(engine)
+        } else {
+            self.now(engine)
+        };
         let is_saved = has_room && self.file().append(moment, changes, 0)?;
         let Self { content, file, outgoing, needs_flush, .. } = self;
         content.moment = moment;

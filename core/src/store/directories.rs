@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::Directories;
 use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::Result;
@@ -20,11 +21,29 @@ impl LocalStore {
     }
 
     pub(crate) fn set_role(&self, path: &Path, role: Role) -> Result<()> {
-        self.writable_directories()?.set_role(path, role, |directory| {
-            self.engine.log().snapshot().last().is_some_and(|last| last.directory() == directory.id)
+        let directories = self.writable_directories()?;
+        let log = self.engine.log();
+        // Recovery can neither truncate a read-only segment nor write it again.
+        if role == Role::ReadOnly {
+            let end = self.end_of(directories.drives().find_path(path)?.id);
+            if end <= log.appended() {
+                log.flush_to(end)?;
+            }
+        }
+        directories.set_role(path, role, |directory| {
+            let has_last =
+                log.snapshot().last().is_some_and(|last| last.directory() == directory.id);
+            has_last || log.flushed() < self.end_of(directory.id)
         })?;
         self.mover.replan();
         Ok(())
+    }
+
+    /// Returns the end of the last segment in a directory, or 0 if it has none.
+    fn end_of(&self, directory: u64) -> Position {
+        let snapshot = self.engine.log().snapshot();
+        let last = snapshot.segments().iter().rfind(|segment| segment.directory() == directory);
+        last.map_or(Position::ZERO, |last| last.end())
     }
 
     pub(crate) fn set_usage(&self, path: &Path, usage: Option<Usage>) -> Result<()> {

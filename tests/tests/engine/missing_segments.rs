@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{ErrorKind, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
@@ -359,4 +359,50 @@ fn a_failed_file_with_a_bad_sector_stops_no_opening() {
     disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();
     assert_eq!(survivors(&store).numbers.last(), Some(&(MESSAGES - 1)));
+}
+
+/// Kills a store in which only the first message is durable, and changes its state while a segment
+/// is offline. Returns the disk and the path of that segment.
+fn used_without_unflushed_segment(number: usize) -> (Arc<MemDisk>, PathBuf) {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options()).unwrap();
+    append(&store, 0..1);
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    append(&store, 1..MESSAGES);
+    let path = store.segments().unwrap().remove(number).path;
+    let mem = Arc::new(mem.kill());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let unmounted = path.parent().map(Path::to_owned);
+    disk.set_conditions(Conditions { unmounted, ..Conditions::default() });
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.close().unwrap();
+    (mem, path)
+}
+
+/// The flush of the later segments says nothing about the one that was offline.
+#[test]
+fn a_segment_that_returns_unflushed_is_flushed_and_indexed() {
+    for number in 0..3 {
+        let (disk, _) = used_without_unflushed_segment(number);
+        open(&disk, bare_options()).unwrap().close().unwrap();
+        check(&open(&Arc::new(disk.crash(&mut || false)), bare_options()).unwrap(), 0..MESSAGES);
+    }
+}
+
+/// A power failure can keep a later segment and lose a write to an earlier one.
+#[test]
+fn a_segment_that_returns_torn_ends_the_log_and_undoes_no_change() {
+    for number in 0..2 {
+        let (disk, path) = used_without_unflushed_segment(number);
+        disk.open(&path, Access::Write).unwrap().zero(1024, 4096).unwrap();
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!(store.state("vote").unwrap().unwrap(), b"1");
+        let count = survivors(&store).numbers.len() as u32;
+        assert!((1..MESSAGES).contains(&count));
+        append(&store, count..MESSAGES);
+        store.close().unwrap();
+        check(&open(&disk, bare_options()).unwrap(), 0..MESSAGES);
+    }
 }

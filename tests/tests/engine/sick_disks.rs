@@ -15,7 +15,7 @@ use spanlog::report::DirectoryReport;
 use spanlog::{Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
-use spanlog_tests::scheduler::Delay;
+use spanlog_tests::scheduler::{Delay, before_each_call};
 use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{self, ROOT, append, check, files, open, try_append};
 
@@ -634,4 +634,49 @@ fn a_new_segment_file_that_could_not_be_used_or_removed_is_removed_later() {
     assert_eq!(machine.disk.fired(), [Operation::Map, Operation::Remove]);
     append(&store, failed..100);
     check(&store, 0..100);
+}
+
+/// `rm -r` fails if a file appears in a directory that it has listed.
+#[test]
+fn a_journal_is_not_written_again_into_a_root_that_is_being_deleted() {
+    let machine = Machine::default();
+    let _scheduler = machine.schedule();
+    let store = machine.open(small_store::options());
+    store.set_state("vote", Some(b"1")).unwrap();
+    let journal = Path::new(ROOT).join(".spanlog/journal");
+    machine.mem.remove(&journal).unwrap();
+
+    let mem = Arc::clone(&machine.mem);
+    let clock = Arc::clone(&machine.clock);
+    let due_ms = clock.now_ms() + 100;
+    let mut registry = Some(journal.with_file_name("store"));
+    let delete_registry = move |_: &Path| {
+        if let Some(path) = registry.take_if(|_| clock.now_ms() >= due_ms) {
+            mem.remove(&path).unwrap();
+        }
+    };
+    let error = before_each_call(delete_registry, || store.flush()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Offline);
+    assert!(machine.mem.stat(&journal).unwrap().is_none());
+}
+
+/// Seed 22015930. Recovery could not mend a segment there.
+#[test]
+fn a_directory_becomes_read_only_when_its_segments_are_durable() {
+    for is_failing in [false, true] {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options());
+        append(&store, 0..1);
+        store.flush().unwrap();
+        let first = active(&store);
+        if is_failing {
+            machine.disk.fail_nth(Operation::Sync, 1, Failure::Io);
+        }
+        append(&store, 1..20);
+        store.set_role(&first, Role::ReadOnly).unwrap();
+        assert!(store.watermarks().unwrap().flushed.get() >= 4096);
+        let disk = Arc::new(machine.mem.crash(&mut || false));
+        let store = open(&disk, small_store::bare_options()).unwrap();
+        assert!(store.watermarks().unwrap().appended.get() >= 4096);
+    }
 }

@@ -91,7 +91,7 @@ impl Directories {
     }
 
     /// Changes the role of a directory. If it is offline, it is tested at once.
-    /// `holds_end` returns true for the directory that contains the end of the log.
+    /// `holds_end` returns true for a directory with the end of the log, or with unflushed records.
     ///
     /// # Errors
     /// `Invalid` if the store has no such directory, or if the end of the log would be read-only.

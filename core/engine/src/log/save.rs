@@ -7,12 +7,28 @@ use crate::error::Result;
 use crate::log::{Log, LogState};
 
 impl Log {
+    /// Returns the position after which no flush makes the log durable: a crash has left records
+    /// there unflushed, and they are offline. They may return torn, or only in the page cache.
+    #[must_use]
+    pub fn durable_limit(&self) -> Position {
+        if !self.status.is(LogState::EndMissing) || self.gaps_are_lost() {
+            return Position::MAX_STORED;
+        }
+        let unsaved = self.saved.flushed().max(self.start())..self.appended();
+        self.snapshot().gaps_in(unsaved).first().map_or(Position::MAX_STORED, |gap| gap.start)
+    }
+
+    /// Returns the position before which no recovery ends the log.
+    pub(crate) fn durable(&self) -> Position {
+        self.flushed().min(self.durable_limit())
+    }
+
     /// Saves the watermarks. `clean` marks the store as closed cleanly.
     pub fn save_watermarks(&self, clean: bool) -> Result<()> {
         let mut file = self.saved.file.lock();
         // Read with the lock held, so that older watermarks never replace newer ones.
         let poisoned = self.status.is(LogState::Poisoned);
-        let flushed = self.flushed();
+        let flushed = self.durable();
         let start = self.start();
         // After `Log::restart_at`, there may be no segment that shows where the log is.
         let is_new = flushed == start && self.acks.are_required();

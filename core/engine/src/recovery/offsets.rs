@@ -120,8 +120,8 @@ impl Survey {
         Ok(ends)
     }
 
-    /// Returns false if the table describes records that were truncated on request. Only that
-    /// lowers the saved position up to which the log was durable.
+    /// Returns false if the table describes records that were truncated on request, or after a
+    /// torn write that was offline. Only then is it ahead of the saved watermarks.
     fn applies(&self, table: &OffsetTable, end: Position) -> bool {
         if table.position <= end {
             return true;

@@ -145,9 +145,9 @@ impl Survey {
         {
             return true;
         }
-        // A rebuild also needs the segments before the first one.
+        // They may also need the segments before the first one.
         let Some(saved) = &self.watermarks else { return false };
-        restored.is_none() && saved.start < start
+        restored.is_none_or(|position| position < start) && saved.start < start
     }
 
     /// Reads the log from the position of `scan` to its end, and completes the queues as far as it

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::Role;
+use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Access, Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOptions, ReadLimits};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
@@ -121,7 +121,9 @@ fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
     store.flush().unwrap();
     let first = active_directory(&store);
     append(&store, 1..20);
-    store.set_role(first, Role::ReadOnly).unwrap();
+    let disk = Arc::new(disk.kill());
+    let read_only = DirectoryOptions::new(first).role(Role::ReadOnly);
+    let _store = open(&disk, bare_options().directory(read_only).adopt(true)).unwrap();
     let outcome = open(&Arc::new(disk.crash(&mut || false)), bare_options());
     known_fault("log-ends-in-a-read-only-directory", outcome.is_ok());
 }
@@ -324,21 +326,6 @@ fn the_messages_of_a_failed_file_outlive_its_copy() {
     let (disk, copy_dir) = with_stale_file(45, true);
     let store = abandon(&disk, &copy_dir);
     known_fault("stale-segment-is-given-up", survivors(&store).numbers.starts_with(&[0, 1, 2]));
-}
-
-/// A power failure can keep a later segment and lose a write to an earlier one.
-#[test]
-fn a_segment_may_return_with_a_torn_write() {
-    let mem = Arc::new(MemDisk::new());
-    let store = open(&mem, options()).unwrap();
-    append(&store, 0..45);
-    let disk = Arc::new(FaultDisk::new(Arc::new(mem.kill())));
-    let second = store.segments().unwrap().remove(1).path;
-    disk.open(&second, Access::Write).unwrap().zero(1024, 4096).unwrap();
-    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
-    open(&disk, bare_options().allow_offline(true)).unwrap().close().unwrap();
-    disk.set_conditions(Conditions::default());
-    known_fault("offline-segment-returns-torn", open(&disk, bare_options()).is_ok());
 }
 
 /// Seed 12009985. The old file has all records, but only in the page cache.

@@ -3,10 +3,14 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::thread::sleep;
+use std::time::Duration;
 
+use spanlog::config::Role;
 use spanlog::internal::disk::Disk;
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC};
 
 use super::{
@@ -265,16 +269,66 @@ fn a_raw_copy_takes_a_name_again_once_its_old_records_are_gone() {
     assert_eq!(bodies(&copy, 0), ["new"]);
 }
 
+#[test]
+fn a_raw_copy_hides_a_topic_that_was_deleted_and_forgotten_between_two_calls() {
+    let [original, copy] = [(); 2].map(|()| Machine::new(&[]).forgetful().open());
+    let start = use_and_delete(&original);
+    let mut bytes = log_from(&original, Position::ZERO);
+    forget(&original, REPLY, start);
+    next_segment(&original);
+    bytes.extend(log_from(&original, Position::new(bytes.len() as u64)));
+    copy.append_log(Position::ZERO, &bytes).unwrap();
+    known_fault("raw-copy-keeps-a-forgotten-topic", bodies(&copy, 0).is_empty());
+}
+
+#[test]
+fn a_follower_with_a_read_only_directory_stores_a_name_that_begins_again() {
+    let [first, mut second] = pair().map(|machine| machine.forgetful());
+    second.options = second.options.directory("/d0").directory("/d1");
+    let leader = first.open();
+    let standby = second.open();
+    let start = use_and_delete(&leader);
+    wait_for_copy(&standby, &leader);
+    let oldest = standby.segments().unwrap().remove(0).path;
+    standby.set_role(oldest.parent().unwrap(), Role::ReadOnly).unwrap();
+    forget(&leader, REPLY, start);
+    send(&leader, REPLY, 0, "new");
+    let end = leader.watermarks().unwrap().appended;
+    let report = wait_for(&standby, |report| report.flushed >= end || report.problem.is_some());
+    known_fault("kept-segment-stops-a-follower", report.flushed >= end);
+}
+
+fn connect_slave_once(leader: &Store) {
+    let mut slave = TcpStream::connect(report(leader).address.unwrap()).unwrap();
+    slave.write_all(&[0; 8]).unwrap();
+    slave.read_exact(&mut [0; 12]).unwrap();
+}
+
+#[test]
+fn a_slave_is_known_after_a_failover_just_after_its_first_connection() {
+    let [first, second] = group::<2>().map(|machine| machine.forgetful().open());
+    let link = elect_linked(&first, &second);
+    let start = use_and_delete(&first);
+    link.set_stalled(true);
+    connect_slave_once(&first);
+    elect(&second, 2, &[&first]);
+    wait_for(&second, |_| second.trim(start).unwrap() == start);
+    // Each attempt passes over a queue at which a background step is just looking.
+    let is_kept = (0..1000).all(|_| {
+        second.delete_topic("unused", false).unwrap();
+        sleep(Duration::from_millis(2));
+        second.bounds(REPLY, 0).unwrap().is_some()
+    });
+    known_fault("failover-forgets-a-new-slave", is_kept);
+}
+
 /// RocketMQ would ignore the messages below the old end of the queue.
 #[test]
 fn no_name_begins_again_while_a_rocketmq_slave_can_continue() {
     let machines = group::<2>().map(|machine| machine.forgetful());
     let [first, second] = machines.each_ref().map(Machine::open);
     elect(&first, 1, &[&second]);
-    let mut slave = TcpStream::connect(report(&first).address.unwrap()).unwrap();
-    slave.write_all(&[0; 8]).unwrap();
-    slave.read_exact(&mut [0; 12]).unwrap();
-    drop(slave);
+    connect_slave_once(&first);
     let mut start = use_and_delete(&first);
     elect(&second, 2, &[&first]);
     wait_for(&second, |_| second.trim(start).unwrap() == start);

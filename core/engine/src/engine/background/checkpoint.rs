@@ -151,10 +151,11 @@ impl<'a> Checkpointer<'a> {
         let path = private_dir(&engine.root).join(OFFSET_TABLE);
         write_metadata(engine, || disk.replace(&path, &offset_table))?;
         checkpoints.offset_table.store(position.get(), Ordering::Release);
+        let durable = position.min(engine.log.durable());
         // This is only a second copy: the table has the offsets of empty queues, and other
         // reservations were saved when they were made.
         if let Some(file) = self.floors.as_mut()
-            && let Err(error) = file.keep(disk, position, &reservations, table.max_bounds_len())
+            && let Err(error) = file.keep(disk, durable, &reservations, table.max_bounds_len())
         {
             log::debug!("cannot update the offset floors: {error}");
         }
@@ -226,7 +227,7 @@ impl<'a> Checkpointer<'a> {
         engine.log.wait_for_appends();
         let position = engine.log.appended();
         engine.log.flush_to(position)?;
-        self.write_floors(&OffsetTable::of_bounds(position, queues))?;
+        self.write_floors(&OffsetTable::of_bounds(position.min(engine.log.durable()), queues))?;
         sync_last_name(&engine.log)?;
         let _indexing = engine.indexer.lock();
         let mut position = engine.indexed().max(engine.log.start());
@@ -243,7 +244,7 @@ impl<'a> Checkpointer<'a> {
         for ((topic, id), &end) in ends {
             engine.queues.raise_next(topic, *id, end);
         }
-        let table = OffsetTable::of_ends(engine.log.flushed(), &engine.queues.reservations());
+        let table = OffsetTable::of_ends(engine.log.durable(), &engine.queues.reservations());
         self.write_floors(&table)
     }
 
@@ -440,7 +441,7 @@ fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool 
 
 fn are_watermarks_due(engine: &Engine, saved_ms: Option<i64>, now_ms: i64) -> bool {
     let saved = engine.log.saved.flushed();
-    let growth = engine.log.flushed().since(saved);
+    let growth = engine.log.durable().since(saved);
     let is_old = saved_ms.is_none_or(|ms| ms.abs_diff(now_ms) >= WATERMARKS_MS);
     growth >= Slots::WORTHWHILE_BYTES || growth > 0 && is_old
 }

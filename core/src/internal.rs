@@ -22,6 +22,18 @@ pub use crate::journal::write_file as write_journal;
 pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
 pub use crate::spelling::respell_options;
 pub use crate::timer::{is_interrupted, wait_in_slices};
+use crate::{Position, Result, Store};
+
+/// Stores `bytes` as a follower does with a frame of its RocketMQ master, and returns the new end
+/// of the log. Tests reach that code through this function, without threads or sockets. It makes no
+/// usable copy of a store: its cursors, ids and deleted topics need replication or a backup.
+///
+/// # Errors
+/// `Invalid` if the bytes do not continue the log or the store is replicated, `Corrupt` for an
+/// invalid record, or as [`Store::append`]. The whole records before a failure were appended.
+pub fn append_log(store: &Store, position: Position, bytes: &[u8]) -> Result<Position> {
+    store.local()?.append_log(position, bytes)
+}
 
 /// The interface to the operating system, with an implementation in memory for tests. The functions
 /// of the public types that take a disk are hidden, and as unstable as this module.

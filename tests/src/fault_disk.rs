@@ -198,6 +198,8 @@ pub struct Conditions {
     /// A file that cannot be opened for writing, because it belongs to another user. It can be
     /// removed.
     pub protected: Option<PathBuf>,
+    /// A directory of another user. Nothing below it can be created, removed or opened for writing.
+    pub foreign: Option<PathBuf>,
 }
 
 impl Conditions {
@@ -474,6 +476,14 @@ impl FaultDisk {
         self.plan().unreadable = Some(path.to_owned());
     }
 
+    /// See [`Conditions::foreign`].
+    fn check_owner(&self, path: &Path) -> Result<()> {
+        if self.plan().conditions.foreign.as_ref().is_some_and(|dir| path.starts_with(dir)) {
+            return Err(Error::io("change", path, io::Error::from_raw_os_error(libc::EACCES)));
+        }
+        Ok(())
+    }
+
     /// Returns true if calls fail because the process has ended, or is about to.
     fn is_killed(&self) -> bool {
         self.plan().faults.iter().any(Fault::ends_process)
@@ -633,6 +643,7 @@ impl Disk for FaultDisk {
 
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
         self.enter_path(Operation::Create, dir)?;
+        self.check_owner(dir)?;
         Ok(self.wrap(self.inner().create(dir, len)?, dir))
     }
 
@@ -640,6 +651,9 @@ impl Disk for FaultDisk {
         self.enter_path(Operation::Open, path)?;
         if access == Access::Write && self.plan().conditions.protected.as_deref() == Some(path) {
             return Err(Error::io("open file", path, io::Error::from_raw_os_error(libc::EACCES)));
+        }
+        if access == Access::Write {
+            self.check_owner(path)?;
         }
         Ok(self.wrap(self.inner().open(path, access)?, path))
     }
@@ -666,6 +680,7 @@ impl Disk for FaultDisk {
 
     fn remove(&self, path: &Path) -> Result<()> {
         self.enter_path(Operation::Remove, path)?;
+        self.check_owner(path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);
         self.inner().remove(path)
     }

@@ -250,42 +250,4 @@ impl Store {
     pub fn read_log(&self, position: Position, max_bytes: usize) -> Result<Vec<u8>> {
         self.local()?.read_log(position, max_bytes)
     }
-
-    /// Appends bytes that [`Store::read_log`] returned for `position` in another store with the
-    /// same segment length. Returns the new end of the log.
-    ///
-    /// `position` must be the end of the log. A record that is cut waits in memory, and the next
-    /// call may then continue after it. A new store also accepts the start of any segment, where
-    /// its log then begins. Nothing else may append at the same time, so open the store with the
-    /// option `deliver` off.
-    ///
-    /// ```
-    /// use spanlog::{Message, Options, Position, Store};
-    /// let dir = tempfile::tempdir().unwrap();
-    /// let original = Store::open(dir.path().join("a"), Options::new())?;
-    /// let receipt = original.append(&Message::new("orders", 0, b"tea"))?;
-    ///
-    /// let copy = Store::open(dir.path().join("b"), Options::new().deliver(false))?;
-    /// let bytes = original.read_log(Position::ZERO, 1 << 20)?;
-    /// assert_eq!(copy.append_log(Position::ZERO, &bytes[..10])?, Position::ZERO);
-    /// assert_eq!(copy.append_log(Position::new(10), &bytes[10..])?, receipt.end);
-    /// # Ok::<(), spanlog::Error>(())
-    /// ```
-    ///
-    /// # Errors
-    /// - `Invalid`: the bytes do not continue the log, whose end is the error's limit; the segment
-    ///   lengths differ; a forgotten topic begins again while this store has its earlier records;
-    ///   or the store is read-only, shared, or a node of a replication group.
-    /// - `Corrupt`: a record is invalid, or was written for another position.
-    /// - `Full`, `Offline`, `Io`, `Poisoned`, `Closed`: as [`Store::append`].
-    ///
-    /// The whole records before the failure were appended. Continue at the end of the log.
-    #[doc(hidden)]
-    pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        if self.is_shared() {
-            let text = "cannot append raw bytes to a shared store";
-            return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
-        }
-        self.local()?.append_log(position, bytes)
-    }
 }

@@ -6,9 +6,9 @@ use std::ops::Bound::Included;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::deletions::records_end;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
-use spanlog_engine::log::LogState;
 use spanlog_engine::record::check_topic;
 
 use crate::journal::format::Change;
@@ -82,11 +82,10 @@ pub(super) fn copied_deletions(engine: &Engine, values: &Values) -> Result<Delet
     // This store has forgotten the others, so they would hide the next messages of those names.
     ends.retain(|(topic, id), _| queues.find(topic, *id).is_some_and(|one| one.had_messages()));
     // The values lack a deletion if its topic was forgotten, or if a failover has undone it.
-    let has_failovers = engine.log().status().is(LogState::Following);
     for (name, end) in queues.deletions() {
         if !ends.contains_key(&name)
             && let Some(queue) = queues.find(&name.0, name.1)
-            && (!has_failovers || seems_forgotten(values, &queue)?)
+            && seems_forgotten(engine, values, &queue)?
         {
             ends.insert(name, end);
         }
@@ -96,7 +95,7 @@ pub(super) fn copied_deletions(engine: &Engine, values: &Values) -> Result<Delet
 
 /// Returns true if a leader may have forgotten the queue, and its deletion can hide nothing that
 /// the group needs. Jobs and dead letters may have moved to later records.
-fn seems_forgotten(values: &Values, queue: &ConsumeQueue) -> Result<bool> {
+fn seems_forgotten(engine: &Engine, values: &Values, queue: &ConsumeQueue) -> Result<bool> {
     let before = forgotten_before(values);
     let prefix = format!("{}/", queue.topic());
     let next_entry = values.entries_from(Included(&prefix)).next();
@@ -104,7 +103,10 @@ fn seems_forgotten(values: &Values, queue: &ConsumeQueue) -> Result<bool> {
     if before == Position::ZERO || has_cursor || queue.topic().starts_with(DEAD_LETTERS) {
         return Ok(false);
     }
-    Ok(queue.first_at(before)? >= queue.deleted_below().min(queue.bounds().max.get()))
+    if queue.bounds().max.get() <= queue.deleted_below() {
+        return Ok(records_end(engine, queue)? <= before);
+    }
+    Ok(queue.first_at(before)? >= queue.deleted_below())
 }
 
 /// Makes the engine hide exactly these messages, durably, as far as their queues reach.

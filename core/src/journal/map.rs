@@ -593,11 +593,6 @@ impl Journal {
         self.follow_policy()
     }
 
-    /// Returns the offset after the records of changes that the map reflects, if it is usable.
-    pub fn applied(&self) -> Option<u64> {
-        Some(self.state.lock().as_ref().ok()?.content.moment.next)
-    }
-
     /// Deletes the messages of queues below these offsets, durably. This works on a full disk.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use crate::encoding::Bytes;
 use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::epochs::{common_end, epoch_at, last_number};
-use crate::replication::forget::{Source, forget_before, forget_skipped};
+use crate::replication::forget::{LeaderLog, forget_before, forget_skipped};
 use crate::replication::incoming::append_whole;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, diverged, waiting};
@@ -310,8 +310,8 @@ fn store(node: &Node, position: Position, records: &Records<'_>) -> Result<bool>
     }
     let Records { bytes: Bytes(bytes), is_draining, .. } = *records;
     let purpose = if is_draining { Purpose::DrainingCopy } else { Purpose::Copy };
-    let source = Source::Leader { start: records.grant.start, acknowledged: records.acknowledged };
-    let prepare = |at, bytes: &[u8]| forget_before(node, source, at, bytes);
+    let leader = LeaderLog { start: records.grant.start, acknowledged: records.acknowledged };
+    let prepare = |at, bytes: &[u8]| forget_before(node, leader, at, bytes);
     let appended = append_whole(engine, position, bytes, purpose, &prepare);
     engine.log().flush_to(engine.log().appended())?;
     match appended {

@@ -41,6 +41,8 @@ pub struct Followers {
     /// When the node began to lead. A new connection counts its lag from then: otherwise a follower
     /// that keeps failing and reconnecting would never seem to lag.
     pub began_ms: i64,
+    /// RocketMQ slaves may get the log before this position, because the journal has it durably.
+    pub slave_end: Position,
 }
 
 impl Follower {

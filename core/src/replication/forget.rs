@@ -1,4 +1,4 @@
-//! A copy of a log forgets the deleted topics that its source has forgotten (decision 107).
+//! A follower forgets the deleted topics that its leader has forgotten (decision 107).
 //!
 //! **No record that begins a name again is stored before the earlier queue is gone**, with its
 //! records, files and offsets. That depends on nothing but the record itself. The notices of a
@@ -6,50 +6,45 @@
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
-use spanlog_engine::engine::deletions::has_records_from;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::engine::deletions::records_end;
+use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::record::{Content, MessageView, classify_structure, is_system_topic};
 
-use crate::journal::{Deletions, decode_notice, forgotten_ms};
+use crate::journal::{Deletions, decode_notice};
 use crate::replication::acks::set_replicated;
 use crate::replication::node::Node;
 
-/// Where the records come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// A leader whose log begins at `start`, and is `acknowledged` that far.
-    Leader { start: Position, acknowledged: Position },
-    /// The caller of `append_log`.
-    Caller,
+/// What a leader has sent about its log, with some records.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaderLog {
+    /// The records of forgotten queues that are before this position can be deleted.
+    pub start: Position,
+    pub acknowledged: Position,
 }
 
 /// Forgets the queues that the first of these valid `records` requires, and returns the length of
 /// those that may be stored now. They begin at `start`, the end of the log.
 pub fn forget_before(
     node: &Node,
-    source: Source,
+    leader: LeaderLog,
     start: Position,
     records: &[u8],
 ) -> Result<usize> {
-    // The records of forgotten queues that are before this position can be deleted.
-    let limit = match source {
-        Source::Leader { start, .. } => start.max(node.engine.log().start()),
-        Source::Caller => node.engine.log().start(),
-    };
+    let leader = LeaderLog { start: leader.start.max(node.engine.log().start()), ..leader };
     let mut len = 0;
     while let Content::Record(view) = classify_structure(&records[len..], start.get() + len as u64)
     {
         let is_notice = view.queue() == NOTICE_QUEUE && view.topic() == JOURNAL_TOPIC;
-        if is_notice || begins_again(node, source, limit, &view)? {
+        if is_notice || begins_again(node, leader, &view)? {
             // The earlier records may have ended or moved what keeps the old segments.
             if len > 0 {
                 break;
             }
             if is_notice {
-                obey_notice(node, source, limit, &view);
+                obey_notice(node, leader, &view);
             } else {
-                forget_earlier(node, source, limit, &view)?;
+                forget_earlier(node, leader, &view)?;
             }
         }
         len += view.size() as usize;
@@ -79,82 +74,52 @@ fn may_be_forgotten(node: &Node, queue: &ConsumeQueue) -> bool {
 }
 
 /// Returns true if the record belongs to a later use of its name than the queue of this store.
-fn begins_again(
-    node: &Node,
-    source: Source,
-    limit: Position,
-    view: &MessageView<'_>,
-) -> Result<bool> {
+fn begins_again(node: &Node, leader: LeaderLog, view: &MessageView<'_>) -> Result<bool> {
     if !view.has_index_entry() {
         return Ok(false);
     }
     let engine = &node.engine;
     let offset = view.queue_offset().get();
-    // The earlier records are in segments that the source has deleted.
-    let earlier_end = if source == Source::Caller { engine.log().appended() } else { limit };
-    if offset == 0 && engine.indexed() < earlier_end {
-        acknowledge(node, source)?;
-        engine.index_to(earlier_end)?;
+    // The earlier records are in segments that the leader has deleted.
+    if offset == 0 && engine.indexed() < leader.start {
+        acknowledge(node, leader)?;
+        engine.index_to(leader.start)?;
     }
     let Some(queue) = engine.queues().find(view.topic(), view.queue()) else { return Ok(false) };
     if offset >= queue.next() || !may_be_forgotten(node, &queue) {
         return Ok(false);
     }
     // A follower that has started again may have skipped offset 0.
-    Ok(offset == 0 || !has_records_from(&queue, engine.log().start())?)
+    Ok(offset == 0 || records_end(engine, &queue)? <= engine.log().start())
 }
 
-fn obey_notice(node: &Node, source: Source, limit: Position, notice: &MessageView<'_>) {
+fn obey_notice(node: &Node, leader: LeaderLog, notice: &MessageView<'_>) {
     let ends = decode_notice(notice.stored_body());
-    if let Err(error) = forget(node, source, limit, ends, QueueOffset::ZERO) {
+    if let Err(error) = forget(node, leader, ends, QueueOffset::ZERO) {
         log::warn!("keeping the names of deleted topics: {error}");
     }
 }
 
 /// Forgets the queue whose name begins again with this record. If a leader has the earlier records
 /// too, RocketMQ has created the topic again, and the queue stays as it does there.
-fn forget_earlier(
-    node: &Node,
-    source: Source,
-    limit: Position,
-    view: &MessageView<'_>,
-) -> Result<()> {
-    let topic = view.topic();
-    let ends = Deletions::from([((topic.to_owned(), view.queue()), u64::MAX)]);
-    forget(node, source, limit, ends, view.queue_offset())?;
-    let has_forgotten = || matches!(node.journal.read(forgotten_ms), Ok(Some(_)));
-    if source == Source::Caller && has_forgotten() && begins_again(node, source, limit, view)? {
-        let text = format!(
-            "topic {topic} has begun at offset 0 again, and this store has records from before \
-             its deletion: trim it"
-        );
-        let error = Error::new(ErrorKind::Invalid, text).at(node.engine.root());
-        return Err(error.with_offset(view.position().get()));
-    }
-    Ok(())
+fn forget_earlier(node: &Node, leader: LeaderLog, view: &MessageView<'_>) -> Result<()> {
+    let ends = Deletions::from([((view.topic().to_owned(), view.queue()), u64::MAX)]);
+    forget(node, leader, ends, view.queue_offset())
 }
 
 /// Makes the stored records visible, as far as the leader knows them to be acknowledged.
-fn acknowledge(node: &Node, source: Source) -> Result<()> {
+fn acknowledge(node: &Node, leader: LeaderLog) -> Result<()> {
     let log = node.engine.log();
     log.flush_to(log.appended())?;
-    if let Source::Leader { acknowledged, .. } = source {
-        set_replicated(&node.engine, acknowledged.min(log.flushed()));
-    }
+    set_replicated(&node.engine, leader.acknowledged.min(log.flushed()));
     Ok(())
 }
 
-/// Forgets the queues that have not passed their `ends`, and have no records from `limit` on.
+/// Forgets the queues that have not passed their `ends`, and have no records in the leader's log.
 /// Their names continue at `next`.
-fn forget(
-    node: &Node,
-    source: Source,
-    limit: Position,
-    ends: Deletions,
-    next: QueueOffset,
-) -> Result<()> {
+fn forget(node: &Node, leader: LeaderLog, ends: Deletions, next: QueueOffset) -> Result<()> {
     let engine = &node.engine;
-    acknowledge(node, source)?;
+    acknowledge(node, leader)?;
     engine.index_appended()?;
     if node.journal.is_usable() {
         node.journal.follow()?;
@@ -163,15 +128,15 @@ fn forget(
     let mut start = engine.log().start();
     for (name, end) in ends {
         let Some(queue) = engine.queues().find(&name.0, name.1) else { continue };
-        if !may_be_forgotten(node, &queue) || end < queue.next() || has_records_from(&queue, limit)?
-        {
+        if !may_be_forgotten(node, &queue) || end < queue.next() {
             continue;
         }
-        // No further, because the jobs of later segments may have moved to records still to come.
-        while has_records_from(&queue, start)? {
-            start += engine.options().segment_size;
+        let records_end = records_end(engine, &queue)?;
+        if records_end <= leader.start {
+            // No further, because jobs of later segments may have moved to records still to come.
+            start = start.max(records_end);
+            offsets.insert(name, next);
         }
-        offsets.insert(name, next);
     }
     if engine.log().start() < start {
         node.grants.raise_start(start);

@@ -30,7 +30,16 @@ pub struct Incoming {
 impl Incoming {
     /// Appends the records that `bytes` complete. `position` is the end of the log, or follows the
     /// bytes of the last call. After an error, only the end of the log is accepted.
-    pub fn append(
+    pub fn append_from_master(
+        &mut self,
+        engine: &Engine,
+        position: Position,
+        bytes: &[u8],
+    ) -> Result<()> {
+        self.append(engine, position, bytes, Purpose::Copy, &|_, records| Ok(records.len()))
+    }
+
+    fn append(
         &mut self,
         engine: &Engine,
         position: Position,

@@ -233,7 +233,7 @@ pub(super) fn check_leads(state: &NodeState) -> Result<u64> {
     check_turn(matches!(state.role, CurrentRole::Leader { .. })).map(|()| state.turn)
 }
 
-fn check_turn(is_current: bool) -> Result<()> {
+pub(super) fn check_turn(is_current: bool) -> Result<()> {
     let text = "the node does not lead this epoch";
     if is_current { Ok(()) } else { Err(Error::new(ErrorKind::NotLeader, text)) }
 }

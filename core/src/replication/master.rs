@@ -9,7 +9,6 @@ use std::time::Duration;
 use spanlog_engine::base::bytes::array;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::Purpose;
 
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::network::{Network, Stream};
@@ -163,7 +162,7 @@ pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -
         let received = if bytes.is_empty() {
             Ok(())
         } else {
-            incoming.append(engine, next, &bytes, Purpose::Copy, &|_, records| Ok(records.len()))
+            incoming.append_from_master(engine, next, &bytes)
         };
         drop(incoming);
         next += bytes.len() as u64;

@@ -8,7 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
-use spanlog_engine::log::{LogState, Purpose};
+use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::Cleaner;
 use spanlog_engine::recovery::Rewind;
 
@@ -17,7 +17,6 @@ use crate::options::Options;
 use crate::replication::acks::{require_acks, set_replicated};
 use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
-use crate::replication::forget::{Source, forget_before};
 use crate::replication::grants::Grants;
 use crate::replication::membership::{MAX_NUMBER, Membership, read_membership};
 use crate::replication::network::Network;
@@ -385,7 +384,7 @@ impl Replica {
         self.node.state.lock().member.as_ref().is_some_and(|member| !member.is_leader)
     }
 
-    /// See [`Store::append_log`](crate::Store::append_log).
+    /// See [`append_log`](crate::internal::append_log).
     pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
         let engine = &self.node.engine;
         let mut incoming = self.node.changing.lock();
@@ -393,8 +392,7 @@ impl Replica {
             let text = "cannot append raw bytes to a replicated store";
             return Err(Error::new(ErrorKind::Invalid, text).at(engine.root()));
         }
-        let prepare = |at, records: &[u8]| forget_before(&self.node, Source::Caller, at, records);
-        let outcome = incoming.append(engine, position, bytes, Purpose::Copy, &prepare);
+        let outcome = incoming.append_from_master(engine, position, bytes);
         let end = engine.log().appended();
         // Later appends take their offsets from the queues.
         let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));

@@ -14,9 +14,9 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::engine::background::spawn;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::replication::lead::{Session, check_leads, wait_for_records};
+use crate::replication::lead::{Session, check_leads, check_turn, wait_for_records};
 use crate::replication::network::{Network, Stream};
-use crate::replication::node::Node;
+use crate::replication::node::{CurrentRole, Node};
 
 /// Length of a frame. Only records and paddings that are longer are cut.
 const FRAME_BYTES: u64 = 256 << 10;
@@ -125,24 +125,49 @@ fn send_log(
     mut boundary: Position,
 ) -> Result<()> {
     let mut heartbeat = Deadline::after(HEARTBEAT);
-    let mut saved_end = Position::ZERO;
     while node.state.lock().turn == turn {
         let mut bytes = next_bytes(node, next, heartbeat.remaining())?;
         boundary = last_boundary(&bytes, next, boundary)?;
         bytes.truncate((boundary - next) as usize);
-        if saved_end <= boundary {
-            match node.journal.raise_slave_end(boundary) {
-                Ok(end) => saved_end = end,
-                // The node may need this slave to take over. It forgets no topics until then.
-                Err(error) => log::debug!("cannot save the position of a slave yet: {error}"),
-            }
-        }
+        save_slave_end(node, turn, boundary)?;
         if !bytes.is_empty() || heartbeat.remaining().is_zero() {
             let len = (bytes.len() as u32).to_be_bytes();
             stream.write_all(&[&next.get().to_be_bytes()[..], &len, &bytes].concat())?;
             next += bytes.len() as u64;
             heartbeat = Deadline::after(HEARTBEAT);
         }
+    }
+    Ok(())
+}
+
+/// Tells later leaders that a slave may have the log up to `end`, so that they forget no topic that
+/// it has (decision 107).
+fn save_slave_end(node: &Node, turn: u64, end: Position) -> Result<()> {
+    if let CurrentRole::Leader { followers, .. } = &node.state.lock().role
+        && end < followers.slave_end
+    {
+        return Ok(());
+    }
+    let journal = &node.journal;
+    let raised = journal.raise_slave_end(end);
+    let saved = if node.options().group.is_some() {
+        let saved = raised?;
+        journal.make_durable()?;
+        saved
+    } else {
+        // The slave counts as a follower here, and may be needed for any acknowledgement.
+        match raised.and_then(|saved| journal.flush_and_publish().map(|()| saved)) {
+            Ok(saved) => saved,
+            Err(error) => {
+                log::debug!("cannot save the position of a slave yet: {error}");
+                return Ok(());
+            }
+        }
+    };
+    let mut state = node.state.lock();
+    check_turn(state.turn == turn)?;
+    if let CurrentRole::Leader { followers, .. } = &mut state.role {
+        followers.slave_end = followers.slave_end.max(saved);
     }
     Ok(())
 }

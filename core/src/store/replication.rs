@@ -30,20 +30,11 @@ impl LocalStore {
         self.replica.assign(assignment)
     }
 
-    /// See [`Store::append_log`](crate::Store::append_log).
+    /// See [`append_log`](crate::internal::append_log).
     pub(crate) fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        let applied = self.journal.applied();
-        let mut outcome = self.replica.append_log(position, bytes);
-        if outcome.is_ok() && self.journal.is_usable() {
-            outcome = self.journal.follow().and(outcome);
-        }
-        self.ids.reset();
-        // Also after an error, which may have come after some of the changes.
-        if self.journal.applied() != applied {
-            self.cursors.reload()?;
-            self.limit_deleted_topics();
-        }
-        outcome
+        let end = self.replica.append_log(position, bytes)?;
+        self.journal.follow()?;
+        Ok(end)
     }
 
     pub(crate) fn replication(&self) -> Result<Replication> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::config::QueueDurability;
+use spanlog::internal::append_log;
 use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::{Durability, Message, Options, Position, Queue, QueueOptions, Store};
 use spanlog_tests::fault_disk::FaultDisk;
@@ -66,7 +67,7 @@ fn bytes_of_another_log_stay_within_a_second_of_the_disk() {
     let mut end = Position::ZERO;
     let longest = longest_backlog_ms(|| {
         source.append(&Message::new(TOPIC, 0, &vec![1; BODY_BYTES])).unwrap();
-        end = copy.append_log(end, &source.read_log(end, 2 * BODY_BYTES).unwrap()).unwrap();
+        end = append_log(&copy, end, &source.read_log(end, 2 * BODY_BYTES).unwrap()).unwrap();
         backlog(&copy)
     });
     assert!((100..1000).contains(&longest), "{longest} ms");

@@ -266,7 +266,10 @@ impl ChangeGuard<'_> {
             let text = "cannot remove the only directory of the store";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
-        self.apply_role(directory.id, Role::Draining);
+        // A read-only one gets no segments anyway, and has to keep its files.
+        if directory.role != Role::ReadOnly {
+            self.apply_role(directory.id, Role::Draining);
+        }
         directories.allocator.discard_preallocated();
         let removed = match detach(&directory) {
             Ok(abandoned) => self.save_registry(|registry| {

@@ -277,13 +277,6 @@ impl Directories {
         self.drives.all()
     }
 
-    /// Returns true if the files of directory `id` may be changed.
-    #[must_use]
-    pub(crate) fn is_writable(&self, id: u64) -> bool {
-        let state = self.drives.state.lock();
-        state.registry.find(id).is_some_and(|directory| directory.role != Role::ReadOnly)
-    }
-
     /// Returns the segments in the online directories, given the saved watermarks. Abandoned ranges
     /// are not reported as gaps.
     pub fn inventory(&self, saved: Option<&SavedWatermarks>) -> Result<Inventory> {
@@ -340,7 +333,7 @@ impl Directories {
     /// Returns the segment of an existing file. It is read-only if the store or its directory is.
     #[must_use]
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
-        let may_write = !self.is_read_only && self.is_writable(found.directory);
+        let may_write = !self.is_read_only && self.drives.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
         let disk = self.drives.disk_of(found.directory);
         let mut segment = Segment::existing(&disk, &self.budget, found, access);

@@ -15,6 +15,7 @@ use crate::disk::{Access, Disk, Entry, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{is_moving, parse_segment_file, parse_segment_name};
 use crate::files::segment::{SegmentLocation, resident_from};
+use crate::options::Role;
 use crate::record::{Content, classify};
 
 /// The segment files of a store.
@@ -30,7 +31,9 @@ pub struct Inventory {
     pub(crate) stale: Vec<SegmentLocation>,
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
-    pub(crate) deleted: Vec<PathBuf>,
+    pub(crate) deleted: Vec<SegmentLocation>,
+    /// Likewise, but they have to stay because their directory has the role read-only.
+    pub(crate) kept: Vec<SegmentLocation>,
     /// Files and directories that do not belong to the store. They are never changed.
     pub ignored: Vec<PathBuf>,
     /// Ranges between segments for which no directory has a file.
@@ -73,7 +76,7 @@ impl Inventory {
         }
         inventory.segments.sort_by_key(|found| (found.base, found.directory));
         if let Some(saved) = saved {
-            inventory.remove_deleted(saved.start);
+            inventory.remove_deleted(directories, saved.start);
             inventory.remove_replaced(saved);
             if !directories.iter().any(Directory::is_missing) {
                 inventory.remove_truncated(saved);
@@ -133,12 +136,13 @@ impl Inventory {
         Ok(())
     }
 
-    /// Removes segments before `start` from the list. A directory has such files if it was offline
-    /// while retention deleted them.
-    fn remove_deleted(&mut self, start: Position) {
+    /// Moves the segments before `start` to [`Inventory::deleted`] and [`Inventory::kept`].
+    fn remove_deleted(&mut self, directories: &[Directory], start: Position) {
         let deleted =
             self.segments.extract_if(.., |found| found.len > 0 && found.base + found.len <= start);
-        self.deleted.extend(deleted.map(|found| found.path));
+        let is_read_only =
+            |id| directories.iter().any(|one| one.id == id && one.role == Role::ReadOnly);
+        (self.kept, self.deleted) = deleted.partition(|found| is_read_only(found.directory));
     }
 
     /// Removes files that could not be flushed from the list if there is a copy. If the copy could
@@ -288,7 +292,7 @@ impl Inventory {
     /// Deletes the files of segments before the start of the log, and deletes or sets aside the
     /// files that are not needed.
     pub fn set_aside(&self, disk: &dyn Disk) -> Result<()> {
-        for path in &self.deleted {
+        for SegmentLocation { path, .. } in &self.deleted {
             log::info!("deleting a segment before the start of the log: {}", path.display());
             // On a read-only disk, this fails at every opening.
             if let Err(error) = disk.remove(path) {

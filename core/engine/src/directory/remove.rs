@@ -7,8 +7,16 @@ use crate::directory::drives::Drives;
 use crate::directory::leftovers::Removal;
 use crate::error::Result;
 use crate::files::segment::Segment;
+use crate::options::Role;
 
 impl Drives {
+    /// Returns true if the files of directory `id` may be changed.
+    #[must_use]
+    pub(crate) fn is_writable(&self, id: u64) -> bool {
+        let state = self.state.lock();
+        state.registry.find(id).is_some_and(|directory| directory.role != Role::ReadOnly)
+    }
+
     /// Removes the file of a segment durably.
     ///
     /// # Errors
@@ -60,10 +68,10 @@ impl Drives {
         files
     }
 
-    /// Removes as many of the [`Drives::expired_files`] as possible. Requires: a start of the
-    /// log was saved that is past them.
+    /// Removes as many of the [`Drives::expired_files`] as possible. Those in a read-only directory
+    /// wait for another role. Requires: a start of the log was saved that is past them.
     pub(crate) fn remove_expired(&self, files: Vec<(u64, PathBuf)>) {
-        for (id, path) in files {
+        for (id, path) in files.into_iter().filter(|(id, _)| self.is_writable(*id)) {
             let Some(drive) = self.drive(id) else { continue };
             match self.remove_path(id, &path) {
                 Ok(()) => drive.with_leftovers(|leftovers| leftovers.set_removed(&path)),

@@ -87,8 +87,8 @@ pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
 }
 
 /// Returns an error if `dir`, which is not registered, was removed from the store while it was
-/// offline. The log may have other records at the positions of its segments by now. A directory
-/// whose addition was interrupted has the label too, but no segments.
+/// offline or read-only. The log may have other records at the positions of its segments by now. A
+/// directory whose addition was interrupted has the label too, but no segments.
 pub(super) fn refuse_removed(disk: &dyn Disk, registry: &Registry, dir: &Path) -> Result<()> {
     let Some(label) = disk.label(dir)? else { return Ok(()) };
     let Some((store, _)) = parse_label(&label) else { return Ok(()) };

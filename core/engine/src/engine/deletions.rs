@@ -19,7 +19,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DELETIONS, private_dir, with_remedy};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::condition::group_of;
-use crate::index::consume_queue::{ConsumeQueue, forget, is_forgotten};
+use crate::index::consume_queue::{ConsumeQueue, forget, is_forgotten, release};
 use crate::log::LogState;
 use crate::options::OnDamage;
 
@@ -118,9 +118,33 @@ pub fn keep_remaining(
     saved.and(delete(ends))
 }
 
-/// Returns true if the queue has indexed a record at or after `position`, deleted or not.
-pub fn has_records_from(queue: &ConsumeQueue, position: Position) -> Result<bool> {
-    Ok(queue.first_at(position)? < queue.entry_bounds().max.get())
+/// Returns the end of the last segment with an indexed record of the queue, deleted or not, or at
+/// most the start of the log if there is none. Reads the log if the index is unreadable.
+pub fn records_end(engine: &Engine, queue: &ConsumeQueue) -> Result<Position> {
+    let bounds = queue.entry_bounds();
+    if bounds.min == bounds.max {
+        return Ok(Position::ZERO);
+    }
+    let last = match release::position_before(queue, bounds.max.get()) {
+        Some(last) => Some(last),
+        None => last_in_log(engine, queue)?,
+    };
+    let segment_len = engine.options.segment_size;
+    Ok(Position::new(last.map_or(0, |last| (last.get() + 1).next_multiple_of(segment_len))))
+}
+
+fn last_in_log(engine: &Engine, queue: &ConsumeQueue) -> Result<Option<Position>> {
+    let mut last = None;
+    let errors = engine.log.walk(engine.log.start()..engine.indexed(), &mut |view| {
+        if view.has_index_entry() && view.queue() == queue.id() && view.topic() == queue.topic() {
+            last = Some(view.position());
+        }
+    })?;
+    // Unlike corrupt records, offline ones may return.
+    match errors.into_iter().find(|error| error.kind() == ErrorKind::Offline) {
+        Some(error) => Err(error),
+        None => Ok(last),
+    }
 }
 
 /// Forgets queues that the source of this copy has forgotten, durably, even if they are in use.

@@ -125,7 +125,8 @@ impl Survey {
     /// Returns an error if the log ends in a read-only directory, where it cannot continue.
     pub(crate) fn check_end(&self, end: Position) -> Result<()> {
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());
-        let fixed = tail.find(|segment| !self.directories.is_writable(segment.directory()));
+        let fixed =
+            tail.find(|segment| !self.directories.drives().is_writable(segment.directory()));
         let Some(last) = fixed else { return Ok(()) };
         let text = "the end of the log is in a read-only directory: open the store once with \
                     another role for it and the option adopt, or open it read-only";

@@ -431,12 +431,12 @@ impl Survey {
     /// removed.
     fn remove_failed_segments(&mut self) -> Vec<(u64, RangeInclusive<Position>)> {
         let inventory = &mut self.inventory;
-        let directories = &self.directories;
-        inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
+        let drives = self.directories.drives();
+        inventory.remove_failed_segments(self.disk.as_ref(), |id| drives.is_writable(id));
         for found in &inventory.failed_segments {
-            directories.drives().remove_later(found.directory, &found.path, Removal::Incomplete);
+            drives.remove_later(found.directory, &found.path, Removal::Incomplete);
         }
-        let is_partial = !directories.drives().offline().is_empty();
+        let is_partial = !drives.offline().is_empty();
         let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
         let mut kept = Vec::new();
         let Some(saved) = &self.watermarks else { return kept };
@@ -468,8 +468,12 @@ impl Survey {
         let directories = Arc::clone(&self.directories);
         directories.persist()?;
         directories.options().save_policy()?;
+        let drives = directories.drives();
+        for found in &self.inventory.kept {
+            drives.remove_later(found.directory, &found.path, Removal::Expired);
+        }
         self.inventory.set_aside(disk.as_ref())?;
-        self.inventory.set_stale_aside(disk.as_ref(), &self.lost, |id| directories.is_writable(id));
+        self.inventory.set_stale_aside(disk.as_ref(), &self.lost, |id| drives.is_writable(id));
         directories.remove_unnamed_files()?;
         let mut stuck = Stuck::default();
         if !is_whole {

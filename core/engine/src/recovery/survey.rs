@@ -340,9 +340,14 @@ impl Survey {
             || !self.directories.drives().offline().is_empty()
     }
 
-    /// Returns the start of the first segment.
+    /// Returns the start of the first segment, or the position at which that will be created.
     pub(crate) fn first_base(&self) -> Position {
-        self.snapshot.segments().first().map_or(Position::ZERO, |first| first.base())
+        match (self.snapshot.segments().first(), &self.watermarks) {
+            (Some(first), _) => first.base(),
+            // With a lower start, the next opening would take these files for the log.
+            (None, Some(saved)) if !self.inventory.kept.is_empty() => saved.start,
+            (None, _) => Position::ZERO,
+        }
     }
 
     /// Returns the start of the log: the first segment's, or the saved one if segments may be

@@ -98,6 +98,21 @@ fn the_start_of_the_log_outlives_one_file() {
 }
 
 #[test]
+fn an_expired_segment_stays_deleted_without_the_saved_start() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..100);
+    let segments = store.segments().unwrap();
+    let bytes = disk.read(&segments[0].path).unwrap().unwrap();
+    let start = store.trim(segments[1].base).unwrap();
+    drop(store);
+    disk.write(&segments[0].path, &bytes);
+    disk.lose(&Path::new(ROOT).join(".spanlog/marks"));
+    let store = open(&disk, options()).unwrap();
+    known_fault("expired-segment-returns", store.watermarks().unwrap().start == start);
+}
+
+#[test]
 fn reserved_offsets_outlive_one_file() {
     let disk = Arc::new(MemDisk::new());
     let source = open(&Arc::new(MemDisk::new()), options()).unwrap();

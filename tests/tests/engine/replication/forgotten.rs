@@ -2,19 +2,19 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::sleep;
-use std::time::Duration;
 
 use spanlog::config::Role;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::Disk;
-use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::FaultDisk;
-use spanlog_tests::known_faults::known_fault;
+use spanlog::report::ReplicationState;
+use spanlog::{CursorOptions, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{ROOT, TOPIC};
 
 use super::{
-    Machine, elect, elect_linked, group, log_from, pair, report, start_write, wait_for,
+    Machine, elect, elect_linked, group, new_address, pair, report, start_write, wait_for,
     wait_for_copy,
 };
 
@@ -158,9 +158,23 @@ fn reused_without_standby(has_notice: bool) -> (Arc<Store>, Machine) {
     (leader, second)
 }
 
-/// Lets the standby catch up after its disk has failed at each call in turn. `check` gets it after
-/// its promotion.
+/// Lets the standby catch up. `check` gets it after its promotion.
+fn check_promoted(leader: &Store, standby: &Machine, check: impl Fn(&Store)) {
+    let end = leader.watermarks().unwrap().appended;
+    let store = standby.open();
+    wait_for(&store, |report| report.can_lead && report.acknowledged >= Some(end));
+    store.promote(true).unwrap();
+    check(&store);
+    drop(store);
+    standby.verify();
+}
+
 fn catch_up_after_failures(leader: &Store, standby: &Machine, check: impl Fn(&Store)) {
+    fail_while_catching_up(leader, standby, |machine| check_promoted(leader, machine, &check));
+}
+
+/// Fails the disk of the standby at each call in turn. `check` gets it after a power failure.
+fn fail_while_catching_up(leader: &Store, standby: &Machine, check: impl Fn(&Machine)) {
     let end = leader.watermarks().unwrap().appended;
     let mut rng = fastrand::Rng::with_seed(1);
     for nth in 1.. {
@@ -172,12 +186,7 @@ fn catch_up_after_failures(leader: &Store, standby: &Machine, check: impl Fn(&St
         let has_failed = !disk.fired().is_empty();
         let machine = failing.with_disk(failing.disk.crash(&mut || rng.bool()));
         drop(store);
-        let store = machine.open();
-        wait_for(&store, |report| report.can_lead && report.acknowledged >= Some(end));
-        store.promote(true).unwrap();
-        check(&store);
-        drop(store);
-        machine.verify();
+        check(&machine);
         if !has_failed {
             return;
         }
@@ -249,40 +258,9 @@ fn a_failover_undoes_the_deletion_of_a_topic_whose_jobs_have_moved() {
     assert_eq!(cursor.poll(ReadLimits::new(), Default::default()).unwrap().len(), 1);
 }
 
-#[test]
-fn a_raw_copy_takes_a_name_again_once_its_old_records_are_gone() {
-    let [original, copy] = [(); 2].map(|()| Machine::new(&[]).forgetful().open());
-    let update = || {
-        let end = copy.watermarks().unwrap().appended;
-        copy.append_log(end, &log_from(&original, end))
-    };
-    let start = use_and_delete(&original);
-    update().unwrap();
-    forget(&original, REPLY, start);
-    next_segment(&original);
-    update().unwrap();
-    assert!(bodies(&copy, 0).is_empty(), "the deleted messages have returned");
-    send(&original, REPLY, 0, "new");
-    assert_eq!(update().unwrap_err().kind(), ErrorKind::Invalid);
-    copy.trim(start).unwrap();
-    update().unwrap();
-    assert_eq!(bodies(&copy, 0), ["new"]);
-}
-
-#[test]
-fn a_raw_copy_hides_a_topic_that_was_deleted_and_forgotten_between_two_calls() {
-    let [original, copy] = [(); 2].map(|()| Machine::new(&[]).forgetful().open());
-    let start = use_and_delete(&original);
-    let mut bytes = log_from(&original, Position::ZERO);
-    forget(&original, REPLY, start);
-    next_segment(&original);
-    bytes.extend(log_from(&original, Position::new(bytes.len() as u64)));
-    copy.append_log(Position::ZERO, &bytes).unwrap();
-    known_fault("raw-copy-keeps-a-forgotten-topic", bodies(&copy, 0).is_empty());
-}
-
-#[test]
-fn a_follower_with_a_read_only_directory_stores_a_name_that_begins_again() {
+/// Returns a leader that has used [`REPLY`] again, its standby, the machine of that, and its file
+/// with the old records, which is in a read-only directory.
+fn standby_past_a_read_only_segment() -> (Arc<Store>, Arc<Store>, Machine, PathBuf) {
     let [first, mut second] = pair().map(|machine| machine.forgetful());
     second.options = second.options.directory("/d0").directory("/d1");
     let leader = first.open();
@@ -293,33 +271,163 @@ fn a_follower_with_a_read_only_directory_stores_a_name_that_begins_again() {
     standby.set_role(oldest.parent().unwrap(), Role::ReadOnly).unwrap();
     forget(&leader, REPLY, start);
     send(&leader, REPLY, 0, "new");
-    let end = leader.watermarks().unwrap().appended;
-    let report = wait_for(&standby, |report| report.flushed >= end || report.problem.is_some());
-    known_fault("kept-segment-stops-a-follower", report.flushed >= end);
-}
-
-fn connect_slave_once(leader: &Store) {
-    let mut slave = TcpStream::connect(report(leader).address.unwrap()).unwrap();
-    slave.write_all(&[0; 8]).unwrap();
-    slave.read_exact(&mut [0; 12]).unwrap();
+    wait_for_copy(&standby, &leader);
+    (leader, standby, second, oldest)
 }
 
 #[test]
-fn a_slave_is_known_after_a_failover_just_after_its_first_connection() {
+fn a_follower_with_a_read_only_directory_stores_a_name_that_begins_again() {
+    let (leader, standby, second, oldest) = standby_past_a_read_only_segment();
+    let start = leader.watermarks().unwrap().start;
+    let second = second.crashed();
+    drop(standby);
+    let standby = second.open();
+    wait_for_copy(&standby, &leader);
+    standby.promote(true).unwrap();
+    assert_eq!(bodies(&standby, 0), ["new"]);
+    standby.trim(start).unwrap();
+    assert!(second.disk.stat(&oldest).unwrap().is_some(), "the directory was changed");
+    standby.set_role(oldest.parent().unwrap(), Role::Retiring).unwrap();
+    standby.trim(start).unwrap();
+    assert!(second.disk.stat(&oldest).unwrap().is_none(), "the space has not returned");
+    drop(standby);
+    second.verify();
+}
+
+#[test]
+fn removing_a_read_only_directory_leaves_its_files() {
+    let (_leader, standby, machine, oldest) = standby_past_a_read_only_segment();
+    standby.remove_directory(oldest.parent().unwrap()).unwrap();
+    assert!(machine.disk.stat(&oldest).unwrap().is_some());
+}
+
+/// Only the saved start hides the file, also while the log has no segment.
+#[test]
+fn a_read_only_segment_does_not_return_to_a_follower_that_starts_again() {
+    let (leader, standby, machine, oldest) = standby_past_a_read_only_segment();
+    drop(standby);
+    let start = next_segment(&leader);
+    wait_for(&leader, |_| leader.trim(start).unwrap() == start);
+    send(&leader, REPLY, 0, "later");
+    fail_while_catching_up(&leader, &machine, |machine| {
+        let alone = machine.with(&[("leader", &new_address())]);
+        alone.open().close().unwrap();
+        assert!(alone.open().segments().unwrap().iter().all(|segment| segment.path != oldest));
+        check_promoted(&leader, machine, |store| {
+            assert_eq!(bodies(store, 0), ["later"]);
+            assert_eq!(send(store, REPLY, 0, "next"), 2);
+        });
+        assert!(machine.disk.stat(&oldest).unwrap().is_some());
+    });
+}
+
+/// Returns a disk on which the index files of [`REPLY`] belong to another user.
+fn with_foreign_index(machine: &Machine) -> Arc<FaultDisk> {
+    let disk = Arc::new(FaultDisk::new(machine.disk.clone()));
+    let foreign = Some(format!("{ROOT}/consumequeue/{REPLY}").into());
+    disk.set_conditions(Conditions { foreign, ..Conditions::default() });
+    disk
+}
+
+/// An opening would take the old offsets from the files.
+#[test]
+fn a_follower_waits_for_the_permission_to_delete_the_old_index() {
+    for has_notice in [true, false] {
+        let (leader, standby) = reused_without_standby(has_notice);
+        let disk = with_foreign_index(&standby);
+        let store = standby.open_on(disk.clone()).unwrap();
+        let names_file = |problem: &String| problem.contains("consumequeue/reply/0");
+        let waiting = wait_for(&store, |report| report.problem.as_ref().is_some_and(names_file));
+        assert!(waiting.flushed < leader.watermarks().unwrap().appended);
+        disk.set_conditions(Conditions::default());
+        wait_for_copy(&store, &leader);
+        store.promote(true).unwrap();
+        assert_eq!(send(&store, REPLY, 0, "next"), 1);
+        assert_eq!(bodies(&store, 0), ["new", "next"]);
+        drop(store);
+        standby.verify();
+    }
+}
+
+#[test]
+fn an_index_that_cannot_be_deleted_keeps_only_its_own_name() {
+    let machine = Machine::new(&[]).forgetful();
+    let store = machine.open();
+    send(&store, "other", 0, "old");
+    store.delete_topic("other", false).unwrap();
+    let start = use_and_delete(&store);
+    drop(store);
+    let store = machine.open_on(with_foreign_index(&machine)).unwrap();
+    // Queues that an opening has rebuilt are in use until the next record is indexed.
+    send(&store, TOPIC, 0, "");
+    forget(&store, "other", start);
+    assert_eq!(send(&store, REPLY, 0, "new"), 3);
+}
+
+#[test]
+fn a_bad_sector_in_the_index_of_a_forgotten_topic_does_not_stop_a_follower() {
+    follow_with_a_bad_sector(Limits::DEFAULT);
+    // The queue is not open when the sector fails.
+    follow_with_a_bad_sector(Limits { few_queues: 0, ..Limits::DEFAULT });
+}
+
+fn follow_with_a_bad_sector(limits: Limits) {
+    let [first, second] = pair().map(|machine| machine.forgetful());
+    let leader = first.open();
+    let start = use_and_delete(&leader);
+    wait_for_copy(&second.open(), &leader);
+    let disk = Arc::new(FaultDisk::new(second.disk.clone()));
+    disk.set_limits(limits);
+    let standby = second.open_on(disk.clone()).unwrap();
+    wait_for(&standby, |report| report.state == ReplicationState::Following);
+    let bad_sector = Some((format!("{ROOT}/consumequeue/{REPLY}/0/{:020}", 0).into(), 0));
+    disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    forget(&leader, REPLY, start);
+    send(&leader, REPLY, 0, "new");
+    wait_for_copy(&standby, &leader);
+    // The new file has other sectors.
+    disk.set_conditions(Conditions::default());
+    assert_eq!(bodies(&standby, 0), ["new"]);
+    drop(standby);
+    second.verify();
+}
+
+fn connect_slave(leader: &Store) -> TcpStream {
+    let mut slave = TcpStream::connect(report(leader).address.unwrap()).unwrap();
+    slave.write_all(&[0; 8]).unwrap();
+    slave
+}
+
+fn connect_slave_once(leader: &Store) {
+    connect_slave(leader).read_exact(&mut [0; 12]).unwrap();
+}
+
+/// The next leader would forget topics that the slave has.
+#[test]
+fn a_slave_gets_nothing_until_the_group_knows_it() {
     let [first, second] = group::<2>().map(|machine| machine.forgetful().open());
     let link = elect_linked(&first, &second);
-    let start = use_and_delete(&first);
+    use_and_delete(&first);
     link.set_stalled(true);
-    connect_slave_once(&first);
+    let end = first.watermarks().unwrap().appended;
+    let mut slave = connect_slave(&first);
+    wait_for(&first, |_| first.watermarks().unwrap().appended > end);
     elect(&second, 2, &[&first]);
-    wait_for(&second, |_| second.trim(start).unwrap() == start);
-    // Each attempt passes over a queue at which a background step is just looking.
-    let is_kept = (0..1000).all(|_| {
-        second.delete_topic("unused", false).unwrap();
-        sleep(Duration::from_millis(2));
-        second.bounds(REPLY, 0).unwrap().is_some()
-    });
-    known_fault("failover-forgets-a-new-slave", is_kept);
+    assert_eq!(slave.read(&mut [0; 12]).unwrap(), 0);
+}
+
+#[test]
+fn a_new_slave_is_known_after_a_power_failure_of_its_leader() {
+    let machine = Machine::listening().forgetful();
+    let leader = machine.open();
+    let start = use_and_delete(&leader);
+    connect_slave_once(&leader);
+    let machine = machine.crashed();
+    drop(leader);
+    let leader = machine.open();
+    wait_for(&leader, |_| leader.trim(start).unwrap() == start);
+    leader.delete_topic("unused", false).unwrap();
+    assert_eq!(send(&leader, REPLY, 0, "new"), 3);
 }
 
 /// RocketMQ would ignore the messages below the old end of the queue.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use spanlog::embedding::Task;
+use spanlog::internal::append_log;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
 use spanlog::{CursorOptions, ErrorKind, Message, Position, Store};
@@ -23,7 +24,7 @@ fn filled(count: u32) -> (Machine, Store) {
 fn copy(from: &Store, to: &Store, mut position: Position, len: usize) -> spanlog::Result<()> {
     while position < from.watermarks().unwrap().appended {
         let bytes = from.read_log(position, len)?;
-        let end = to.append_log(position, &bytes)?;
+        let end = append_log(to, position, &bytes)?;
         position += bytes.len() as u64;
         assert!(end <= position && end == to.watermarks().unwrap().appended);
     }
@@ -48,7 +49,7 @@ fn bytes_may_be_cut_anywhere() {
 fn one_call_may_span_segments() {
     let (_, original) = filled(60);
     let (_, store) = filled(0);
-    let end = store.append_log(Position::ZERO, &log_from(&original, Position::ZERO)).unwrap();
+    let end = append_log(&store, Position::ZERO, &log_from(&original, Position::ZERO)).unwrap();
     assert_eq!(end, original.watermarks().unwrap().appended);
     check(&store, 0..60);
 }
@@ -71,13 +72,13 @@ fn bytes_that_do_not_continue_the_log_are_refused() {
     let (_, original) = filled(60);
     let (_, store) = filled(0);
     let log = log_from(&original, Position::ZERO);
-    let end = store.append_log(Position::ZERO, &log[..1000]).unwrap();
+    let end = append_log(&store, Position::ZERO, &log[..1000]).unwrap();
     for position in [0, 999, 1001, 4096, 1 << 63, u64::MAX] {
-        let error = store.append_log(Position::new(position), &log[..100]).unwrap_err();
+        let error = append_log(&store, Position::new(position), &log[..100]).unwrap_err();
         assert_eq!((error.kind(), error.limit()), (ErrorKind::Invalid, Some(end.get())));
     }
-    assert_eq!(store.append_log(end, &log[..1000]).unwrap_err().kind(), ErrorKind::Corrupt);
-    store.append_log(end, &log[end.get() as usize..]).unwrap();
+    assert_eq!(append_log(&store, end, &log[..1000]).unwrap_err().kind(), ErrorKind::Corrupt);
+    append_log(&store, end, &log[end.get() as usize..]).unwrap();
     check(&store, 0..60);
 }
 
@@ -92,7 +93,7 @@ fn no_changed_byte_of_a_record_is_accepted() {
         let (_, store) = filled(0);
         let mut changed = log.clone();
         changed[at as usize] ^= 0x40;
-        drop(store.append_log(Position::ZERO, &changed));
+        drop(append_log(&store, Position::ZERO, &changed));
         assert!(store.watermarks().unwrap().appended >= first);
         accepted += usize::from(store.watermarks().unwrap().appended > first);
     }

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::internal::append_log;
 use spanlog::report::{Promotion, ReplicationState};
 use spanlog::{ErrorKind, Message, Position, QueueOffset, Store};
 use spanlog_tests::small_store::{TOPIC, append, check, survivors, try_append};
@@ -29,7 +30,7 @@ fn a_standby_refuses_appends_until_its_promotion_is_forced() {
     check(&follower, 0..100);
     assert_fenced(&follower);
     let end = leader.watermarks().unwrap().appended;
-    assert_eq!(follower.append_log(end, b"x").unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(append_log(&follower, end, b"x").unwrap_err().kind(), ErrorKind::Invalid);
     wait_for(&leader, |report| report.followers.iter().map(|follower| follower.position).eq([end]));
 
     drop(follower);

@@ -120,14 +120,19 @@ fn a_slave_cannot_acknowledge_what_it_was_not_sent() {
 #[test]
 fn a_slave_of_a_group_gets_only_acknowledged_records() {
     let (_, [leader, _second, _third], link) = trio(true);
+    let first_header = || {
+        let mut slave = connect(&leader);
+        slave.write_all(&[0; 8]).unwrap();
+        let mut header = [0; 12];
+        slave.read_exact(&mut header).unwrap();
+        header
+    };
+    // The first connection waits until the followers know of it.
+    first_header();
     let acknowledged = try_append(&leader, 0).unwrap().end;
     link.set_stalled(true);
     let waiting = start_write(&leader, |leader| try_append(leader, 1));
-    let mut slave = connect(&leader);
-    slave.write_all(&[0; 8]).unwrap();
-    let mut header = [0; 12];
-    slave.read_exact(&mut header).unwrap();
-    assert_eq!(header[8..], (acknowledged.get() as u32).to_be_bytes());
+    assert_eq!(first_header()[8..], (acknowledged.get() as u32).to_be_bytes());
     link.set_stalled(false);
     waiting.join().unwrap().unwrap();
 }

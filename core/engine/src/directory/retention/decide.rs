@@ -83,8 +83,8 @@ impl Round<'_> {
     /// oldest first.
     ///
     /// * Only the oldest segments are deleted: the first segment that is kept also keeps all later
-    ///   ones. The last segment and segments in read-only directories are always kept. Segments in
-    ///   offline directories can be deleted, because otherwise a failed disk would stop retention.
+    ///   ones. The last segment and segments in read-only directories are kept. Segments in offline
+    ///   directories can be deleted, because otherwise a failed disk would stop retention.
     /// * *Expired* segments, whose age is at least the retention time, are deleted during
     ///   `delete_hours`, when [`Evaluation::clean`] or [`Evaluation::force`] is set, or on request.
     ///   Their number is not limited. A jump of the clock by years does not count as age.
@@ -96,7 +96,8 @@ impl Round<'_> {
     ///   any age.
     /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
     /// * A follower ignores ages. It deletes the segments before [`Round::leader_start`], and while
-    ///   [`Evaluation::force`] is set, those before [`Round::trim`].
+    ///   [`Evaluation::force`] is set, those before [`Round::trim`]. The former leave its log even
+    ///   in a read-only directory, where their files stay: it may be unable to continue otherwise.
     ///
     /// Rounds are idempotent: a second call in the same state deletes no segments that the first
     /// one kept, except for those kept by the limit per round.
@@ -124,10 +125,10 @@ impl Round<'_> {
                 Reason::KeptLast
             } else if decisions.last().is_some_and(|earlier| !earlier.deletes) {
                 Reason::KeptNotOldest
-            } else if self.is_read_only(segment) {
-                Reason::KeptReadOnly
             } else if let Some(leader_start) = self.leader_start {
                 self.decide_by_leader(segment, leader_start, stored_ms, forced)
+            } else if self.is_read_only(segment) {
+                Reason::KeptReadOnly
             } else {
                 let reason = if segment.base + segment.len <= self.trim {
                     Reason::Trimmed
@@ -206,6 +207,8 @@ impl Round<'_> {
         }
         if end <= leader_start && !is_parked {
             Reason::DeletedByLeader
+        } else if self.is_read_only(segment) {
+            Reason::KeptReadOnly
         } else if end > self.trim || !evaluate(&self.directories, self.options).force {
             Reason::KeptForLeader
         } else if forced < self.options.max_forced_per_round {
@@ -271,7 +274,7 @@ impl Round<'_> {
             used.used_bytes = used.used_bytes.saturating_sub(segment.allocated);
         }
         let Some(directory) = self.directories.get(segment.directory) else { return };
-        if segment.held {
+        if segment.held || self.is_read_only(segment) {
             return;
         }
         let directory = directory.clone();

@@ -264,7 +264,15 @@ impl EntryFiles {
             self.state.write().segments.remove_before(file.end());
         }
         self.forget();
-        if store_dir_exists(disk, &self.dir, CREATED_DEPTH)? && disk.list(&self.dir)?.is_empty() {
+        if !store_dir_exists(disk, &self.dir, CREATED_DEPTH)? {
+            return Ok(());
+        }
+        // The list lacks files that were inaccessible when the queue was opened.
+        let mut others = disk.list(&self.dir)?;
+        for file in others.extract_if(.., |entry| parse_file_base(entry).is_some()) {
+            disk.remove(&self.dir.join(file.name))?;
+        }
+        if others.is_empty() {
             disk.remove(&self.dir)?;
         }
         Ok(())

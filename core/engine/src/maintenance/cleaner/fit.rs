@@ -3,6 +3,7 @@
 //! and the saved files of deleted segments.
 
 use crate::directory::{SavedFiles, SegmentReserve, queue_file_len_for};
+use crate::disk::is_inaccessible;
 use crate::engine::background::{Checkpointer, are_too_many_queues, is_log_whole};
 use crate::error::Result;
 use crate::index::consume_queue::{INDEX_ENTRY_BYTES, release, shorten};
@@ -27,12 +28,15 @@ impl Cleaner {
     }
 
     /// Deletes the files of queues without records, unless cleaning has done so since the store was
-    /// opened.
+    /// opened. Passes over inaccessible ones, so that they keep only their own names.
     pub fn release_empty_queues(&self) -> Result<()> {
         let _schedule = self.deleting.lock();
         // Checked under the lock: `close` waits for it.
         self.engine.check_open()?;
-        self.release_queues().map(drop)
+        match self.release_queues() {
+            Err(error) if is_inaccessible(&error) => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     /// Deletes the files of those queues of a deleted topic of which the store knows no message.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::release::{delete_files, end_if_empty, is_released, sync_deletions};
 use super::{begin_again, clear_offsets, is_forgotten};
 use crate::base::offsets::{NextOffsets, QueueOffset};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
 use crate::record::is_system_topic;
 
@@ -57,27 +57,30 @@ pub(crate) fn begin_forgetting(queues: &Queues, topics: &BTreeSet<String>) -> Re
 }
 
 /// Deletes the files of queues without records durably, and has them continue at these offsets.
+/// Fails if a file stays, because an opening would take the offsets of the queue from it.
 /// Requires: the same as [`delete_files`], and no thread appends.
 pub(crate) fn reset(queues: &Queues, offsets: &NextOffsets) -> Result<()> {
     let mut unused = Vec::new();
     for (topic, id) in offsets.keys() {
         let queue = queues.find_or_create(topic, *id).into_owned();
-        let end = queue.entry_bounds().max.get();
-        if !is_released(&queue, end) {
-            unused.push((queue, end));
-        }
+        discard_entries(queues, &queue)?;
+        unused.push((queue, 0));
     }
     delete_files(queues, &unused)?;
-    if let Some((queue, _)) = unused.iter().find(|(queue, end)| !is_released(queue, *end)) {
-        let text = "cannot forget a queue whose index entries could not be written";
-        return Err(Error::new(ErrorKind::Io, text).at(&queue.files.dir));
-    }
     sync_deletions(queues)?;
-    for ((topic, id), &offset) in offsets {
-        let queue = queues.find_or_create(topic, *id);
-        clear(&queue);
+    for ((queue, _), &offset) in unused.iter().zip(offsets.values()) {
+        clear(queue);
         queue.reserve_below(offset);
     }
+    Ok(())
+}
+
+/// Deletes all entries, even if they cannot be read or were never written.
+fn discard_entries(queues: &Queues, queue: &ConsumeQueue) -> Result<()> {
+    let mut state = queue.state.0.lock();
+    queue.files.discard()?;
+    queues.failures.fetch_sub(usize::from(state.failure.is_some()), Ordering::AcqRel);
+    clear_offsets(queue, &mut state);
     Ok(())
 }
 

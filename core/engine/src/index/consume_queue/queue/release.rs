@@ -35,7 +35,7 @@ pub fn last_deleted_position(queue: &ConsumeQueue) -> Option<Position> {
 
 /// Returns the position of the last message below `end`, if its entry can be read. Fillers for
 /// destroyed messages may follow it.
-fn position_before(queue: &ConsumeQueue, end: u64) -> Option<Position> {
+pub(crate) fn position_before(queue: &ConsumeQueue, end: u64) -> Option<Position> {
     let bounds = queue.entry_bounds();
     // The files keep the entry of the last expired message.
     let first = bounds.min.get().saturating_sub(1);
@@ -180,9 +180,11 @@ pub(crate) fn sync_deletions(queues: &Queues) -> Result<()> {
     }
     let disk = &queues.storage.disk;
     for dir in dirs {
-        if disk.stat(&dir)?.is_some() {
-            queues.isolate_inaccessible(disk.sync_dir(&dir))?;
-        }
+        let synced = match disk.stat(&dir) {
+            Ok(Some(_)) => disk.sync_dir(&dir),
+            other => other.map(drop),
+        };
+        queues.isolate_inaccessible(synced)?;
     }
     Ok(())
 }

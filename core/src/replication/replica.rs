@@ -101,6 +101,7 @@ impl Replica {
         if let Some(status) = &status
             && status.segment_len != node.engine.options().segment_size
             && node.engine.log().snapshot().last().is_none()
+            && node.engine.log().start().get().is_multiple_of(status.segment_len)
         {
             return Ok(Some(Rewind::SegmentLen(status.segment_len)));
         }

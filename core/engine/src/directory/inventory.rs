@@ -32,7 +32,7 @@ pub struct Inventory {
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
     pub(crate) deleted: Vec<SegmentLocation>,
-    /// Likewise, but they have to stay because their directory has the role read-only.
+    /// Segments before the start of the log that stay, because their directory is read-only.
     pub(crate) kept: Vec<SegmentLocation>,
     /// Files and directories that do not belong to the store. They are never changed.
     pub ignored: Vec<PathBuf>,

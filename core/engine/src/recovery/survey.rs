@@ -340,13 +340,18 @@ impl Survey {
             || !self.directories.drives().offline().is_empty()
     }
 
-    /// Returns the start of the first segment, or the position at which that will be created.
+    /// Returns the start of the first segment. Without one, that is 0, unless a follower has just
+    /// started again: with a lower start, a later opening could take its old files for the log.
     pub(crate) fn first_base(&self) -> Position {
-        match (self.snapshot.segments().first(), &self.watermarks) {
-            (Some(first), _) => first.base(),
-            // With a lower start, the next opening would take these files for the log.
-            (None, Some(saved)) if !self.inventory.kept.is_empty() => saved.start,
-            (None, _) => Position::ZERO,
+        if let Some(first) = self.snapshot.segments().first() {
+            return first.base();
+        }
+        let has_old_files = !self.inventory.kept.is_empty() || !self.inventory.deleted.is_empty();
+        match &self.watermarks {
+            Some(saved) if saved.flushed < saved.start && (has_old_files || self.partial) => {
+                saved.start
+            }
+            _ => Position::ZERO,
         }
     }
 

@@ -78,6 +78,8 @@ pub(crate) fn reset(queues: &Queues, offsets: &NextOffsets) -> Result<()> {
 /// Deletes all entries, even if they cannot be read or were never written.
 fn discard_entries(queues: &Queues, queue: &ConsumeQueue) -> Result<()> {
     let mut state = queue.state.0.lock();
+    // If files stay and the queue continues, its next write has to delete them first.
+    state.rebuilt_end = Some(0);
     queue.files.discard()?;
     queues.failures.fetch_sub(usize::from(state.failure.is_some()), Ordering::AcqRel);
     clear_offsets(queue, &mut state);

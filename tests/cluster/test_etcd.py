@@ -260,6 +260,41 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     nodes[1].wait_for_bodies(bodies)
 
 
+def test_a_damaged_node_does_not_trust_keys_that_etcd_cannot_expire(create_etcd, create_node):
+    # Attaching to a process needs root too.
+    if obstacle := find_obstacle():
+        pytest.skip(obstacle)
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, "--lease=2s")
+    for letter in "abcd":
+        append(nodes, letter * 40_000)
+    node = nodes[0]
+    node.stop()
+    wait_for_members(etcd, nodes[1:])
+    (node.root / f"commitlog/{1 << 16:020}").unlink()
+    leases = set(etcd.ctl("lease", "list").splitlines()[1:])
+    # Its grace period of five leases outlasts the next steps, even on a busy machine.
+    node.launch(*flags(node, etcd), "--lease=6s").wait_for_output("waiting for another node")
+    wait_until(lambda: set(etcd.ctl("lease", "list").splitlines()[1:]) - leases)
+
+    # With a disk that hangs, etcd still renews leases, but deletes no keys.
+    options = ("--trace=fdatasync", "--inject=fdatasync:delay_enter=3600s")
+    command = ["strace", "-fo/dev/null", *options, f"-p{etcd.members[0].process.pid}"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE) as strace:
+        try:
+            assert b"attached" in strace.stderr.readline()
+            put = ["etcdctl", f"--endpoints={etcd.urls}", "--command-timeout=1s", "put", "a", "b"]
+            wait_until(lambda: subprocess.run(put, check=False).returncode != 0)
+            for other in nodes[1:]:
+                other.kill()
+            wait_until(
+                lambda: "discarding" in node.output or node.output.count("waiting for another") > 1
+            )
+        finally:
+            strace.kill()
+    assert "discarding" not in node.output
+
+
 def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the_log(
     create_etcd, create_node, tmp_path
 ):

@@ -35,6 +35,10 @@ impl Session {
 
     pub fn put(&self, _: &str, _: &impl Serialize, _: i64) {}
 
+    pub fn can_commit(&self) -> bool {
+        match *self {}
+    }
+
     pub fn swap(&self, _: &str, _: i64, _: &impl Serialize, _: i64) -> bool {
         match *self {}
     }

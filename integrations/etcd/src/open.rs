@@ -127,9 +127,21 @@ impl EtcdArgs {
         let lease = self.lease.max(MIN_LEASE);
         let start = Instant::now();
         let mut last_without = start;
+        let mut last_commit = start;
         while !is_canceled() {
             session.keep_lease();
-            let verdict = session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
+            let mut verdict =
+                session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
+            // An etcd whose disk hangs still answers, but lets no key expire.
+            if verdict == Verdict::Replaceable && last_commit.elapsed() > lease / 4 {
+                if session.can_commit() {
+                    last_commit = Instant::now();
+                    // The write may have waited for such a disk, so the view is outdated.
+                    sleep(POLL);
+                    continue;
+                }
+                verdict = Verdict::Unknown;
+            }
             if verdict != Verdict::Replaceable {
                 last_without = Instant::now();
             }

@@ -143,6 +143,11 @@ impl Session {
         self.commit(unchanged.and_then([self.put_operation(key, value, lease)]))
     }
 
+    /// Returns true if etcd commits a write, which changes nothing.
+    pub fn can_commit(&self) -> bool {
+        self.commit(Txn::new().and_then([TxnOp::delete(&*self.shared.scope, None)]))
+    }
+
     fn put_operation(&self, key: &str, value: &impl Serialize, lease: i64) -> TxnOp {
         let value = serde_json::to_vec(value).expect("the values have no keys but strings");
         let options = PutOptions::new().with_lease(lease);

@@ -3173,7 +3173,7 @@ export type Role =
   /**
    * The directory is never changed; for file systems that are mounted read-only. Its segments are
    * never deleted, and neither are any later ones, so use `Role.Retiring` if the directory is
-   * writable. A follower stops using those that its leader has deleted.
+   * writable. Only a follower passes over them, once its leader has deleted them.
    */
   | 'read-only'
   /**

@@ -413,7 +413,7 @@ SPANLOG_ENUM(spanlog_role) {
     /**
      * The directory is never changed; for file systems that are mounted read-only. Its segments
      * are never deleted, and neither are any later ones, so use SPANLOG_ROLE_DRAINING if the
-     * directory is writable. A follower stops using those that its leader has deleted.
+     * directory is writable. Only a follower passes over them, once its leader has deleted them.
      */
     SPANLOG_ROLE_READ_ONLY = 3,
     /**

@@ -377,16 +377,13 @@ impl Log {
     }
 
     /// Creates the segment in which the log continues, if the last one ends before that position:
-    /// RocketMQ finds the end of the log by its last file.
+    /// RocketMQ finds the end of the log by its last file, and a log without files begins at 0.
     ///
     /// # Errors
     /// See [`Log::end_segment`].
     pub(crate) fn ensure_last_segment(&self) -> Result<()> {
         let mut appender = Appender::new(self, Purpose::Maintenance)?;
-        let segments_end = match self.snapshot().last() {
-            Some(last) => last.end(),
-            None => self.start(),
-        };
+        let segments_end = self.snapshot().last().map_or(Position::ZERO, |last| last.end());
         if segments_end < appender.end() {
             appender.open_segment()?;
         }

@@ -26,7 +26,7 @@ pub enum Role {
     Draining,
     /// The directory is never changed; for file systems that are mounted read-only. Its segments
     /// are never deleted, and neither are any later ones, so use [`Role::Retiring`] if the
-    /// directory is writable. A follower stops using those that its leader has deleted.
+    /// directory is writable. Only a follower passes over them, once its leader has deleted them.
     ReadOnly,
     /// For large, slow disks: receives the segments of read-write directories after `cold_after`,
     /// or earlier if their disk is above `clean`. Receives new segments only if those cannot.

@@ -310,9 +310,16 @@ fn a_read_only_segment_does_not_return_to_a_follower_that_starts_again() {
     wait_for(&leader, |_| leader.trim(start).unwrap() == start);
     send(&leader, REPLY, 0, "later");
     fail_while_catching_up(&leader, &machine, |machine| {
+        let former = Machine::new(&[]).with_disk(machine.disk.kill());
+        for name in ["replication", "acknowledged"] {
+            former.disk.remove(format!("{ROOT}/.spanlog/{name}").as_ref()).unwrap();
+        }
         let alone = machine.with(&[("leader", &new_address())]);
-        alone.open().close().unwrap();
-        assert!(alone.open().segments().unwrap().iter().all(|segment| segment.path != oldest));
+        for machine in [former, alone] {
+            machine.open().close().unwrap();
+            let segments = machine.open().segments().unwrap();
+            assert!(segments.iter().all(|segment| segment.path != oldest));
+        }
         check_promoted(&leader, machine, |store| {
             assert_eq!(bodies(store, 0), ["later"]);
             assert_eq!(send(store, REPLY, 0, "next"), 2);

@@ -415,6 +415,9 @@ impl RecordQueue {
             meta.file()?.sync()?;
             while ring.remove_oldest(ring.number_of(start.position))? {}
             ring.sync_names(|_| true)?;
+        } else {
+            // An earlier opening may have been killed in `Ring::remove_from`.
+            self.directories.sync();
         }
         // A power loss can undo the name of one preallocated file but not that of the next. Remove
         // the files after such a gap.

@@ -255,12 +255,16 @@ impl Ring {
         Ok(true)
     }
 
-    /// Removes the files of all segments starting at `from`, newest first.
+    /// Removes the files of all segments starting at `from` durably, newest first. These segments
+    /// may be created again in other directories, so no power failure may bring the files back.
     pub fn remove_from(&self, from: u64) -> Result<()> {
         let mut files = self.files.lock();
         while files.end() > from {
             let last = files.end() - 1;
+            let directory = usize::from(files.directories[&last]);
+            let id = self.directories.lock()[directory].0;
             self.remove(&mut files, last)?;
+            self.sync_names(|other| other == id)?;
         }
         Ok(())
     }

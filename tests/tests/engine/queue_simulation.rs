@@ -9,9 +9,14 @@
 //!
 //! `SPANLOG_ROUNDS=10` runs ten times as many simulations, the additional ones with random seeds.
 
-use spanlog_tests::fault_disk::SilentFault;
+use std::sync::Arc;
+
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::{Queue, QueueOptions};
+use spanlog_tests::fault_disk::{FaultDisk, SilentFault};
 use spanlog_tests::queue_world::simulate_queue;
 use spanlog_tests::rounds::seeds;
+use spanlog_tests::small_store::{ROOT, fixed_clock};
 
 /// Number of simulations in the suite `long`.
 const FIXED_SEEDS: u64 = 3000;
@@ -47,4 +52,33 @@ fn an_ineffective_directory_sync_is_detected() {
 #[test]
 fn an_ineffective_truncation_is_detected() {
     check_detection(SilentFault::Zero);
+}
+
+/// Seed 24015843. Its segment was created again in another directory, and so had two files.
+#[test]
+fn a_file_that_a_smaller_capacity_has_removed_does_not_return() {
+    let open = |disk: Arc<dyn Disk>, segments: u64| {
+        let options = QueueOptions::new().segment_size(4096).background(false).directory("/d0");
+        Queue::open_on(disk, fixed_clock(), ROOT, options.capacity(segments * 4096))
+    };
+    let count_files = |disk: &MemDisk| disk.list("/d0".as_ref()).unwrap().len();
+    let original = Arc::new(MemDisk::new());
+    let queue = open(original.clone(), 16).unwrap();
+    queue.push_many(&[[7; 1000]; 15]).unwrap();
+    queue.run().unwrap();
+    queue.close().unwrap();
+    original.sync_dir("/d0".as_ref()).unwrap();
+    assert!(count_files(&original) > 4, "a file is preallocated");
+    for nth in 1.. {
+        let killed = Arc::new(original.kill());
+        let failing = Arc::new(FaultDisk::new(killed.clone()));
+        failing.fail_from(nth);
+        drop(open(failing.clone(), 4));
+        let disk = Arc::new(killed.kill());
+        let _queue = open(disk.clone(), 4).unwrap();
+        assert_eq!(count_files(&disk.crash(&mut || false)), 4, "killed at call {nth}");
+        if failing.fired().is_empty() {
+            break;
+        }
+    }
 }

@@ -421,7 +421,7 @@ impl Directories {
 
     /// Makes the file names in the writable directories durable. Errors are only logged: a segment
     /// whose name is not durable is flushed again, and moved if that fails.
-    pub(crate) fn sync(&self) {
+    pub fn sync(&self) {
         for dir in self.writable_paths() {
             let Err(error) = self.disk.sync_dir(&dir) else { continue };
             log::warn!(

@@ -336,6 +336,20 @@ fn appends_continue_although_a_dead_disk_is_not_cached() {
     known_fault("uncached-dead-disk-stops-appends", outcomes[2].is_ok());
 }
 
+/// Seed 24003979. A store with one directory does not map a segment that it writes by calls.
+#[test]
+fn appends_continue_in_a_directory_that_is_added_after_the_only_one_has_died() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let store = machine.open(bare_options().directory("/d0"));
+    append(&store, 0..3);
+    let failing = vec!["/d0".into()];
+    let shut_down = failing.clone();
+    machine.disk.set_conditions(Conditions { failing, shut_down, ..Conditions::default() });
+    store.add_directory(&DirectoryOptions::new("/d1")).unwrap();
+    known_fault("uncached-dead-disk-stops-appends", try_append(&store, 3).is_ok());
+}
+
 #[test]
 fn the_messages_of_a_failed_file_outlive_its_copy() {
     let (disk, copy_dir) = with_stale_file(45, true);

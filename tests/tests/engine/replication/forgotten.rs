@@ -6,16 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use spanlog::config::Role;
+use spanlog::embedding::NodeRole;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::Disk;
 use spanlog::report::ReplicationState;
-use spanlog::{CursorOptions, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC};
 
 use super::{
-    Machine, elect, elect_linked, group, new_address, pair, report, start_write, wait_for,
-    wait_for_copy,
+    Machine, assignment, elect, elect_linked, follow, group, new_address, pair, report,
+    start_write, suspend, wait_for, wait_for_copy,
 };
 
 const REPLY: &str = "reply";
@@ -454,4 +456,35 @@ fn no_name_begins_again_while_a_rocketmq_slave_can_continue() {
     }
     forget(&second, REPLY, start);
     assert_eq!(send(&second, REPLY, 0, "new"), 0);
+}
+
+/// The former leader reads the index to learn whether the group has forgotten the topic.
+#[test]
+fn a_failover_undoes_a_deletion_beside_a_bad_sector_in_its_index() {
+    let machines = group::<2>().map(|machine| machine.forgetful());
+    let disk = Arc::new(FaultDisk::new(machines[0].disk.clone()));
+    let first = Arc::new(machines[0].open_on(disk.clone()).unwrap());
+    let second = machines[1].open();
+    let link = elect_linked(&first, &second);
+    forget(&first, REPLY, use_and_delete(&first));
+    send(&first, "jobs", 0, "paid");
+    link.set_stalled(true);
+    let deleting = start_write(&first, |first| first.delete_topic("jobs", false));
+    suspend(&first);
+    deleting.join().unwrap().unwrap_err();
+    drop(first);
+    let third = group::<1>()[0].forgetful().open();
+    elect(&second, 2, &[&third]);
+    send(&second, "jobs", 0, "later");
+    let first = machines[0].open_on(disk.clone()).unwrap();
+    let bad_sector = Some((format!("{ROOT}/consumequeue/jobs/0/{:020}", 0).into(), 0));
+    disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    follow(&first, 2, &second);
+    let end = second.watermarks().unwrap().appended;
+    wait_for(&first, |report| report.acknowledged >= Some(end));
+    suspend(&second);
+    let role = NodeRole::Leader { in_sync: vec![report(&second).incarnation] };
+    let refusal = first.assign(&assignment(&first, 3, role)).err().map(|error| error.kind());
+    assert!(matches!(refusal, None | Some(ErrorKind::Io)), "{refusal:?}");
+    known_fault("bad-sector-stops-a-takeover", refusal.is_none());
 }

@@ -132,6 +132,7 @@ impl From<&Options> for EngineOptions {
             queue_file_size,
             index_slots,
             index_entries,
+            zero_copy,
             max_maps,
             prefault,
             checkpoint_interval,

@@ -42,8 +42,8 @@ pub(super) struct JournalFile {
     path: PathBuf,
     /// `None` if the file has to be created or replaced, for example after a failed flush.
     file: Option<Arc<dyn File>>,
-    /// Writes to the current half while changes are frequent. `None` until they are, and if a full
-    /// disk would kill the process. System calls are used then, which take several times as long.
+    /// Writes to the current half while changes are frequent. `None` until they are, and if a store
+    /// may need a new block. System calls are used then, which take several times as long.
     map: Option<MapWriter>,
     /// There was an attempt to map the current half.
     has_tried_map: bool,
@@ -183,9 +183,13 @@ impl JournalFile {
             self.map = writer(file.as_ref(), self.end..self.limit);
             self.has_tried_map = true;
         }
-        match &mut self.map {
-            Some(map) if is_fast => map.put(self.end, &self.frame),
-            _ => file.write_at(self.end, &self.frame)?,
+        let is_written = match &mut self.map {
+            // If that fails, the system call finds the cause.
+            Some(map) if is_fast => map.put(self.end, &self.frame).is_ok(),
+            _ => false,
+        };
+        if !is_written {
+            file.write_at(self.end, &self.frame)?;
         }
         self.is_compact = false;
         self.end += len;
@@ -498,7 +502,7 @@ fn replace_file(disk: &dyn Disk, path: &Path, content: &Content) -> Result<()> {
     disk.replace(path, &image.whole_file(1, half)?)
 }
 
-/// Returns a writer for a part of the file, if it cannot fail.
+/// Returns a writer for a part of the file, if it needs no new blocks.
 fn writer(file: &dyn File, part: Range<u64>) -> Option<MapWriter> {
     if !file.overwrites_in_place() {
         return None;

@@ -1,11 +1,11 @@
-//! Popped records, which refer to the mapped segments instead of copying them.
+//! Popped records.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
-use spanlog_engine::disk::{Map, PinnedMap, Slice};
+use spanlog_engine::disk::{PinnedMap, Slice, reserve_memory};
 use spanlog_engine::error::Result;
 
 use crate::queue::frame::{FrameHead, RecordBoundary};
@@ -14,17 +14,26 @@ use crate::queue::read_buffer::ReadBuffer;
 /// Records that were popped together.
 ///
 /// Their bodies stay valid and unchanged as long as the batch exists, even after the records were
-/// acknowledged and after the queue was closed. The segment files in use cannot be reused until the
-/// batch is cleared, refilled or dropped, so they count against the capacity of the queue.
+/// acknowledged and after the queue was closed. With the option `zero_copy`, their segment files
+/// cannot be reused until the batch is cleared, refilled or dropped, and count against the capacity
+/// of the queue.
 ///
 /// To avoid allocations, reuse a batch with
 /// [`QueueReader::pop_into`](crate::QueueReader::pop_into).
 #[derive(Debug, Default)]
 pub struct QueueBatch {
     maps: Vec<PinnedMap>,
-    /// The body of each record is a range of the mapping with this index.
-    records: Vec<QueueRecord<(usize, Range<u64>)>>,
+    copies: Vec<u8>,
+    records: Vec<QueueRecord<Body>>,
     body_bytes: u64,
+}
+
+/// Where the body of a record is in its batch.
+#[derive(Clone, Debug)]
+enum Body {
+    Copied(Range<usize>),
+    /// A range of the mapping with this index.
+    Mapped(usize, Range<u64>),
 }
 
 /// A popped record. Its body stays valid as long as the record exists.
@@ -76,12 +85,14 @@ impl QueueBatch {
         self.records.last().map(|record| record.end)
     }
 
-    /// Returns the record at `index`, without copying the body.
+    /// Returns the record at `index`, with a body that outlives the batch.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<QueueRecord> {
         let record = self.records.get(index)?;
-        let (map, range) = &record.body;
-        let body = self.maps[*map].slice(range.clone(), Published::all());
+        let body = match record.body.clone() {
+            Body::Copied(range) => self.copies.get(range).map(Slice::copy_of),
+            Body::Mapped(map, range) => self.maps[map].bare_slice(range, Published::all()),
+        };
         Some(record.with_body(body.expect("popped records can be read")))
     }
 
@@ -93,6 +104,7 @@ impl QueueBatch {
     /// Removes all records and releases their segments.
     pub fn clear(&mut self) {
         self.maps.clear();
+        self.copies.clear();
         self.records.clear();
         self.body_bytes = 0;
     }
@@ -100,22 +112,23 @@ impl QueueBatch {
     /// Adds the record that was just read into `frames`.
     ///
     /// # Errors
-    /// `Io` if the process has no memory for a copy of a body that spans several segments.
+    /// If the process has no memory for a copy of the body.
     #[inline]
     pub(super) fn add(&mut self, head: &FrameHead, frames: &ReadBuffer) -> Result<()> {
-        let at = match frames.mapped_body() {
+        let body = match frames.mapped_body() {
             Some((map, at)) => {
                 if !self.maps.last().is_some_and(|last| Arc::ptr_eq(last, map)) {
                     self.maps.push(PinnedMap::new(Arc::clone(map)));
                 }
-                at
+                Body::Mapped(self.maps.len() - 1, at..at + u64::from(head.len))
             }
             None => {
-                self.maps.push(PinnedMap::new(Map::from_bytes(&frames.gathered)?));
-                0
+                let start = self.copies.len();
+                reserve_memory(&mut self.copies, frames.gathered.len())?;
+                self.copies.extend_from_slice(&frames.gathered);
+                Body::Copied(start..self.copies.len())
             }
         };
-        let body = (self.maps.len() - 1, at..at + u64::from(head.len));
         let position = Position::new(head.position);
         let end = RecordBoundary::after(head).position;
         self.records.push(QueueRecord { position, end, number: head.number, body });
@@ -139,8 +152,10 @@ impl<'a> Iterator for QueueBatchIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let index = self.indexes.next()?;
         let record = &self.batch.records[index];
-        let (map, range) = &record.body;
-        let body = self.batch.maps[*map].bytes(range.clone(), Published::all());
+        let body = match record.body.clone() {
+            Body::Copied(range) => self.batch.copies.get(range),
+            Body::Mapped(map, range) => self.batch.maps[map].bare_bytes(range, Published::all()),
+        };
         Some(record.with_body(body.expect("popped records can be read")))
     }
 

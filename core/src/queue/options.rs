@@ -164,6 +164,10 @@ option_table! {
     /// Maximum length of a record, which can span several segments, but must fit into the capacity
     /// less one segment.
     max_record: u64 = "4MiB" from "1B" to "2147483647";
+    /// Whether popped records refer to the mapped files instead of being copied. Pops are faster,
+    /// but a record keeps its file from being reused, and the process ends with `SIGBUS` if a disk
+    /// fails under one.
+    zero_copy: bool = "false" in Opening;
     /// Maximum number of segments mapped into memory at a time. Only a push of a longer record
     /// exceeds it, because all segments of the record are mapped together.
     max_maps: usize = "16" from "4" to "60000" in Opening;

@@ -32,41 +32,35 @@ impl RecordQueue {
             return Ok(None);
         }
         let (segment, map) = frames.current.as_ref().expect("loaded above");
-        let readable = visible.relative_to(segment.base());
         let from = start - segment.base();
-        let Some(head_bytes) = map.bytes(from..from + FRAME_HEAD_BYTES, readable) else {
-            return Ok(None);
-        };
-        let Some(head) = FrameHead::decode(head_bytes, start.get()) else { return Ok(None) };
+        let mut head_bytes = [0; FRAME_HEAD_BYTES as usize];
+        map.read(from, &mut head_bytes).map_err(|error| error.at(segment.path()))?;
+        let Some(head) = FrameHead::decode(&head_bytes, start.get()) else { return Ok(None) };
         if visible.end().since(start) < head.frame_bytes() {
             return Ok(None);
         }
         let body = from + FRAME_HEAD_BYTES..from + FRAME_HEAD_BYTES + u64::from(head.len);
-        // In a read-only queue, the file may be reused at any time: only a copy stays valid.
-        if body.end > segment_len || self.options.read_only {
-            let head_bytes: [u8; FRAME_HEAD_BYTES as usize] =
-                head_bytes.try_into().expect("checked by decode");
-            let is_valid = self.gather_body(frames, &head, visible)?
-                && head.is_valid(self.seed, &head_bytes, checksum(&frames.gathered));
-            frames.body_at = None;
-            return Ok(if is_valid { Some(head) } else { None });
-        }
-        let bytes = map.bytes(body.clone(), readable).expect("below the checked end");
         // The record after the next one, if they are as long as this one.
         map.prefetch(from + 2 * head.frame_bytes(), head.len + FRAME_HEAD_BYTES as u32);
-        let is_valid = head.is_valid(self.seed, head_bytes, checksum(bytes));
-        frames.body_at = Some(body.start);
+        // In a read-only queue, the file may be reused at any time: only a copy stays valid.
+        let bytes = if self.options.zero_copy && body.end <= segment_len && !self.options.read_only
+        {
+            frames.body_at = Some(body.start);
+            let bytes = map.bare_bytes(body, visible.relative_to(segment.base()));
+            bytes.expect("below the checked end")
+        } else if self.gather_body(frames, &head)? {
+            frames.body_at = None;
+            &frames.gathered
+        } else {
+            return Ok(None);
+        };
+        let is_valid = head.is_valid(self.seed, &head_bytes, checksum(bytes));
         Ok(if is_valid { Some(head) } else { None })
     }
 
-    /// Collects a body that continues in later segments. Returns false if one of them is
+    /// Copies a body, which may continue in later segments. Returns false if one of them is
     /// missing.
-    fn gather_body(
-        &self,
-        frames: &mut ReadBuffer,
-        head: &FrameHead,
-        visible: Published,
-    ) -> Result<bool> {
+    fn gather_body(&self, frames: &mut ReadBuffer, head: &FrameHead) -> Result<bool> {
         frames.gathered.clear();
         let mut at = Position::new(head.position + FRAME_HEAD_BYTES);
         let end = at + u64::from(head.len);
@@ -78,10 +72,8 @@ impl RecordQueue {
             let (segment, map) = frames.current.as_ref().expect("loaded above");
             let base = segment.base();
             let to = end.min(segment.end());
-            let bytes = map.bytes(at - base..to - base, visible.relative_to(base));
-            frames
-                .gathered
-                .extend_from_slice(bytes.expect("below the end that the caller checked"));
+            let copied = map.read_into(at - base..to - base, &mut frames.gathered);
+            copied.map_err(|error| error.at(segment.path()))?;
             at = to;
         }
         debug_assert_eq!(frames.gathered.len(), head.len as usize, "the body is complete");
@@ -107,8 +99,6 @@ impl RecordQueue {
             self.evict_for(&segment);
             segment.map()?
         };
-        // Accessing a page that cannot be read would kill the process. This returns an error
-        // instead.
         let resident = map.populate(0..segment.len_bytes(), Access::Read);
         resident.map_err(|error| error.at(segment.path()))?;
         frames.current = Some((segment, map));

@@ -11,15 +11,14 @@ use spanlog_engine::files::segment::Segment;
 pub struct ReadBuffer {
     /// The segment being read. Its file is not reused as long as this exists.
     pub current: Option<(Arc<Segment>, Arc<Map>)>,
-    /// Offset of the last body in the mapping. None if it spans several segments and was
-    /// gathered.
+    /// Offset of the last body in the mapping. None if it was copied to `gathered`.
     pub body_at: Option<u64>,
     pub gathered: Vec<u8>,
 }
 
 impl ReadBuffer {
     /// Returns the mapping that contains the last body, and the offset in it. Returns None if
-    /// the body was gathered from several segments.
+    /// the body was copied.
     #[inline]
     pub fn mapped_body(&self) -> Option<(&Arc<Map>, u64)> {
         self.current.as_ref().map(|(_, map)| map).zip(self.body_at)

@@ -38,7 +38,7 @@ pub struct QueueTail {
 pub struct OpenSegment {
     pub segment: Arc<Segment>,
     /// None if the blocks of the file cannot be reserved. It is then written by system calls, so
-    /// that a full disk is an error and not a signal.
+    /// that a full disk is not taken for a failed one.
     pub map: Option<MapWriter>,
 }
 
@@ -48,10 +48,12 @@ impl OpenSegment {
         debug_assert!(at + bytes.len() as u64 <= self.segment.end(), "the bytes fit the segment");
         let at = at - self.segment.base();
         match &mut self.map {
-            Some(map) if is_fast => map.put(at, bytes),
-            _ => self.write_to_file(at, bytes)?,
+            Some(map) if is_fast => {
+                // A recycled file was mapped under another name.
+                map.put(at, bytes).map_err(|error| error.at(self.segment.path()))
+            }
+            _ => self.write_to_file(at, bytes),
         }
-        Ok(())
     }
 
     #[inline(never)]

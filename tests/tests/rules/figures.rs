@@ -19,7 +19,8 @@ const LOCKS_OF_THE_ENGINE: Record =
     &[(61, BASELINE), (1, "each disk counts its errors and flushes")];
 const KINDS_OF_FILES: Record =
     &[(24, BASELINE), (1, "read-only stores learn of expired messages without the journal")];
-const OPTIONS: Record = &[(74, BASELINE)];
+const OPTIONS: Record =
+    &[(74, BASELINE), (2, "reading without a copy is a choice, because it risks SIGBUS")];
 const C_FUNCTIONS: Record =
     &[(129, BASELINE), (3, "topics have limits, a report, and errors of their own")];
 

@@ -22,8 +22,12 @@ pub fn open(name: &str, queues: u32, dir: &Path) -> Outcome<Box<dyn Peer>> {
         "store" => messages(burst_options(), false)?,
         "store-without-keys" => messages(burst_options().key_index(false), false)?,
         "store-batches-without-keys" => messages(burst_options().key_index(false), true)?,
+        "store-zero-copy" => messages(burst_options().zero_copy(true), false)?,
         "store-default" => messages(options(), false)?,
         "queue" => Box::new(Queue::open(dir, growing.durability(QueueDurability::None))?),
+        "queue-zero-copy" => {
+            Box::new(Queue::open(dir, growing.durability(QueueDurability::None).zero_copy(true))?)
+        }
         "queue-reused" => Box::new(full_queue(dir)?),
         "queue-default" => Box::new(Queue::open(dir, growing)?),
         "jobs" => Box::new(Jobs::open(dir, burst_options(), 1)?),

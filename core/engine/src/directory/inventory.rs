@@ -14,9 +14,9 @@ use crate::directory::{PRIVATE_DIR, SavedWatermarks};
 use crate::disk::{Access, Disk, Entry, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{is_moving, parse_segment_file, parse_segment_name};
-use crate::files::segment::{SegmentLocation, resident_from};
+use crate::files::segment::{RecordBuffer, SegmentLocation};
 use crate::options::Role;
-use crate::record::{Content, classify};
+use crate::record::Content;
 
 /// The segment files of a store.
 #[derive(Debug, Default)]
@@ -397,7 +397,8 @@ fn select_duplicate(
 
 pub(super) fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<bool> {
     let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
-    let first = classify(resident_from(&map, 0)?, found.base.get());
+    let mut buffer = RecordBuffer::default();
+    let first = buffer.classify(&map, 0..map.len_bytes(), found.base.get())?;
     Ok(!matches!(first, Content::Unwritten))
 }
 

@@ -14,8 +14,8 @@ use crate::directory::retention::Directory;
 use crate::directory::{Inventory, Registry, SavedWatermarks, is_lost, set_aside};
 use crate::disk::{Access, Disk, is_device_error};
 use crate::error::Result;
-use crate::files::segment::{SegmentLocation, resident_from};
-use crate::record::{Content, classify};
+use crate::files::segment::{RecordBuffer, SegmentLocation};
+use crate::record::Content;
 
 /// How far the records of failed files were found valid, by path and inode. A read-only store
 /// lists the segments many times a second, and must not read these files again each time.
@@ -120,9 +120,10 @@ fn has_records_up_to(
     let known = valid_ends.ends.entry((found.path.clone(), inode)).or_insert(found.base);
     let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
     let mut position = *known;
+    let mut buffer = RecordBuffer::default();
     while position < end {
-        let rest = resident_from(&map, position - found.base)?;
-        match classify(rest, position.get()) {
+        let rest = position - found.base..map.len_bytes();
+        match buffer.classify(&map, rest, position.get())? {
             Content::Record(view) => position += u64::from(view.size()),
             Content::Padding => break,
             Content::Unwritten | Content::Damaged(_) => return Ok(false),

@@ -1,5 +1,8 @@
 //! Memory mappings: the only type through which file contents are read and appended.
 //!
+//! A disk can fail under any page. So bytes are copied in and out by [`guarded_copy`], and such a
+//! page is an error. Only [`Map::bare_bytes`] is not guarded; it serves the option `zero_copy`.
+//!
 //! # Why the unsafe code is sound
 //!
 //! - **No mutable slice is ever created.** Writes go through [`MapWriter`], which copies through a
@@ -11,7 +14,7 @@
 //!   for files that are no longer written.
 //! - **Callers of [`File::zero`](super::File::zero) and [`File::write_at`](super::File::write_at)**
 //!   follow the same rule: they change only bytes above every published watermark.
-//! - **Words** are loaded and stored as aligned atomics, in files of which no slices are taken.
+//! - **Guarded copies** create no reference to the mapping, and may meet a concurrent write.
 //! - **A slice keeps its map alive**, and a map keeps its memory alive. A removed file
 //!   stays usable until its last map is dropped.
 //! - **A forked child** keeps only the memory of a [`PinnedMap`]. Results that callers can hold
@@ -27,7 +30,7 @@ use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::ptr;
 use std::slice;
-use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fence};
+use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 
 use memmap2::{MmapMut, MmapRaw};
@@ -37,8 +40,8 @@ use super::PAGE_BYTES;
 use super::changes::Changes;
 use super::monitor::Monitor;
 use super::os::{
-    ForkDelay, UnmapOnFork, coarse_steady_ms, find_cached, populate, prefer_huge_pages,
-    release_pages, request_pages, unmap,
+    ForkDelay, UnmapOnFork, coarse_steady_ms, find_cached, guarded_copy, populate,
+    prefer_huge_pages, release_pages, renew_guard, request_pages, unmap,
 };
 use super::resident::{PART_BYTES, PageCache, Residency, with_read_ahead};
 use super::{Access, File};
@@ -49,6 +52,18 @@ use crate::error::{Error, Result};
 
 /// Number of bytes at the start of a batch that are stored last.
 pub const HEAD_BYTES: usize = 8;
+
+/// Makes room for `len` more bytes. Unlike [`Vec::reserve`], it does not end the process.
+///
+/// # Errors
+/// That of a process without memory.
+#[inline]
+pub fn reserve_memory(bytes: &mut Vec<u8>, len: usize) -> Result<()> {
+    bytes.try_reserve(len).map_err(|_| {
+        let cause = io::Error::from_raw_os_error(libc::ENOMEM);
+        Error::io("allocate memory", Path::new("memory"), cause).with_limit(len as u64)
+    })
+}
 
 /// Checks that a range is within `len` bytes and returns its start.
 ///
@@ -100,22 +115,12 @@ pub struct Map {
 impl Map {
     /// Creates a map of a file. `path` is reported in errors.
     pub(super) fn file(mapping: MmapRaw, access: Access, path: &FilePath, inode: u64) -> Arc<Self> {
+        renew_guard();
         let memory = Arc::new(mapping);
         // SAFETY: a child can reach only pinned maps (see the module docs).
         let unmap_on_fork = Some(unsafe { UnmapOnFork::new(&memory) });
         let path = Some(path.clone());
         Arc::new(Self { path, inode, unmap_on_fork, ..Self::new(memory, access) })
-    }
-
-    /// Creates a map of immutable bytes, for a record that was copied from several files.
-    ///
-    /// # Errors
-    /// `Io` if the process has no memory left.
-    #[doc(hidden)]
-    pub fn from_bytes(bytes: &[u8]) -> Result<Arc<Self>> {
-        let mut memory = allocate(bytes.len())?;
-        memory.copy_from_slice(bytes);
-        Ok(Arc::new(Self::new(Arc::new(memory.into()), Access::Read)))
     }
 
     fn new(memory: Arc<MmapRaw>, access: Access) -> Self {
@@ -160,11 +165,11 @@ impl Map {
 
     /// Returns the bytes of `range`, or `None` if the range is not entirely published or not within
     /// the map. `range` and `published` count from the start of the file: see
-    /// [`Published::relative_to`].
+    /// [`Published::relative_to`]. Using them raises `SIGBUS` if their disk has failed.
     #[must_use]
     #[inline]
     #[doc(hidden)]
-    pub fn bytes(&self, range: Range<u64>, published: Published) -> Option<&[u8]> {
+    pub fn bare_bytes(&self, range: Range<u64>, published: Published) -> Option<&[u8]> {
         let readable = published.end().get().min(self.len as u64);
         if range.start > range.end || range.end > readable {
             return None;
@@ -176,11 +181,11 @@ impl Map {
         Some(unsafe { slice::from_raw_parts(self.address(start), len) })
     }
 
-    /// Returns the same bytes as [`Map::bytes`] in an owned slice that keeps the map alive.
+    /// Returns the same bytes as [`Map::bare_bytes`] in an owned slice that keeps the map alive.
     #[must_use]
     #[doc(hidden)]
-    pub fn slice(self: &Arc<Self>, range: Range<u64>, published: Published) -> Option<Slice> {
-        self.bytes(range.clone(), published)?;
+    pub fn bare_slice(self: &Arc<Self>, range: Range<u64>, published: Published) -> Option<Slice> {
+        self.bare_bytes(range.clone(), published)?;
         Some(Slice(Memory::Mapped(PinnedMap::new(Arc::clone(self)), range)))
     }
 
@@ -223,65 +228,119 @@ impl Map {
         self.changes.as_ref().map(|changes| changes.lock())
     }
 
-    /// Returns `count` consecutive words at byte `at`.
+    /// Fills `bytes` from offset `at`. Later reads see all that was stored before these bytes.
+    ///
+    /// # Errors
+    /// `Io` if the disk cannot read a page, or the file was truncated.
     ///
     /// # Panics
-    /// If they are not aligned or not within the map.
+    /// If the range is not within the map.
     #[inline]
-    fn words(&self, at: u64, count: usize) -> &[AtomicU32] {
-        let len = count * size_of::<AtomicU32>();
-        let address = self.address(within(self.len, at, len)).cast::<AtomicU32>();
-        assert!(address.is_aligned(), "unaligned word");
-        // SAFETY: the words are aligned and within the memory that `self` keeps alive, and no other
-        // slices exist of a file of words (see the module docs).
-        unsafe { slice::from_raw_parts(address, count) }
+    #[doc(hidden)]
+    pub fn read(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
+        // SAFETY: the slice is borrowed exclusively.
+        unsafe { self.load(at, bytes.as_mut_ptr(), bytes.len()) }
     }
 
-    /// Loads the big-endian word at byte `at`. A thread that loads a word also sees everything that
-    /// was stored before it.
+    /// Like [`Map::read`], but appends `range` to `bytes`.
+    ///
+    /// # Errors
+    /// Also if the process has no memory for them.
+    #[inline]
+    #[doc(hidden)]
+    pub fn read_into(&self, range: Range<u64>, bytes: &mut Vec<u8>) -> Result<()> {
+        let len = (range.end - range.start) as usize;
+        reserve_memory(bytes, len)?;
+        // SAFETY: the spare capacity has at least `len` bytes.
+        unsafe { self.load(range.start, bytes.spare_capacity_mut().as_mut_ptr().cast(), len) }?;
+        // SAFETY: they were just written.
+        unsafe { bytes.set_len(bytes.len() + len) };
+        Ok(())
+    }
+
+    /// Loads the pages of a long range together, and returns a copy of it.
+    pub(crate) fn read_chunk(&self, range: Range<u64>) -> Result<Vec<u8>> {
+        self.populate(range.clone(), Access::Read)?;
+        let mut bytes = Vec::new();
+        self.read_into(range, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// # Safety
+    /// `target` must be valid for writes of `len` bytes, and not be in a map.
+    #[inline]
+    unsafe fn load(&self, at: u64, target: *mut u8, len: usize) -> Result<()> {
+        let source = self.address(within(self.len, at, len));
+        if self.changes.is_some() {
+            self.populate(at..at + len as u64, Access::Read)?;
+        }
+        // SAFETY: the source is within the map, and the caller guarantees the target.
+        if !unsafe { guarded_copy(target, source, len) } {
+            return Err(self.fault(at, len, Access::Read));
+        }
+        fence(Ordering::Acquire);
+        Ok(())
+    }
+
+    /// Copies `bytes` to offset `at`, after all earlier stores. Requires: the map is writable.
+    #[inline]
+    fn store(&self, at: u64, bytes: &[u8]) -> Result<()> {
+        let target = self.address(within(self.len, at, bytes.len()));
+        fence(Ordering::Release);
+        if self.changes.is_some() {
+            return self.store_in_memory(at, bytes);
+        }
+        // SAFETY: the target is within the map, and no slice of it exists (see the module docs).
+        if !unsafe { guarded_copy(target, bytes.as_ptr(), bytes.len()) } {
+            return Err(self.fault(at, bytes.len(), Access::Write));
+        }
+        Ok(())
+    }
+
+    /// Counts and returns the error of a guarded copy. The system does not give its cause.
+    #[cold]
+    fn fault(&self, at: u64, len: usize, access: Access) -> Error {
+        let operation = match access {
+            Access::Read => "read mapped file",
+            Access::Write => "write mapped file",
+        };
+        let path = self.path.as_ref().map_or(Path::new("memory"), FilePath::get);
+        let error = Error::io(operation, path, io::Error::from_raw_os_error(libc::EIO));
+        self.count_failed_page(access, &error);
+        error.with_offset(at).with_limit(at + len as u64)
+    }
+
+    fn count_failed_page(&self, access: Access, error: &Error) {
+        if let Some(monitor) = self.monitor.get().and_then(Weak::upgrade) {
+            monitor.count_failed_page(access, error);
+        }
+    }
+
+    /// Reads the big-endian word at byte `at`, atomically if it is aligned.
+    #[inline]
+    pub(crate) fn load_word(&self, at: u64) -> Result<u32> {
+        let mut bytes = [0; 4];
+        self.read(at, &mut bytes)?;
+        Ok(u32::from_be_bytes(bytes))
+    }
+
+    /// Reads the two words at byte `at` as one number.
+    #[inline]
+    pub(crate) fn load_u64(&self, at: u64) -> Result<u64> {
+        let mut bytes = [0; 8];
+        self.read(at, &mut bytes)?;
+        Ok(u64::from_be_bytes(bytes))
+    }
+
+    /// Stores consecutive words at byte `at`, after all earlier stores. A single aligned word is
+    /// stored atomically.
     ///
     /// # Panics
-    /// As [`Map::words`].
+    /// If they are not within the map, or the map is read-only.
     #[inline]
-    pub(crate) fn load_word(&self, at: u64) -> u32 {
-        u32::from_be(self.words(at, 1)[0].load(Ordering::Acquire))
-    }
-
-    /// Loads the two words at byte `at` as one number. It is not atomic: another thread may store
-    /// between the two loads.
-    #[inline]
-    pub(crate) fn load_u64(&self, at: u64) -> u64 {
-        u64::from(self.load_word(at)) << 32 | u64::from(self.load_word(at + 4))
-    }
-
-    /// Stores consecutive words at byte `at` in ascending order, each with release ordering.
-    ///
-    /// # Panics
-    /// As [`Map::words`], and if the map is read-only.
-    #[inline]
-    pub(crate) fn store_words<const N: usize>(&self, at: u64, values: [u32; N]) {
+    pub(crate) fn store_words<const N: usize>(&self, at: u64, words: [u32; N]) -> Result<()> {
         assert!(self.is_writable(), "the map is read-only");
-        let words = self.words(at, N);
-        self.change(at, size_of_val(&values), move || {
-            for (word, value) in words.iter().zip(values) {
-                word.store(value.to_be(), Ordering::Release);
-            }
-        });
-    }
-
-    /// Calls `write`, which changes `len` bytes at `at`, and tracks that for an in-memory file.
-    #[inline(always)]
-    fn change(&self, at: u64, len: usize, write: impl FnOnce()) {
-        #[cold]
-        fn tracked(changes: &Mutex<Changes>, range: Range<u64>, write: impl FnOnce()) {
-            let mut changes = changes.lock();
-            write();
-            changes.mark_written(range);
-        }
-        match &self.changes {
-            None => write(),
-            Some(changes) => tracked(changes, at..at + len as u64, write),
-        }
+        self.store(at, words.map(u32::to_be_bytes).as_flattened())
     }
 
     /// Unmaps all maps that have no other owner, with as few system calls as possible: see
@@ -351,8 +410,7 @@ impl Map {
     ///
     /// # Errors
     /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the disk cannot read the bytes, or is full
-    /// where a sparse file needs a block. An access would raise SIGBUS instead and kill the
-    /// process.
+    /// where a sparse file needs a block.
     #[doc(hidden)]
     pub fn populate(&self, range: Range<u64>, access: Access) -> Result<()> {
         let end = range.end.min(self.len as u64);
@@ -363,10 +421,8 @@ impl Map {
             let error = Error::io("load file pages into memory", path, error);
             let error = error.with_offset(range.start).with_limit(end);
             // A page can also be unwritable for lack of space. If its disk fails, so does a flush.
-            if access == Access::Read
-                && let Some(monitor) = self.monitor.get().and_then(Weak::upgrade)
-            {
-                monitor.count_unreadable_page(&error);
+            if access == Access::Read {
+                self.count_failed_page(access, &error);
             }
             error
         };
@@ -415,7 +471,7 @@ impl Map {
     /// If the process has no memory left.
     pub(super) fn zeroed(len: u64) -> Arc<Self> {
         let len = usize::try_from(len).expect("an in-memory file fits into the address space");
-        let memory = allocate(len).expect("there is memory for an in-memory file");
+        let memory = MmapMut::map_anon(len).expect("there is memory for an in-memory file");
         let changes = Some(Arc::default());
         Arc::new(Self { changes, ..Self::new(Arc::new(memory.into()), Access::Write) })
     }
@@ -459,6 +515,15 @@ impl Map {
         changes.mark_written(at..at + bytes.len() as u64);
     }
 
+    /// Like [`Map::write`], but fails where a store to a real mapping would.
+    #[cold]
+    fn store_in_memory(&self, at: u64, bytes: &[u8]) -> Result<()> {
+        let loaded = self.populate(at..at + bytes.len() as u64, Access::Write);
+        loaded.inspect_err(|error| self.count_failed_page(Access::Write, error))?;
+        self.write(at, bytes);
+        Ok(())
+    }
+
     /// Zeroes a range. Blocks that are entirely within it count as unwritten again.
     pub(super) fn clear(&self, range: Range<u64>) {
         let len = usize::try_from(range.end - range.start).expect("the range is within the map");
@@ -470,7 +535,7 @@ impl Map {
     }
 
     /// Fills `bytes` from offset `at`.
-    pub(super) fn read(&self, at: u64, bytes: &mut [u8]) {
+    pub(super) fn read_file(&self, at: u64, bytes: &mut [u8]) {
         let _changes = self.changes();
         self.copy_to(at, bytes);
     }
@@ -492,11 +557,6 @@ impl Map {
         // SAFETY: the range is within the map, and all writers of these bytes hold the same lock.
         unsafe { ptr::copy_nonoverlapping(source, bytes.as_mut_ptr(), bytes.len()) };
     }
-}
-
-/// Allocates `len` zero bytes.
-fn allocate(len: usize) -> Result<MmapMut> {
-    MmapMut::map_anon(len).map_err(|error| Error::io("allocate memory", Path::new("memory"), error))
 }
 
 impl fmt::Debug for Map {
@@ -521,16 +581,22 @@ impl MapWriter {
     /// The first 8 bytes are stored last. If the process is killed during the copy, the first
     /// record of the batch starts with zeros, and recovery stops there.
     ///
+    /// # Errors
+    /// `Io` if the disk has failed. Some of the bytes may have been written.
+    ///
     /// # Panics
     /// If the range is not within the map. The caller reserves it before.
     #[inline]
-    pub fn put(&mut self, at: u64, bytes: &[u8]) {
-        let target = self.map.address(within(self.map.len, at, bytes.len()));
-        // SAFETY: the range is within the map and above every watermark (see the module docs).
-        self.map.change(at, bytes.len(), move || unsafe { store(target, bytes) });
+    pub fn put(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
+        let (head, rest) = bytes.split_at(HEAD_BYTES.min(bytes.len()));
+        if !rest.is_empty() {
+            self.map.store(at + HEAD_BYTES as u64, rest)?;
+        }
+        self.map.store(at, head)?;
         // Prefetch the destination of the next record. Otherwise releasing the append lock, which
         // waits for all stores, stalls until each of these cache lines has arrived from memory.
         self.map.prefetch(at + bytes.len() as u64, bytes.len() as u32);
+        Ok(())
     }
 
     /// Like [`MapWriter::put`], but by a system call on the mapped `file`, so that only the changed
@@ -550,7 +616,7 @@ impl MapWriter {
         if let Err(error) = file.and_then(|file| file.write_head_last(at, bytes, HEAD_BYTES)) {
             log::debug!("writing through the mapping instead: {error}");
             self.map.populate(at..at + bytes.len() as u64, Access::Write)?;
-            self.put(at, bytes);
+            self.put(at, bytes)?;
         }
         Ok(())
     }
@@ -558,17 +624,6 @@ impl MapWriter {
 
 /// Size of a cache line in bytes.
 const LINE_BYTES: usize = 64;
-
-/// Prefetches the cache lines of a `part` of `bytes` without waiting for them. Bytes out of bounds
-/// are ignored. Useful when the needed bytes are far apart: other work continues while they arrive.
-#[inline]
-pub(crate) fn prefetch(bytes: &[u8], part: Range<usize>) {
-    let end = part.end.min(bytes.len());
-    let into_line = bytes.as_ptr().addr().wrapping_add(part.start) % LINE_BYTES;
-    for line in (part.start.saturating_sub(into_line)..end).step_by(LINE_BYTES) {
-        prefetch_line(bytes.as_ptr().wrapping_add(line));
-    }
-}
 
 /// Maximum number of bytes to prefetch at once: a small part of the L1 cache.
 const MAX_PREFETCH_BYTES: u32 = 2048;
@@ -583,24 +638,6 @@ fn prefetch_line(address: *const u8) {
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = address;
-}
-
-/// Copies `bytes` to `target`, the first 8 bytes last.
-///
-/// # Safety
-/// `target` must be valid for writes of `bytes.len()` bytes, and no slice of them may exist.
-#[inline]
-unsafe fn store(target: *mut u8, bytes: &[u8]) {
-    let Some((head, tail)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
-        // SAFETY: the caller guarantees the range.
-        return unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), target, bytes.len()) };
-    };
-    let rest = target.wrapping_add(head.len());
-    // SAFETY: `rest` is the end of the range that the caller guarantees.
-    unsafe { ptr::copy_nonoverlapping(tail.as_ptr(), rest, tail.len()) };
-    compiler_fence(Ordering::SeqCst);
-    // SAFETY: `target` is the start of that range.
-    unsafe { ptr::copy_nonoverlapping(head.as_ptr(), target, head.len()) };
 }
 
 impl Drop for MapWriter {
@@ -650,7 +687,7 @@ impl Drop for PinnedMap {
     }
 }
 
-/// Published bytes of a map, which the slice keeps alive, or a copy of such bytes.
+/// The bytes of a record: a copy, or with the option `zero_copy` a part of a mapped file.
 /// Cloning does not copy the bytes.
 #[derive(Clone)]
 pub struct Slice(Memory);
@@ -661,6 +698,15 @@ enum Memory {
     Copied(Arc<[u8]>),
 }
 
+impl Slice {
+    /// Returns a copy of `bytes`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copy_of(bytes: &[u8]) -> Self {
+        Self(Memory::Copied(bytes.into()))
+    }
+}
+
 impl Deref for Slice {
     type Target = [u8];
 
@@ -668,7 +714,7 @@ impl Deref for Slice {
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Memory::Mapped(map, range) => {
-                map.bytes(range.clone(), Published::all()).expect("the map checked the range")
+                map.bare_bytes(range.clone(), Published::all()).expect("the map checked the range")
             }
             Memory::Copied(bytes) => bytes,
         }
@@ -697,7 +743,7 @@ impl Serialize for Slice {
 #[doc(hidden)]
 impl<'de> Deserialize<'de> for Slice {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <&[u8]>::deserialize(deserializer).map(|bytes| Self(Memory::Copied(bytes.into())))
+        <&[u8]>::deserialize(deserializer).map(Self::copy_of)
     }
 }
 

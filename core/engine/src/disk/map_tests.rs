@@ -14,7 +14,7 @@ fn map(len: u64) -> Arc<Map> {
 #[test]
 fn only_published_bytes_within_the_map_are_readable() {
     let map = map(100);
-    map.writer().unwrap().put(90, b"0123456789");
+    map.writer().unwrap().put(90, b"0123456789").unwrap();
     // The file starts at position 1000, and the watermark is at 1095.
     let published =
         Watermark::new(Position::new(1095)).published().relative_to(Position::new(1000));
@@ -28,12 +28,12 @@ fn only_published_bytes_within_the_map_are_readable() {
         (u64::MAX..u64::MAX, None),
     ];
     for (range, bytes) in rows {
-        assert_eq!(map.bytes(range.clone(), published), bytes, "{range:?}");
-        assert_eq!(map.slice(range.clone(), published).as_deref(), bytes, "{range:?}");
+        assert_eq!(map.bare_bytes(range.clone(), published), bytes, "{range:?}");
+        assert_eq!(map.bare_slice(range.clone(), published).as_deref(), bytes, "{range:?}");
     }
     let before = Watermark::new(Position::new(500)).published().relative_to(Position::new(1000));
-    assert_eq!(map.bytes(0..1, before), None);
-    assert_eq!(map.bytes(0..101, Published::all()), None);
+    assert_eq!(map.bare_bytes(0..1, before), None);
+    assert_eq!(map.bare_bytes(0..101, Published::all()), None);
 }
 
 #[test]
@@ -51,8 +51,8 @@ fn put_copies_batches_of_any_length() {
     for len in 0..40_u8 {
         let map = map(64);
         let bytes = (1..=len).collect::<Vec<u8>>();
-        map.writer().unwrap().put(3, &bytes);
-        let all = map.bytes(0..64, Published::all()).unwrap();
+        map.writer().unwrap().put(3, &bytes).unwrap();
+        let all = map.bare_bytes(0..64, Published::all()).unwrap();
         assert_eq!(&all[3..3 + bytes.len()], &bytes[..]);
         assert_eq!(all.iter().filter(|byte| **byte != 0).count(), bytes.len());
     }
@@ -61,21 +61,21 @@ fn put_copies_batches_of_any_length() {
 #[test]
 #[should_panic(expected = "range out of bounds: 5 bytes at 60, length 64")]
 fn put_past_the_end_of_the_map_panics() {
-    map(64).writer().unwrap().put(60, b"12345");
+    map(64).writer().unwrap().put(60, b"12345").unwrap();
 }
 
 #[test]
 #[should_panic(expected = "range out of bounds")]
 fn put_with_an_overflowing_offset_panics() {
-    map(64).writer().unwrap().put(u64::MAX, b"12345");
+    map(64).writer().unwrap().put(u64::MAX, b"12345").unwrap();
 }
 
 #[test]
 fn maps_share_memory_and_keep_it_alive() {
     let one = map(9);
     let two = one.share(Access::Read);
-    one.writer().unwrap().put(0, b"123456789");
-    let slice = two.slice(1..9, Published::all()).unwrap();
+    one.writer().unwrap().put(0, b"123456789").unwrap();
+    let slice = two.bare_slice(1..9, Published::all()).unwrap();
     drop((one, two));
     assert_eq!(&slice[..], b"23456789");
 }
@@ -85,7 +85,7 @@ fn in_memory_files_track_changes() {
     let memory = map(3 * 4096);
     let mut durable = vec![0; 3 * 4096];
     let map = memory.share(Access::Write);
-    map.writer().unwrap().put(4096, b"by map");
+    map.writer().unwrap().put(4096, b"by map").unwrap();
     memory.write(10, b"by call");
     assert_eq!(memory.changes().unwrap().dirty(), 10..4102);
     memory.sync_into(&mut durable, 0..u64::MAX);
@@ -104,12 +104,12 @@ fn words_are_stored_big_endian_and_durable_after_sync() {
     file.link(Path::new("/words")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
     let map = file.map(Access::Write).unwrap();
-    map.store_words(4, [0xDAA3_20A7, 0x0102_0304, 0x0506_0708]);
+    map.store_words(4, [0xDAA3_20A7, 0x0102_0304, 0x0506_0708]).unwrap();
     file.sync().unwrap();
-    map.store_words(4000, [7]);
+    map.store_words(4000, [7]).unwrap();
     let other = file.map(Access::Read).unwrap();
     assert_eq!(
-        (other.load_word(4), other.load_u64(8), other.load_word(4000)),
+        (other.load_word(4).unwrap(), other.load_u64(8).unwrap(), other.load_word(4000).unwrap()),
         (0xDAA3_20A7, 0x0102_0304_0506_0708, 7)
     );
     let bytes = disk.crash(&mut || false).read(Path::new("/words")).unwrap().unwrap();
@@ -129,7 +129,7 @@ fn readers_below_the_watermark_do_not_race_with_the_writer() {
         scope.spawn(|| {
             let mut writer = map.writer().unwrap();
             for record in 0..64 {
-                writer.put(record * RECORD, &[record as u8 + 1; RECORD as usize]);
+                writer.put(record * RECORD, &[record as u8 + 1; RECORD as usize]).unwrap();
                 watermark.publish(Position::new((record + 1) * RECORD));
             }
         });
@@ -144,7 +144,7 @@ fn readers_below_the_watermark_do_not_race_with_the_writer() {
                     let published = watermark.published();
                     while read * RECORD < published.end().get() {
                         let range = read * RECORD..(read + 1) * RECORD;
-                        let bytes = map.bytes(range, published).unwrap();
+                        let bytes = map.bare_bytes(range, published).unwrap();
                         assert_eq!(bytes, [read as u8 + 1; RECORD as usize]);
                         read += 1;
                     }

@@ -31,7 +31,7 @@ pub use access::{is_denied, none_if_missing, open_or_take_over};
 pub use clock::{Clock, TimeUnit, unit_of_time};
 pub use gauge::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES, WriteGauge};
 pub use limits::Limits;
-pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice};
+pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice, reserve_memory};
 pub use mem::MemDisk;
 pub use monitor::DiskActivity;
 pub use os::{
@@ -44,7 +44,6 @@ pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exists};
-pub(crate) use map::prefetch;
 pub(crate) use monitor::{Flush, RECENT_FLUSHES};
 pub(crate) use monitored::MonitoredDisk;
 pub(crate) use os::{UNNAMED_PREFIX, is_device_error, lacks_space, ok_unless_exhausted, timed};
@@ -212,8 +211,7 @@ impl Debug for Lock {
 /// fsync could succeed although the data is lost. The engine never retries it.
 ///
 /// **Corruption.** Durable bits may flip, and sectors may become unreadable. Recovery and
-/// verification detect this by checksum. `Map::populate` reports an unreadable sector as an error
-/// before a memory access to it kills the process.
+/// verification detect this by checksum. Any access to a [`Map`] may fail for an unreadable sector.
 ///
 /// **Outside the contract:** another program that writes to or truncates the files of an open
 /// store.
@@ -341,9 +339,8 @@ pub trait File: Send + Sync + Debug {
     fn is_reserved(&self) -> bool;
 
     /// Returns true if overwriting a byte never needs a new block. A copy-on-write file system may
-    /// need one, and if the disk is full, the operating system kills a process that stores to a map
-    /// (SIGBUS). Such a file is never [reserved](File::is_reserved): write to it with
-    /// [`File::write_at`].
+    /// need one, and if the disk is full, a store to a map fails without saying why. Such a file is
+    /// never [reserved](File::is_reserved): write to it with [`File::write_at`].
     fn overwrites_in_place(&self) -> bool {
         true
     }

@@ -109,10 +109,10 @@ impl Monitor {
 
     /// Counts the failure to load pages of a mapping. The system does not give its cause, and a
     /// full tmpfs cannot even read a hole.
-    pub(super) fn count_unreadable_page(&self, error: &Error) {
+    pub(super) fn count_failed_page(&self, access: Access, error: &Error) {
         let is_full = self.disk.space(&self.dir).is_ok_and(|space| space.available < PAGE_BYTES);
         if !is_full {
-            self.count_error(Access::Read, error);
+            self.count_error(access, error);
         }
     }
 

@@ -62,11 +62,11 @@ fn files_can_be_created_linked_written_and_read() {
         let map = file.map(Access::Write).unwrap();
         map.populate(0..10_000, Access::Write).unwrap();
         let mut writer = map.writer().unwrap();
-        writer.put(9_990, b"0123456789");
+        writer.put(9_990, b"0123456789").unwrap();
         file.write_at(5, b"written").unwrap();
         file.sync().unwrap();
-        assert_eq!(map.bytes(9_990..10_000, Published::all()).unwrap(), b"0123456789");
-        assert_eq!(map.bytes(4..13, Published::all()).unwrap(), b"\0written\0");
+        assert_eq!(map.bare_bytes(9_990..10_000, Published::all()).unwrap(), b"0123456789");
+        assert_eq!(map.bare_bytes(4..13, Published::all()).unwrap(), b"\0written\0");
         let mut read = [1; 4];
         file.read_at(9_996, &mut read).unwrap();
         assert_eq!(&read, b"6789");
@@ -84,10 +84,10 @@ fn all_maps_of_a_file_share_its_bytes() {
         seen.populate(0..8192, Access::Read).unwrap();
         assert!(seen.writer().is_none(), "the map is read-only");
         let map = file.map(Access::Write).unwrap();
-        map.writer().unwrap().put(4096, b"shared");
+        map.writer().unwrap().put(4096, b"shared").unwrap();
         let published = Published::all().relative_to(Position::new(u64::MAX - 4102));
-        assert_eq!(seen.bytes(4096..4102, published).unwrap(), b"shared");
-        assert_eq!(seen.bytes(4096..4103, published), None);
+        assert_eq!(seen.bare_bytes(4096..4102, published).unwrap(), b"shared");
+        assert_eq!(seen.bare_bytes(4096..4103, published), None);
         assert_eq!(kind_of(reader.write_at(0, b"x")), ErrorKind::Io);
         assert_eq!(kind_of(reader.map(Access::Write)), ErrorKind::Io);
     }
@@ -98,8 +98,8 @@ fn slices_outlive_the_handle_the_name_and_the_disk() {
     for world in worlds() {
         let file = world.file("a", 4096);
         let map = file.map(Access::Write).unwrap();
-        map.writer().unwrap().put(0, b"alive");
-        let slice = map.slice(0..5, Published::all()).unwrap();
+        map.writer().unwrap().put(0, b"alive").unwrap();
+        let slice = map.bare_slice(0..5, Published::all()).unwrap();
         world.disk.remove(&world.path("a")).unwrap();
         assert_eq!(world.names(), [""; 0]);
         drop((map, file, world));
@@ -139,8 +139,8 @@ fn an_empty_file_can_be_created_and_mapped() {
     for world in worlds() {
         let file = world.file("a", 0);
         let map = file.map(Access::Write).unwrap();
-        assert_eq!(map.bytes(0..0, Published::all()).unwrap(), b"");
-        assert_eq!(map.bytes(0..1, Published::all()), None);
+        assert_eq!(map.bare_bytes(0..0, Published::all()).unwrap(), b"");
+        assert_eq!(map.bare_bytes(0..1, Published::all()), None);
         file.zero(0, 0).unwrap();
         file.reserve().unwrap();
         map.populate(0..100, Access::Read).unwrap();
@@ -160,7 +160,7 @@ fn zero_keeps_other_bytes_and_allocated_blocks() {
             let map = file.map(Access::Write).unwrap();
             file.write_at(0, &[7; 20_000]).unwrap();
             file.zero(5_000, 15_000).unwrap();
-            let bytes = map.bytes(0..20_000, Published::all()).unwrap();
+            let bytes = map.bare_bytes(0..20_000, Published::all()).unwrap();
             assert!(bytes[..5_000].iter().all(|byte| *byte == 7));
             assert!(bytes[5_000..15_000].iter().all(|byte| *byte == 0));
             assert!(bytes[15_000..].iter().all(|byte| *byte == 7));

@@ -9,13 +9,11 @@
 //! | `rescue` in `abandon.rs` | its directory is offline | the same |
 //! | `relocate.rs` | finished and healthy | the device returns the bytes of the source |
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::base::watermark::Published;
 use crate::directory::Directories;
-use crate::disk::{Access, File};
+use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::recover::CHUNK_BYTES;
@@ -71,16 +69,16 @@ impl SegmentCopy {
             chunk.truncate((end - self.copied) as usize);
             let at = self.copied - self.source.base();
             match file.map(|file| file.read_at(at, &mut chunk)) {
-                Some(Ok(())) => {
-                    write_used(target.as_ref(), at, &chunk).map_err(CopyError::Target)?;
-                }
+                Some(Ok(())) => {}
                 Some(Err(error)) if !self.source.is_mapped() => {
                     return Err(CopyError::Source(error));
                 }
                 Some(Err(_)) | None => {
-                    copy_mapped(&self.source, target.as_ref(), at..at + chunk.len() as u64)?;
+                    let map = self.source.map().map_err(CopyError::Source)?;
+                    map.read(at, &mut chunk).map_err(CopyError::Source)?;
                 }
             }
+            write_used(target.as_ref(), at, &chunk).map_err(CopyError::Target)?;
             self.copied += chunk.len() as u64;
         }
         Ok(())
@@ -170,15 +168,6 @@ fn write_used(file: &dyn File, at: u64, bytes: &[u8]) -> Result<u64> {
     let Some(last) = bytes.iter().rposition(|&byte| byte != 0) else { return Ok(0) };
     file.write_at(at, &bytes[..=last])?;
     Ok(last as u64 + 1)
-}
-
-/// Copies a range that is no longer written from the mapping of `source`. Only the system touches
-/// the pages, so one that it drops meanwhile causes an error and no SIGBUS.
-fn copy_mapped(source: &Arc<Segment>, target: &dyn File, range: Range<u64>) -> CopyResult<()> {
-    let map = source.map().map_err(CopyError::Source)?;
-    map.populate(range.clone(), Access::Read).map_err(CopyError::Source)?;
-    let bytes = map.bytes(range.clone(), Published::all()).expect("the whole file is mapped");
-    target.write_at(range.start, bytes).map_err(CopyError::Target)
 }
 
 /// Flushes `file`, and fails with `Corrupt` unless its device has `bytes` at offset `at`.

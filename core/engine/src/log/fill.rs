@@ -10,14 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::base::watermark::Published;
 use crate::disk::{Access, Disk};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList, resident_from, used_bytes};
+use crate::files::segment::{RecordBuffer, Segment, SegmentList, used_bytes};
 use crate::log::salvage::unused_path;
 use crate::record::{
-    Content, Encoding, Message, PADDING_BYTES, Stamp, UniqueIds, classify, encode, padding,
-    property, stamp, sys_flag,
+    Content, Encoding, Message, PADDING_BYTES, Stamp, UniqueIds, encode, padding, property, stamp,
+    sys_flag,
 };
 
 /// The topic of records that replace corrupt ranges.
@@ -73,7 +72,8 @@ pub fn fill(
 fn store_time_at(segment: &Arc<Segment>, from: u64) -> Result<Option<i64>> {
     let map = segment.map()?;
     let position = segment.base() + from;
-    Ok(match classify(resident_from(&map, from)?, position.get()) {
+    let mut buffer = RecordBuffer::default();
+    Ok(match buffer.classify(&map, from..map.len_bytes(), position.get())? {
         Content::Record(view) => Some(view.store_ms()),
         _ => None,
     })
@@ -141,10 +141,7 @@ pub fn save_bytes(
         let mut from = range.start.max(base);
         while from < end {
             let to = end.min(from + CHUNK_BYTES);
-            let chunk = from - base..to - base;
-            map.populate(chunk.clone(), Access::Read)?;
-            let bytes = map.bytes(chunk, Published::all()).expect("the whole file is mapped");
-            file.write_at(from - range.start, bytes)?;
+            file.write_at(from - range.start, &map.read_chunk(from - base..to - base)?)?;
             from = to;
         }
     }
@@ -173,6 +170,7 @@ pub fn save_file(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::classify;
 
     #[test]
     fn filler_has_every_requested_length() {

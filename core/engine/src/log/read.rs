@@ -5,20 +5,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::{Log, LogState, Suspect, Suspects};
-use crate::record::{MIN_RECORD_BYTES, MessageView};
+use crate::record::{MessageView, SIZE_PREFIX_BYTES, check_size};
 
 /// The last bytes of the log are in memory until they are flushed, so they need no check.
 const FRESH_BYTES: u64 = 256 * 1024;
 
 /// A reader's view of the log: the segments, the start and the readable end as of its creation. It
-/// maps segments on demand and keeps them mapped.
+/// maps segments on demand, and copies the bytes that are read.
 #[derive(Debug)]
 pub struct LogReader {
     snapshot: SegmentList,
@@ -26,6 +25,11 @@ pub struct LogReader {
     visible: Published,
     gaps_are_lost: bool,
     maps: Vec<Mapped>,
+    /// The bytes of the spans that are kept, and then those of the latest one. `None` if spans
+    /// refer to the mappings instead.
+    copies: Option<Vec<u8>>,
+    /// The length of those that are kept.
+    kept: usize,
     /// The bytes from this position on were just written.
     fresh: Position,
     /// Readable bytes of one segment that were found in memory.
@@ -38,7 +42,8 @@ pub struct LogReader {
 #[derive(Debug)]
 struct Mapped {
     segment: Arc<Segment>,
-    map: PinnedMap,
+    /// `None` after [`LogReader::detach`].
+    map: Option<PinnedMap>,
 }
 
 /// A range of bytes in one of a reader's mappings.
@@ -50,6 +55,22 @@ pub struct Span {
     pub(crate) at: u32,
     /// Length in bytes.
     pub(crate) len: u32,
+    /// Offset of the first byte in the reader's copies.
+    #[serde(skip)]
+    copy: usize,
+}
+
+impl Span {
+    /// Returns the span of some of its bytes.
+    pub(crate) fn part(self, bytes: Range<usize>) -> Self {
+        assert!(bytes.end <= self.len as usize, "the part is within the span");
+        let at = self.at + bytes.start as u32;
+        Self { map: self.map, at, len: bytes.len() as u32, copy: self.copy + bytes.start }
+    }
+
+    fn in_map(self) -> Range<u64> {
+        u64::from(self.at)..u64::from(self.at) + u64::from(self.len)
+    }
 }
 
 impl Log {
@@ -70,6 +91,8 @@ impl Log {
             visible,
             gaps_are_lost: self.gaps_are_lost(),
             maps: Vec::new(),
+            copies: Some(Vec::new()),
+            kept: 0,
             // The system may drop the pages that it failed to write.
             fresh: if is_poisoned { visible.end() } else { self.flushed().max(last_bytes) },
             resident: Position::ZERO..Position::ZERO,
@@ -93,6 +116,8 @@ impl LogReader {
             visible: Published::all(),
             gaps_are_lost: false,
             maps: Vec::new(),
+            copies: Some(Vec::new()),
+            kept: 0,
             fresh: Position::ZERO,
             resident: Position::ZERO..Position::ZERO,
             current: 0,
@@ -145,8 +170,8 @@ impl LogReader {
         self.visible.relative_to(mapped.segment.base())
     }
 
-    /// Maps the segment that contains `position`, makes `len` bytes from there on resident and
-    /// returns their span.
+    /// Reads `len` bytes at `position`, and returns their span. It is valid until the next read,
+    /// unless it is [kept](LogReader::keep).
     ///
     /// # Errors
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log or
@@ -156,9 +181,53 @@ impl LogReader {
         if !self.is_known_resident(position, len) && !self.find_resident(position, len)? {
             self.load(position, len)?;
         }
-        let at = position - self.maps[self.current].segment.base();
+        let mapped = &self.maps[self.current];
+        let at = position - mapped.segment.base();
         // A segment is shorter than 2 GiB, and a reader has far fewer mappings.
-        Ok(Span { map: self.current as u32, at: at as u32, len })
+        let span = Span { map: self.current as u32, at: at as u32, len, copy: self.kept };
+        if let Some(copies) = &mut self.copies {
+            copies.truncate(self.kept);
+            let copied = mapped.map().read_into(span.in_map(), copies);
+            copied.map_err(|error| self.read_error(position, error))?;
+        }
+        Ok(span)
+    }
+
+    /// Returns the `error` of a read in the current segment, and has the record repaired.
+    #[cold]
+    fn read_error(&self, position: Position, error: Error) -> Error {
+        self.suspect(position);
+        error.at(self.maps[self.current].segment.path())
+    }
+
+    /// Keeps the latest span valid as long as the reader exists.
+    #[inline]
+    pub(crate) fn keep(&mut self) {
+        self.kept = self.copies.as_ref().map_or(0, Vec::len);
+    }
+
+    /// Announces spans with a total of `bytes` that will be kept.
+    pub(crate) fn expect_bytes(&mut self, bytes: u64) {
+        if let Some(copies) = &mut self.copies {
+            // The read that lacks the memory reports that.
+            let _ = copies.try_reserve(bytes as usize);
+        }
+    }
+
+    /// Lets spans refer to the mappings, for the option `zero_copy`. Requires: there is none yet.
+    pub(crate) fn stop_copying(&mut self) {
+        self.copies = None;
+    }
+
+    /// Ends reading, and lets go of the files that no span needs, so that their space can return.
+    pub(crate) fn detach(&mut self) {
+        if self.copies.is_none() {
+            return;
+        }
+        for mapped in &mut self.maps {
+            mapped.map = None;
+            mapped.segment.unmap_if_deleted();
+        }
     }
 
     /// Returns true if [`LogReader::span`] would wait for the disk.
@@ -186,7 +255,7 @@ impl LogReader {
         let end = if position >= self.fresh && mapped.segment.is_writable() {
             readable
         } else {
-            let cached = mapped.map.cached_end(at..at + u64::from(len)) - at;
+            let cached = mapped.map().cached_end(at..at + u64::from(len)) - at;
             position + cached.min(readable - position)
         };
         self.current = index;
@@ -194,16 +263,13 @@ impl LogReader {
         Ok(u64::from(len) <= end - position)
     }
 
-    /// Loads bytes of the current segment. Accessing a page that the device cannot read would kill
-    /// the process. This returns an error instead.
+    /// Loads bytes of the current segment. An access would load megabytes around them.
     #[cold]
     fn load(&mut self, position: Position, len: u32) -> Result<()> {
-        let Mapped { segment, map } = &self.maps[self.current];
-        let at = position - segment.base();
-        if let Err(error) = map.make_resident(at..at + u64::from(len)) {
-            self.suspect(position);
-            return Err(error.at(segment.path()));
-        }
+        let mapped = &self.maps[self.current];
+        let at = position - mapped.segment.base();
+        let loaded = mapped.map().make_resident(at..at + u64::from(len));
+        loaded.map_err(|error| self.read_error(position, error))?;
         self.resident = position..position + u64::from(len);
         Ok(())
     }
@@ -211,7 +277,8 @@ impl LogReader {
     /// Starts loading the first of the ascending `records`, as far as they are in the segment that
     /// was read last, so that the disk works on all of them at once. Returns their number.
     pub(crate) fn request(&self, records: impl Iterator<Item = Range<Position>>) -> usize {
-        let Mapped { segment, map } = &self.maps[self.current];
+        let segment = &self.maps[self.current].segment;
+        let map = self.maps[self.current].map();
         let mut count = 0;
         let mut merged = 0..0_u64;
         for record in records.take_while(|record| segment.covers(record.start)) {
@@ -234,14 +301,10 @@ impl LogReader {
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
     pub fn record(&mut self, position: Position) -> Result<Option<Span>> {
         let left = self.readable(position)?;
-        let head = self.span(position, MIN_RECORD_BYTES.min(left) as u32)?;
+        let head = self.span(position, SIZE_PREFIX_BYTES.min(left) as u32)?;
         self.prefetch(position, PREFETCH_BYTES);
-        let Some(size) = read_i32(self.bytes(head), 0) else { return Ok(None) };
-        let Ok(size) = u32::try_from(size) else { return Ok(None) };
-        if u64::from(size) > left {
-            return Ok(None);
-        }
-        let span = self.span(position, size)?;
+        let Ok(size) = check_size(self.bytes(head), left) else { return Ok(None) };
+        let span = self.span(position, size as u32)?;
         match MessageView::parse(self.bytes(span)) {
             Ok(view) if view.position() == position => Ok(Some(span)),
             _ => Ok(None),
@@ -265,15 +328,15 @@ impl LogReader {
         if let Some(mapped) = self.maps.get(self.current)
             && let Some(at) = position.get().checked_sub(mapped.segment.base().get())
         {
-            mapped.map.prefetch(at, len);
+            mapped.map().prefetch(at, len);
         }
     }
 
     /// Like [`LogReader::prefetch`], for at most `len` bytes of a span.
     #[inline]
     pub(crate) fn prefetch_span(&self, span: Span, len: u32) {
-        if let Some(mapped) = self.maps.get(span.map as usize) {
-            mapped.map.prefetch(u64::from(span.at), span.len.min(len));
+        if self.copies.is_none() {
+            self.maps[span.map as usize].map().prefetch(u64::from(span.at), span.len.min(len));
         }
     }
 
@@ -300,25 +363,23 @@ impl LogReader {
     #[must_use]
     #[inline]
     pub(crate) fn bytes(&self, span: Span) -> &[u8] {
+        if let Some(copies) = &self.copies {
+            return &copies[span.copy..][..span.len as usize];
+        }
         let mapped = &self.maps[span.map as usize];
-        let from = u64::from(span.at);
-        let range = from..from + u64::from(span.len);
-        mapped
-            .map
-            .bytes(range, self.within(mapped))
-            .expect("the span was checked when it was created")
+        let bytes = mapped.map().bare_bytes(span.in_map(), self.within(mapped));
+        bytes.expect("the span was checked when it was created")
     }
 
-    /// Returns the bytes of a span as an owned slice.
+    /// Returns the bytes of a span as an owned slice. It does not keep the other copies in memory.
     #[must_use]
     pub fn slice(&self, span: Span) -> Slice {
+        if self.copies.is_some() {
+            return Slice::copy_of(self.bytes(span));
+        }
         let mapped = &self.maps[span.map as usize];
-        let from = u64::from(span.at);
-        let range = from..from + u64::from(span.len);
-        mapped
-            .map
-            .slice(range, self.within(mapped))
-            .expect("the span was checked when it was created")
+        let slice = mapped.map().bare_slice(span.in_map(), self.within(mapped));
+        slice.expect("the span was checked when it was created")
     }
 
     /// Returns the segment of a span.
@@ -334,7 +395,7 @@ impl LogReader {
         let segment = Arc::clone(self.segment_at(position)?);
         let map = segment.map()?;
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
-        self.maps.push(Mapped { segment, map: PinnedMap::new(map) });
+        self.maps.push(Mapped { segment, map: Some(PinnedMap::new(map)) });
         Ok(self.maps.len() - 1)
     }
 
@@ -373,6 +434,11 @@ fn can_read(map: &Map, at: u64) -> Option<bool> {
 }
 
 impl Mapped {
+    #[inline]
+    fn map(&self) -> &PinnedMap {
+        self.map.as_ref().expect("a detached reader only uses its copies")
+    }
+
     /// Returns the offset of `position` in the mapping, if `len` bytes are readable there.
     fn within(&self, position: Position, len: u32, visible: Position) -> Result<u64> {
         let end = position.get().checked_add(u64::from(len)).map(Position::new);

@@ -10,17 +10,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
 use crate::base::watermark::Published;
-use crate::disk::{Access, File, Map};
+use crate::disk::{Access, File, Map, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList, increment_end};
-use crate::record::{
-    Content, Damage, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, check_size, classify,
-    is_padding, resync_within,
-};
+use crate::files::segment::{RecordBuffer, Segment, SegmentList, increment_end};
+use crate::record::{Content, Damage, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, Search};
 
 /// Bytes that are searched before the file system is queried again for the next data.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;
@@ -56,7 +52,7 @@ pub struct Scan {
     position: Position,
     limit: Published,
     mapped: Option<(Arc<Segment>, Arc<Map>)>,
-    resident: u64,
+    buffer: RecordBuffer,
     /// The position and the store time of the last record.
     last: Option<(Position, i64)>,
 }
@@ -66,7 +62,14 @@ impl Scan {
     #[must_use]
     pub fn new(snapshot: SegmentList, from: Position) -> Self {
         let limit = Published::all();
-        Self { snapshot, position: from, limit, mapped: None, resident: 0, last: None }
+        Self {
+            snapshot,
+            position: from,
+            limit,
+            mapped: None,
+            buffer: RecordBuffer::default(),
+            last: None,
+        }
     }
 
     /// Limits the scan to what readers may see, for a log that is being written.
@@ -145,9 +148,9 @@ impl Scan {
             if from >= end {
                 return Ok(Some(StopReason::LastSegment));
             }
-            self.make_resident(segment, map, from)?;
-            let rest = map.bytes(from..end, readable).expect("the whole segment is mapped");
-            match self.load(segment, map, from, rest)? {
+            self.make_resident(map, from).map_err(|error| unreadable(segment, error))?;
+            let content = self.buffer.classify(map, from..end, self.position.get());
+            match content.map_err(|error| unreadable(segment, error))? {
                 Content::Record(view) => {
                     visit(view)?;
                     self.last = Some((self.position, view.store_ms()));
@@ -237,51 +240,29 @@ impl Scan {
         self.leave_segment();
         let map = segment.map()?;
         self.mapped = Some((Arc::clone(&segment), Arc::clone(&map)));
-        self.resident = 0;
+        self.buffer.loaded_end = 0;
         Ok(Some((segment, map)))
     }
 
-    /// Returns what begins at `from`. Makes a record resident that extends past the window, unless
-    /// its size is corrupt: like a padding, it may then cover a hole.
-    fn load<'a>(
-        &mut self,
-        segment: &Segment,
-        map: &Map,
-        from: u64,
-        rest: &'a [u8],
-    ) -> Result<Content<'a>> {
-        let size = u64::try_from(read_i32(rest, 0).unwrap_or(0)).unwrap_or(0);
-        let end = (from + size).min(segment.len_bytes());
-        if end > self.resident && !is_padding(rest, segment.len_bytes() - from) {
-            let header_end = end.min(from + SIZE_PREFIX_BYTES);
-            if header_end > self.resident {
-                self.populate(segment, map, from..header_end)?;
-            }
-            if let Err(damage) = check_size(rest) {
-                return Ok(Content::Damaged(damage));
-            }
-            self.populate(segment, map, from..end)?;
-        }
-        Ok(classify(rest, self.position.get()))
-    }
-
     /// Makes the head of the record at `from` resident, and the rest of its increment.
-    fn make_resident(&mut self, segment: &Segment, map: &Map, from: u64) -> Result<()> {
-        if from + PADDING_BYTES <= self.resident {
-            return Ok(());
+    fn make_resident(&mut self, map: &Map, from: u64) -> Result<()> {
+        if from + PADDING_BYTES > self.buffer.loaded_end {
+            let end = increment_end(from + PADDING_BYTES, map.len_bytes());
+            map.populate(from..end, Access::Read)?;
+            self.buffer.loaded_end = end;
         }
-        self.populate(segment, map, from..increment_end(from + PADDING_BYTES, segment.len_bytes()))
-    }
-
-    fn populate(&mut self, segment: &Segment, map: &Map, range: Range<u64>) -> Result<()> {
-        map.populate(range.clone(), Access::Read).map_err(|error| {
-            Error::new(ErrorKind::Io, format!("cannot read the log: {}", error.message()))
-                .at(segment.path())
-                .with_offset(range.start)
-        })?;
-        self.resident = range.end;
         Ok(())
     }
+}
+
+#[cold]
+fn unreadable(segment: &Segment, error: Error) -> Error {
+    if is_out_of_resources(&error) {
+        return error;
+    }
+    Error::new(ErrorKind::Io, format!("cannot read the log: {}", error.message()))
+        .at(segment.path())
+        .with_offset(error.offset().unwrap_or_default())
 }
 
 /// Returns the position of the first valid record or padding of `segment` at or after `from`.
@@ -289,12 +270,7 @@ fn find_record(segment: &Arc<Segment>, from: Position) -> Result<Option<Position
     let file = segment.file_to_read()?;
     let chunks = written_chunks(file.as_ref(), from - segment.base());
     segment.close_file();
-    let chunks = chunks?;
-    let map = segment.map()?;
-    for chunk in &chunks {
-        map.populate(chunk.clone(), Access::Read)?;
-    }
-    Ok(search(&map, segment, &chunks))
+    search(segment, &chunks?)
 }
 
 /// Returns the ranges of the chunks for which the file system has data. Ranges that were never
@@ -311,16 +287,39 @@ pub(super) fn written_chunks(file: &dyn File, mut from: u64) -> Result<Vec<Range
     Ok(chunks)
 }
 
-/// Reads nothing after the last chunk: on a full tmpfs, reading a hole raises SIGBUS.
-fn search(map: &Map, segment: &Segment, chunks: &[Range<u64>]) -> Option<Position> {
+/// Returns the position of the first valid record or padding that begins in one of the `chunks` of
+/// `segment`. Reads nothing after the last one, because a full tmpfs cannot read a hole.
+pub(super) fn search(segment: &Arc<Segment>, chunks: &[Range<u64>]) -> Result<Option<Position>> {
+    let Some(&Range { end, .. }) = chunks.last() else { return Ok(None) };
+    let map = segment.map()?;
     let mut allowance = chunks.len() as u64 * CHUNK_BYTES;
-    let end = chunks.last()?.end;
-    chunks.iter().find_map(|chunk| {
-        let rest = map.bytes(chunk.start..end, Published::all()).expect("the whole file is mapped");
+    let mut buffer = RecordBuffer::default();
+    for (number, chunk) in chunks.iter().enumerate() {
+        // A header may continue in the next chunk.
+        let copied_end = match chunks.get(number + 1) {
+            Some(next) if next.start == chunk.end => next.end.min(chunk.end + SIZE_PREFIX_BYTES),
+            _ => chunk.end,
+        };
         let position = segment.base() + chunk.start;
-        let within = (chunk.end - chunk.start) as usize;
-        let found =
-            resync_within(rest, position.get(), segment.end() - position, within, &mut allowance)?;
-        Some(position + found as u64)
-    })
+        let search = Search {
+            bytes: &map.read_chunk(chunk.start..copied_end)?,
+            position: position.get(),
+            within: (chunk.end - chunk.start) as usize,
+            left: segment.end() - position,
+            readable: end - chunk.start,
+        };
+        let mut outcome = Ok(true);
+        let found = search.run(&mut allowance, |distance| {
+            let at = position + distance as u64;
+            let content = buffer.classify(&map, at - segment.base()..end, at.get());
+            outcome = content.map(|content| matches!(content, Content::Record(_)));
+            // An error ends the search too.
+            !matches!(outcome, Ok(false))
+        });
+        outcome?;
+        if let Some(distance) = found {
+            return Ok(Some(position + distance as u64));
+        }
+    }
+    Ok(None)
 }

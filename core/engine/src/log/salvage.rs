@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::base::watermark::Published;
-use crate::disk::{Access, Disk, is_out_of_resources};
+use crate::disk::{Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::recover::{CHUNK_BYTES, Scan, written_chunks};
@@ -154,8 +153,7 @@ pub fn written_after(segment: &Arc<Segment>, end: Position) -> Result<Option<Ran
     let map = segment.map()?;
     let mut written: Option<Range<Position>> = None;
     for Range { start: from, end: to } in chunks {
-        map.populate(from..to, Access::Read)?;
-        let chunk = map.bytes(from..to, Published::all()).expect("the whole file is mapped");
+        let chunk = map.read_chunk(from..to)?;
         let Some(first) = chunk.iter().position(|&byte| byte != 0) else { continue };
         let last = chunk.iter().rposition(|&byte| byte != 0).unwrap_or(first);
         let chunk_start = segment.base() + from;
@@ -184,10 +182,7 @@ pub fn rewrite(segments: &[Arc<Segment>], range: Range<Position>) -> Result<()> 
         let mut at = range.start.since(segment.base());
         while at < end {
             let to = (at + CHUNK_BYTES).min(end);
-            map.populate(at..to, Access::Read)?;
-            let chunk =
-                map.bytes(at..to, Published::all()).expect("the whole file is mapped").to_vec();
-            file.write_at(at, &chunk)?;
+            file.write_at(at, &map.read_chunk(at..to)?)?;
             at = to;
         }
         if segment.end() <= range.end {

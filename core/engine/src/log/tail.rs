@@ -127,7 +127,7 @@ impl Tail {
             "no write spans two segments"
         );
         match writer {
-            Writer::Map(map) if is_fast => map.put(self.end - base, bytes),
+            Writer::Map(map) if is_fast => map.put(self.end - base, bytes)?,
             Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
             Writer::File(file) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
             Writer::Stage => self.stage(base, bytes),

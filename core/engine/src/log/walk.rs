@@ -5,20 +5,14 @@ use std::sync::Arc;
 
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
-use crate::disk::prefetch;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
+use crate::log::recover::search;
 use crate::log::{Log, LogReader, Scan};
-use crate::record::{Content, MessageView, PADDING_BYTES, classify_structure, is_padding, resync};
+use crate::record::{Content, MessageView, PADDING_BYTES, classify_structure, is_padding};
 
 /// Bytes that one chunk covers.
 const CHUNK_BYTES: u64 = 256 * 1024;
-
-/// Bytes before a record's body that are prefetched, rounded up.
-const HEADER_BYTES: usize = 128;
-
-/// Bytes after a record's body that are prefetched: its properties are usually no longer.
-const PROPERTIES_BYTES: usize = 192;
 
 /// The outcome of walking over one chunk.
 #[derive(Clone, Copy, Debug)]
@@ -120,11 +114,11 @@ impl Log {
             let scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), position);
             return Ok(scan.next_record()?.unwrap_or(segment.end()));
         }
-        let span =
-            reader.span(position, u32::try_from(left).expect("a segment is shorter than 2 GiB"))?;
-        let rest = reader.bytes(span).get(1..).unwrap_or_default();
-        let distance = resync(rest, position.get() + 1).map(|distance| distance as u64 + 1);
-        Ok(position + distance.unwrap_or(left))
+        let from = position - segment.base();
+        let end = from + left;
+        let starts = (from + 1..end).step_by(CHUNK_BYTES as usize);
+        let chunks: Vec<_> = starts.map(|start| start..end.min(start + CHUNK_BYTES)).collect();
+        Ok(search(segment, &chunks)?.unwrap_or(position + left))
     }
 }
 
@@ -139,7 +133,6 @@ fn walk_records(
     while let Some(rest) = bytes.get((chunk.end - start) as usize..) {
         match classify_structure(rest, chunk.end.get()) {
             Content::Record(view) => {
-                prefetch_after_next(rest, view.bytes().len());
                 visit(&view);
                 chunk.last = Some((chunk.end, view.store_ms()));
                 chunk.records += 1;
@@ -154,19 +147,6 @@ fn walk_records(
     }
     debug_assert!(chunk.end <= segment_end, "no record spans two segments");
     chunk
-}
-
-/// Prefetches both ends of the record after the next one, assuming that it is as long as this one:
-/// its bytes are in the cache of the core that appended it. Short records are left to the
-/// processor's own prefetching.
-fn prefetch_after_next(rest: &[u8], size: usize) {
-    if size < 2 * (HEADER_BYTES + PROPERTIES_BYTES) {
-        return;
-    }
-    let start = 2 * size;
-    let end = 3 * size;
-    prefetch(rest, start..end.min(start + HEADER_BYTES));
-    prefetch(rest, start.max(end - PROPERTIES_BYTES.min(size))..end);
 }
 
 fn corrupt_at(reader: &LogReader, position: Position) -> Error {

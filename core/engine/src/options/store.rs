@@ -131,6 +131,10 @@ macro_rules! store_options {
     /// that of the existing index, or 20,000,000 per GiB of segment length for a new one. A small
     /// `capacity` lowers it.
     index_entries: Option<u32> = "auto" from "2" to "107374082" in Reopen;
+    /// Whether messages that are read refer to the mapped files instead of being copied. Reads are
+    /// faster, but a message keeps the space of its file, and the process ends with `SIGBUS` if a
+    /// disk fails under one.
+    zero_copy: bool = "false" in Opening;
     /// Maximum number of files that are mapped or open at a time; Linux allows a process 65,530
     /// mappings by default.
     max_maps: usize = "1024" from "4" to "60000" in Opening;

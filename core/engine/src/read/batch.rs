@@ -1,4 +1,4 @@
-//! [`Batch`], records that stay mapped for as long as it exists.
+//! [`Batch`], the records of one read.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -84,6 +84,8 @@ pub enum ReadStatus {
 }
 
 /// The messages found by one read. They stay in memory even after the store is closed.
+///
+/// They are copies, unless the store was opened with the option `zero_copy`.
 #[derive(Debug)]
 pub struct Batch {
     pub(super) reader: LogReader,
@@ -104,7 +106,7 @@ pub struct Batch {
     pub(super) copies: Vec<(Slice, u32, Position, String)>,
 }
 
-/// Where a message is in its queue and in the mappings of its batch.
+/// Where a message is in its queue and in the reader of its batch.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Located {
     pub offset: QueueOffset,
@@ -127,8 +129,12 @@ impl Batch {
         next: QueueOffset,
         bounds: Bounds,
     ) -> Self {
+        let mut reader = engine.log.reader();
+        if engine.options.zero_copy {
+            reader.stop_copying();
+        }
         Self {
-            reader: engine.log.reader(),
+            reader,
             messages: Vec::new(),
             bytes: 0,
             status,
@@ -149,6 +155,7 @@ impl Batch {
     }
 
     pub(super) fn add(&mut self, offset: QueueOffset, span: Span) {
+        self.reader.keep();
         self.bytes += u64::from(span.len);
         self.messages.push(Located { offset, span, attempt: 0 });
     }
@@ -416,6 +423,15 @@ pub(crate) fn is_light_topic(topic: &str) -> bool {
     topic.starts_with("%LMQ%")
 }
 
+/// Is serialized like a [`Slice`], without another copy.
+struct Bytes<'a>(&'a [u8]);
+
+impl Serialize for Bytes<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
 /// A serialized batch contains copies of its records.
 #[doc(hidden)]
 impl Serialize for Batch {
@@ -425,7 +441,12 @@ impl Serialize for Batch {
             self.iter().for_each(|stored| drop(stored.decode_verified()));
         }
         let copies = self.iter().map(|stored| {
-            (stored.slice(), stored.queue(), stored.position(), stored.path().to_string_lossy())
+            (
+                Bytes(stored.bytes()),
+                stored.queue(),
+                stored.position(),
+                stored.path().to_string_lossy(),
+            )
         });
         let copies: Vec<_> = copies.collect();
         let Self { messages, bytes, status, next, kept_from, bounds, .. } = self;

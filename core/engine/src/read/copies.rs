@@ -7,7 +7,6 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
-use crate::log::Span;
 use crate::read::batch::{
     Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, Stored, is_light_topic,
 };
@@ -74,8 +73,7 @@ pub fn read_copy(
         return Ok(result);
     }
     let position = view.map_or(stored.position(), |view| view.position());
-    let outer = batch.messages[0].span;
-    let span = Span { at: outer.at + body.start as u32, len: body.len() as u32, ..outer };
+    let span = batch.messages[0].span.part(body);
     let path = batch.reader.segment(span).path().to_string_lossy().into_owned();
     std::mem::swap(&mut result.reader, &mut batch.reader);
     result.copies.push((result.reader.slice(span), queue, position, path));

@@ -126,6 +126,7 @@ fn run_query<'a>(
     if engine.keys.is_writable() && lacks_keys(engine, range.end) {
         engine.notifiers.index.notify();
     }
+    finder.batch.reader.detach();
     Ok(finder.batch)
 }
 
@@ -164,8 +165,9 @@ fn find_by_position(
         Err(error) if !matches!(error.kind(), ErrorKind::Gone | ErrorKind::Invalid) => {
             return Err(error);
         }
-        _ => return Ok(batch),
+        _ => return Ok(no_match(engine)),
     };
+    batch.reader.detach();
     let Ok(view) = MessageView::parse(batch.reader.bytes(span)) else { return Ok(batch) };
     if view.topic() == topic && view.store_host() == host && !is_hidden(&engine.queues, &view) {
         batch.push(span);

@@ -45,6 +45,9 @@ pub fn read_queue(
             batch.next = to;
         }
         batch.messages.reserve_exact(index_entries.len());
+        let entries = index_entries.iter().filter_map(|(_, entry)| *entry);
+        let sizes = entries.filter(|entry| !entry.is_filler()).map(|entry| u64::from(entry.size));
+        batch.reader.expect_bytes(limits.max_bytes.min(sizes.sum()));
         batch.add_all(engine, limits, index_entries, &|_| Some(true))?;
         Ok(ReadStatus::Removed)
     })
@@ -109,6 +112,7 @@ pub(super) fn read_with(
     debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
     debug_assert!((from..=bounds.max).contains(&batch.next), "a read moves forward");
     batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
+    batch.reader.detach();
     Ok(batch)
 }
 

@@ -3,7 +3,7 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::unwrap_used))]
 
 use super::layout::{MAGIC, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, POSITION, SIZE};
-use super::view::{Damage, MessageView};
+use super::view::{Damage, MessageView, check_size, parse_head};
 use crate::base::bytes::{read_i32, read_i64};
 
 /// Content of the log at a position, as returned by [`classify`].
@@ -38,13 +38,8 @@ pub fn classify(rest: &[u8], position: u64) -> Content<'_> {
 /// Like [`classify`], but does not verify checksums, for which every byte of a record is read.
 #[must_use]
 pub fn classify_structure(rest: &[u8], position: u64) -> Content<'_> {
-    match rest.first_chunk::<8>() {
-        None | Some([0, 0, 0, 0, 0, 0, 0, 0]) => return Content::Unwritten,
-        Some(_) => {}
-    }
-    // Check for padding first: the bytes after its header are undefined.
-    if read_i32(rest, MAGIC) == Some(MAGIC_PADDING) {
-        return padding(rest);
+    if let Err(other) = classify_head(rest, rest.len() as u64) {
+        return other;
     }
     match MessageView::parse(rest) {
         Ok(view) if view.position().get() == position => Content::Record(view),
@@ -53,13 +48,23 @@ pub fn classify_structure(rest: &[u8], position: u64) -> Content<'_> {
     }
 }
 
-fn padding(rest: &[u8]) -> Content<'_> {
-    let size = read_i32(rest, SIZE).map_or(0, i64::from);
-    if size == rest.len() as i64 {
-        Content::Padding
-    } else {
-        Content::Damaged(Damage::BadSize(size))
+/// Returns the size of the record that begins with `head`, or what is there instead. The segment
+/// has `left` bytes from there on.
+#[inline]
+pub fn classify_head(head: &[u8], left: u64) -> Result<u64, Content<'static>> {
+    if head.first_chunk::<8>().is_none_or(|head| *head == [0; 8]) {
+        return Err(Content::Unwritten);
     }
+    // Check for padding first: the bytes after its header are undefined.
+    if is_padding(head, left) {
+        return Err(Content::Padding);
+    }
+    if read_i32(head, MAGIC) == Some(MAGIC_PADDING) {
+        let size = read_i32(head, SIZE).map_or(0, i64::from);
+        return Err(Content::Damaged(Damage::BadSize(size)));
+    }
+    let (_, size) = parse_head(head, left).map_err(Content::Damaged)?;
+    Ok(size)
 }
 
 /// Returns true if `head` begins a padding that fills the last `left` bytes of its segment.
@@ -114,26 +119,53 @@ pub fn resync_within(
     within: usize,
     allowance: &mut u64,
 ) -> Option<usize> {
-    let starts = rest.get(..within.saturating_add(MAGIC + 3)).unwrap_or(rest);
-    let mut start = 0;
-    while let Some(distance) = next_start(starts.get(start..)?) {
-        start += distance;
-        *allowance = allowance.saturating_add(CHECKED_PER_BYTE * distance as u64);
-        let here = rest.get(start..)?;
-        if is_padding(here, left.saturating_sub(start as u64)) {
-            return Some(start);
-        }
-        if let Content::Record(view) = classify_structure(here, position.checked_add(start as u64)?)
-            && let Some(remainder) = allowance.checked_sub(u64::from(view.size()))
-        {
-            *allowance = remainder;
-            if view.verify().is_ok() {
+    let search = Search { bytes: rest, position, left, readable: rest.len() as u64, within };
+    search.run(allowance, |start| {
+        let here = rest.get(start..).unwrap_or_default();
+        matches!(classify(here, position + start as u64), Content::Record(_))
+    })
+}
+
+/// One step of [`resync_within`], for which only the headers of the records have to be in memory.
+#[derive(Clone, Copy, Debug)]
+pub struct Search<'a> {
+    /// The bytes at `position`, with the headers of the records that begin in the first `within`.
+    pub bytes: &'a [u8],
+    pub position: u64,
+    pub within: usize,
+    /// The distance to the end of the segment.
+    pub left: u64,
+    /// The distance within which a record has to end.
+    pub readable: u64,
+}
+
+impl Search<'_> {
+    /// Returns the distance to the first padding, or plausible header that `accept` agrees with.
+    pub fn run(self, allowance: &mut u64, mut accept: impl FnMut(usize) -> bool) -> Option<usize> {
+        let Self { bytes, position, within, left, readable } = self;
+        let starts = bytes.get(..within.saturating_add(MAGIC + 3)).unwrap_or(bytes);
+        let mut start = 0;
+        while let Some(distance) = next_start(starts.get(start..)?) {
+            start += distance;
+            *allowance = allowance.saturating_add(CHECKED_PER_BYTE * distance as u64);
+            let here = bytes.get(start..)?;
+            if is_padding(here, left.saturating_sub(start as u64)) {
                 return Some(start);
             }
+            let expected = position.checked_add(start as u64)?;
+            if read_i64(here, POSITION) == Some(expected.cast_signed())
+                && let Ok(size) = check_size(here, readable - start as u64)
+                && let Some(remainder) = allowance.checked_sub(size)
+            {
+                *allowance = remainder;
+                if accept(start) {
+                    return Some(start);
+                }
+            }
+            start += 1;
         }
-        start += 1;
+        None
     }
-    None
 }
 
 /// Number of bytes that are searched at once.

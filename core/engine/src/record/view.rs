@@ -442,36 +442,42 @@ impl fmt::Debug for MessageView<'_> {
     }
 }
 
-/// Returns the magic and the bytes of the record at the start of `bytes`.
+/// Returns the magic and the size of the record that begins with `head`, and has to end within
+/// `left` bytes.
 #[inline]
-fn split_record(bytes: &[u8]) -> Result<(i32, &[u8]), Damage> {
-    let size = read_i32(bytes, SIZE).ok_or(Damage::Truncated)?;
-    let magic = read_i32(bytes, MAGIC).ok_or(Damage::Truncated)?;
+pub(super) fn parse_head(head: &[u8], left: u64) -> Result<(i32, u64), Damage> {
+    let size = read_i32(head, SIZE).ok_or(Damage::Truncated)?;
+    let magic = read_i32(head, MAGIC).ok_or(Damage::Truncated)?;
     if magic != MAGIC_V1 && magic != MAGIC_V2 {
         return Err(Damage::BadMagic(magic));
     }
-    match usize::try_from(size) {
-        Ok(len) if len as u64 >= MIN_RECORD_BYTES => match bytes.get(..len) {
-            Some(record) => Ok((magic, record)),
-            None => Err(Damage::Truncated),
-        },
-        _ => Err(Damage::BadSize(i64::from(size))),
+    match u64::try_from(size) {
+        Err(_) | Ok(..MIN_RECORD_BYTES) => Err(Damage::BadSize(i64::from(size))),
+        Ok(size) if size > left => Err(Damage::Truncated),
+        Ok(size) => Ok((magic, size)),
     }
+}
+
+/// Returns the magic and the bytes of the record at the start of `bytes`.
+#[inline]
+fn split_record(bytes: &[u8]) -> Result<(i32, &[u8]), Damage> {
+    let (magic, size) = parse_head(bytes, bytes.len() as u64)?;
+    Ok((magic, bytes.get(..size as usize).ok_or(Damage::Truncated)?))
 }
 
 /// Length of the prefix of a record that [`check_size`] reads, in bytes.
 pub const SIZE_PREFIX_BYTES: u64 = MIN_RECORD_BYTES + 2 * (V6_HOST_BYTES - V4_HOST_BYTES) as u64;
 
-/// Checks that the size of the record at the start of `bytes` agrees with the length of its body.
-/// Reads only its header, and returns the damage that parsing it would.
-pub fn check_size(bytes: &[u8]) -> Result<(), Damage> {
-    let (_, record) = split_record(bytes)?;
-    let (_, rest) = split_body(record).ok_or(Damage::BadLengths)?;
+/// Returns the size of the record that begins with `prefix`, if it is at most `left` and agrees
+/// with the length of the body. Otherwise returns the damage that parsing the record would.
+pub fn check_size(prefix: &[u8], left: u64) -> Result<u64, Damage> {
+    let (_, size) = parse_head(prefix, left)?;
+    let body = find_body(prefix).ok_or(Damage::BadLengths)?;
     // The topic and the properties follow, each after a signed length of at most two bytes.
-    if rest.len() > 2 * (2 + i16::MAX as usize) {
-        return Err(Damage::BadLengths);
+    match size.checked_sub(body.end as u64) {
+        Some(rest) if rest <= 2 * (2 + i16::MAX as u64) => Ok(size),
+        _ => Err(Damage::BadLengths),
     }
-    Ok(())
 }
 
 /// Returns the offset of the store time.
@@ -485,19 +491,20 @@ fn reconsume_offset(sys_flag: i32) -> usize {
     store_ms_offset(sys_flag) + 8 + host_bytes(sys_flag, sys_flag::STORE_V6)
 }
 
-/// Returns the body and the bytes after it, or `None` if it does not fit in the record.
+/// Returns where the body is in the record that begins with `prefix`. It may not fit there.
 #[inline]
-fn split_body(record: &[u8]) -> Option<(&[u8], &[u8])> {
-    let start = reconsume_offset(read_i32(record, SYS_FLAG)?);
-    let body_len = usize::try_from(read_i32(record, start + 12)?).ok()?;
-    record.get(start + 16..)?.split_at_checked(body_len)
+fn find_body(prefix: &[u8]) -> Option<Range<usize>> {
+    let len_at = reconsume_offset(read_i32(prefix, SYS_FLAG)?) + 12;
+    let len = usize::try_from(read_i32(prefix, len_at)?).ok()?;
+    Some(len_at + 4..len_at + 4 + len)
 }
 
 /// Returns the body, topic and properties, or `None` if their lengths do not add up to the record
 /// size.
 #[inline]
 fn split_fields(record: &[u8], magic: i32) -> Option<(&[u8], &[u8], &[u8])> {
-    let (body, rest) = split_body(record)?;
+    let body = find_body(record)?;
+    let (body, rest) = record.get(body.start..)?.split_at_checked(body.len())?;
     let (topic_len, rest) = if magic == MAGIC_V1 {
         let (len, rest) = rest.split_first()?;
         // RocketMQ reads the length as a signed byte.

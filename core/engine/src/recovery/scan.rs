@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{Ordering, fence};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,12 +11,12 @@ use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::disk::HEAD_BYTES;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::resident_from;
+use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::needs_rebuild;
 use crate::log::{Damaged, Scan, StopReason};
 use crate::options::OnDamage;
-use crate::record::{Content, classify};
+use crate::record::Content;
 use crate::recovery::survey::Survey;
 
 /// Number of records after which new index entries are published, to bound memory.
@@ -123,8 +122,8 @@ impl Survey {
             }
             let Some(segment) = self.snapshot.find(position) else { return Ok(false) };
             let map = segment.map()?;
-            let rest = resident_from(&map, position - segment.base())?;
-            position = match classify(rest, position.get()) {
+            let rest = position - segment.base()..segment.len_bytes();
+            position = match RecordBuffer::default().classify(&map, rest, position.get())? {
                 Content::Record(view) if is_last => position + u64::from(view.size()),
                 Content::Padding => segment.end(),
                 _ => return Ok(false),
@@ -267,23 +266,24 @@ impl Survey {
         }
         let map = segment.map()?;
         let start = range.start - segment.base();
-        let rest = resident_from(&map, start)?;
         // Another process may be writing the record, so its head is read before the rest.
-        let has_head = rest[HEAD_BYTES - 1] != 0;
-        fence(Ordering::Acquire);
-        if !has_head || !matches!(classify(rest, range.start.get()), Content::Damaged(_)) {
+        let mut head = [0; HEAD_BYTES];
+        map.read(start, &mut head)?;
+        let mut buffer = RecordBuffer::default();
+        let content = buffer.classify(&map, start..map.len_bytes(), range.start.get())?;
+        if head[HEAD_BYTES - 1] == 0 || !matches!(content, Content::Damaged(_)) {
             return Ok(true);
         }
         let len = range.end - range.start;
         // The first bytes of a correct size are zero too.
-        let has_size = read_i32(rest, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
+        let has_size = read_i32(&head, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
         let first = (start + if has_size { 4 } else { 1 }).next_multiple_of(SECTOR_BYTES);
         // So the next record is valid even if it begins in the last 3 bytes of a lost sector.
         for end in (first..=start + len + 3).step_by(SECTOR_BYTES as usize) {
             let from = start.max(end - MIN_HOLE_BYTES);
-            let bytes = &rest[(from - start) as usize..(end - start) as usize];
+            let bytes = &mut [0; MIN_HOLE_BYTES as usize][..(end - from) as usize];
             // A full tmpfs cannot map a part that was never written.
-            if map.make_resident(from..end).is_err() || bytes.iter().all(|&byte| byte == 0) {
+            if map.read(from, bytes).is_err() || bytes.iter().all(|&byte| byte == 0) {
                 return Ok(true);
             }
         }

@@ -165,7 +165,7 @@ impl File for MemFile {
 
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
         self.check(at, at.checked_add(bytes.len() as u64))?;
-        self.memory.read(at, bytes);
+        self.memory.read_file(at, bytes);
         Ok(())
     }
 

@@ -179,7 +179,7 @@ impl Inode {
     /// Returns the current bytes.
     pub fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.durable.lock().bytes.len()];
-        self.memory.read(0, &mut bytes);
+        self.memory.read_file(0, &mut bytes);
         bytes
     }
 
@@ -190,7 +190,7 @@ impl Inode {
         let start = usize::try_from(at).ok()?;
         let target = Arc::make_mut(&mut durable.bytes).get_mut(start..start.checked_add(len)?)?;
         let mut current = vec![0; len];
-        self.memory.read(at, &mut current);
+        self.memory.read_file(at, &mut current);
         change(&mut current);
         self.memory.write(at, &current);
         change(target);
@@ -220,7 +220,7 @@ impl Inode {
         let mut from = 0;
         while let Some(at) = self.next_data(from) {
             let block = &mut buffer[..BLOCK_BYTES.min(self.len() - at) as usize];
-            self.memory.read(at, block);
+            self.memory.read_file(at, block);
             memory.write(at, block);
             from = at + BLOCK_BYTES;
         }
@@ -239,7 +239,7 @@ impl Inode {
             let end = (at + SECTOR_BYTES).min(self.len());
             let old = &mut Arc::make_mut(&mut survived)[at as usize..end as usize];
             let mut new = vec![0; old.len()];
-            self.memory.read(at, &mut new);
+            self.memory.read_file(at, &mut new);
             if old != new && choose() {
                 old.copy_from_slice(&new);
             }

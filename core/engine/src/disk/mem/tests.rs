@@ -57,7 +57,7 @@ fn each_unsynced_sector_contains_old_or_new_bytes() {
     let disk = disk();
     let file = durable_file(&disk, "f");
     let map = file.map(Access::Write).unwrap();
-    map.writer().unwrap().put(0, &[b'b'; 3 * 512]);
+    map.writer().unwrap().put(0, &[b'b'; 3 * 512]).unwrap();
     for bits in 0..8_u8 {
         let choices = [bits & 1 != 0, bits & 2 != 0, bits & 4 != 0];
         let expected: String = choices.iter().map(|new| if *new { 'b' } else { 'a' }).collect();
@@ -201,7 +201,7 @@ fn a_crash_releases_locks_and_unnamed_files() {
     let file = durable_file(&disk, "f");
     let _nameless = disk.create_reserved(Path::new("/d"), 512).unwrap();
     let _lock = disk.lock(&path("lock")).unwrap();
-    let slice = file.map(Access::Read).unwrap().slice(0..3, Published::all()).unwrap();
+    let slice = file.map(Access::Read).unwrap().bare_slice(0..3, Published::all()).unwrap();
     let crashed = crash(&disk, &[true]);
     let _again = crashed.lock(&path("lock")).unwrap();
     let other = crashed.open(&path("f"), Access::Write).unwrap();
@@ -311,7 +311,7 @@ fn a_read_only_mount_refuses_changes_and_fsync() {
     disk.set_read_only(Path::new("/d"), true);
     file.sync().unwrap();
     disk.make_dir(Path::new("/d")).unwrap();
-    map.writer().unwrap().put(0, b"cached");
+    map.writer().unwrap().put(0, b"cached").unwrap();
     let refused = [
         file.sync(),
         file.write_at(0, b"x"),
@@ -343,7 +343,7 @@ fn injected_corruption_is_durable_and_visible_in_open_maps() {
     let map = file.map(Access::Read).unwrap();
     disk.flip(&path("f"), 512, 3).unwrap();
     disk.corrupt(&path("f"), 1024, b"zz").unwrap();
-    assert_eq!(map.bytes(1024..1027, Published::all()).unwrap(), b"zza");
+    assert_eq!(map.bare_bytes(1024..1027, Published::all()).unwrap(), b"zza");
     assert_eq!(sectors(&crash(&disk, &[]), "f"), "abz");
     assert_eq!(kind_of(disk.flip(&path("f"), 3 * 512, 1)), ErrorKind::Io);
     assert_eq!(kind_of(disk.corrupt(&path("missing"), 0, b"x")), ErrorKind::Io);

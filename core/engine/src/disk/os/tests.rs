@@ -120,7 +120,7 @@ fn check_zeroing(dir: &Path, reserves: bool) {
     file.write_at(0, &vec![7; 3 * MIB as usize]).unwrap();
     file.zero(100, 3 * MIB - 100).unwrap();
     let map = file.map(Access::Read).unwrap();
-    let bytes = map.bytes(0..3 * MIB, Published::all()).unwrap();
+    let bytes = map.bare_bytes(0..3 * MIB, Published::all()).unwrap();
     let sevens = bytes.iter().filter(|byte| **byte == 7).count();
     assert_eq!((sevens, &bytes[99..101]), (200, &[7, 0][..]));
     assert_eq!(file.is_reserved(), reserves);
@@ -170,7 +170,7 @@ fn a_read_only_disk_can_be_read_but_not_changed() {
     let file = disk.open(&path, Access::Read).unwrap();
     let map = file.map(Access::Read).unwrap();
     map.populate(0..4, Access::Read).unwrap();
-    assert_eq!(map.bytes(0..4, Published::all()).unwrap(), b"kept");
+    assert_eq!(map.bare_bytes(0..4, Published::all()).unwrap(), b"kept");
     disk.make_dir(dir).unwrap();
     let refused = [
         disk.open(&path, Access::Write).map(drop),
@@ -445,7 +445,7 @@ fn unmapping_many_maps_keeps_those_in_use() {
         maps.lines().filter(|line| line.ends_with(path.to_str().unwrap())).count()
     };
     let maps: Vec<_> = (0..8).map(|_| file.map(Access::Read).unwrap()).collect();
-    let held = maps[3].slice(0..4, Published::all()).unwrap();
+    let held = maps[3].bare_slice(0..4, Published::all()).unwrap();
     Map::unmap_all(maps);
     assert_eq!((&*held, count()), (&b"here"[..], 1));
     drop(held);
@@ -498,7 +498,7 @@ fn copy_batches_until_killed() {
     map.populate(0..BATCHES * MIB, Access::Write).unwrap();
     let mut writer = map.writer().unwrap();
     for batch in 0..BATCHES {
-        writer.put(batch * MIB, &vec![batch as u8 + 1; MIB as usize]);
+        writer.put(batch * MIB, &vec![batch as u8 + 1; MIB as usize]).unwrap();
     }
     io::stdin().read_line(&mut path).unwrap();
 }
@@ -521,7 +521,7 @@ fn a_batch_whose_copy_was_killed_starts_with_zeros() {
         child.wait().unwrap();
         let map = file.map(Access::Read).unwrap();
         for batch in 0..BATCHES {
-            let bytes = map.bytes(batch * MIB..(batch + 1) * MIB, Published::all()).unwrap();
+            let bytes = map.bare_bytes(batch * MIB..(batch + 1) * MIB, Published::all()).unwrap();
             let is_whole = bytes.iter().all(|byte| *byte == batch as u8 + 1);
             assert!(is_whole || bytes[..8] == [0; 8], "batch {batch} of round {round}");
             assert!(is_whole || batch >= round * 3, "batch {batch} of round {round}");
@@ -574,14 +574,14 @@ fn sync_updates_the_modification_time() {
     file.link(&path).unwrap();
     let map = file.map(Access::Write).unwrap();
     let mut writer = map.writer().unwrap();
-    writer.put(0, b"the page can be written from now on");
+    writer.put(0, b"the page can be written from now on").unwrap();
     let is_changed = |flush: &dyn Fn() -> Result<()>| {
         SystemFile::open(&path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
         flush().unwrap();
         fs::metadata(&path).unwrap().modified().unwrap() > SystemTime::UNIX_EPOCH
     };
-    writer.put(0, b"once more");
+    writer.put(0, b"once more").unwrap();
     assert!(is_changed(&|| file.sync()));
-    writer.put(0, b"and again");
+    writer.put(0, b"and again").unwrap();
     assert!(is_changed(&|| file.sync_range(&map, 0..4096)));
 }

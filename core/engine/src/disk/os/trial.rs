@@ -10,7 +10,6 @@ use super::opening::PRIVATE_DIR;
 use super::paths::UNNAMED_PREFIX;
 use super::resources::is_out_of_resources;
 use super::system;
-use crate::base::watermark::Published;
 use crate::disk::{Access, Disk, PAGE_BYTES, is_denied};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -70,7 +69,9 @@ fn use_file(disk: &dyn Disk, dir: &Path, first: &Path, second: &Path) -> Result<
     map.populate(0..PAGE_BYTES, Access::Read)?;
     file.write_at(0, SAMPLE)?;
     map.populate(0..PAGE_BYTES, Access::Read)?;
-    if map.bytes(0..SAMPLE.len() as u64, Published::all()) != Some(SAMPLE) {
+    let mut found = [0; SAMPLE.len()];
+    map.read(0, &mut found)?;
+    if found != SAMPLE {
         let stale = io::Error::other("the mapping does not show what was written to the file");
         return Err(Error::io("map file", dir, stale));
     }

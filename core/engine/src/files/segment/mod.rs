@@ -4,7 +4,7 @@ pub mod name;
 
 mod growth;
 mod list;
-mod resident;
+mod record_buffer;
 #[allow(clippy::module_inception)]
 mod segment;
 mod store_time;
@@ -16,6 +16,6 @@ pub use list::SegmentList;
 pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
-pub(crate) use resident::resident_from;
+pub(crate) use record_buffer::RecordBuffer;
 pub(crate) use segment::FindMoved;
 pub(crate) use store_time::{is_dated_by_index, last_store_ms};

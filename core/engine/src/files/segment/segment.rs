@@ -553,6 +553,13 @@ impl Segment {
         self.unmap_if_unused();
     }
 
+    /// Unmaps a segment that was deleted during a read, unless another reader holds the mapping.
+    pub(crate) fn unmap_if_deleted(&self) {
+        if self.is_deleted.load(Ordering::Acquire) {
+            self.unmap_if_unused();
+        }
+    }
+
     /// Returns true if a reader holds the mapping.
     #[must_use]
     pub fn is_held(&self) -> bool {

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::error::Result;
-use crate::files::segment::{Segment, SegmentList, resident_from};
-use crate::record::MessageView;
+use crate::files::segment::{RecordBuffer, Segment, SegmentList};
 
 /// Returns the store time of a segment's last record. If that record was not read yet, uses the
 /// first record of the next segment instead, which costs only one page. Requires: `indexed` is
@@ -35,6 +34,5 @@ pub(crate) fn is_dated_by_index(snapshot: &SegmentList, at: usize, indexed: Posi
 
 fn first_store_ms(segment: &Arc<Segment>) -> Result<Option<i64>> {
     let map = segment.map()?;
-    let first = MessageView::parse(resident_from(&map, 0)?);
-    Ok(first.ok().map(|view| view.store_ms()))
+    Ok(RecordBuffer::default().first(&map)?.map(|view| view.store_ms()))
 }

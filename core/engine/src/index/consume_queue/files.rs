@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
 use crate::base::sync::RwLock;
-use crate::base::watermark::Published;
 use crate::disk::{
     Access, Disk, Entry, EntryKind, File, Limits, Map, check_access, is_out_of_resources,
     list_if_exists, store_dir_exists,
@@ -30,6 +29,9 @@ const CACHED_ENTRIES: u64 = 32;
 
 /// Number of entries that are read at most with one system call.
 const READ_ENTRIES: u64 = 4096;
+
+/// Number of entries that are copied from a mapping at a time.
+const COPIED_ENTRIES: u64 = 32;
 
 /// The files of a consume queue. Together they are an array of entries: the entry of queue offset
 /// `q` is at byte `q * 20`.
@@ -135,11 +137,36 @@ impl EntryFile {
         if !self.segment.covers(at) {
             return Ok(None);
         }
-        let range = at - self.segment.base()..at - self.segment.base() + INDEX_ENTRY_BYTES;
-        let resident = self.map.make_resident(range.clone());
-        resident.map_err(|error| error.at(self.segment.path()))?;
-        Ok(self.map.bytes(range, Published::all()).and_then(IndexEntry::decode))
+        let mut entry = None;
+        let mut next = offset;
+        let decode = &mut |_, bytes: &[u8]| entry = IndexEntry::decode(bytes);
+        let visited = visit_mapped(&self.map, self.segment.base(), &mut next, offset + 1, decode);
+        visited.map_err(|error| error.at(self.segment.path()))?;
+        Ok(entry)
     }
+}
+
+/// Visits the entries from `next` to `end` in the mapping of the file at `base`. After an error,
+/// `next` is the first one that was not visited.
+#[inline]
+fn visit_mapped(
+    map: &Map,
+    base: Position,
+    next: &mut u64,
+    end: u64,
+    visit: &mut dyn FnMut(u64, &[u8]),
+) -> Result<()> {
+    let in_file = |offset: u64| offset * INDEX_ENTRY_BYTES - base.get();
+    map.make_resident(in_file(*next)..in_file(end))?;
+    let mut buffer = [0; (COPIED_ENTRIES * INDEX_ENTRY_BYTES) as usize];
+    while *next < end {
+        let count = COPIED_ENTRIES.min(end - *next);
+        let bytes = &mut buffer[..(count * INDEX_ENTRY_BYTES) as usize];
+        map.read(in_file(*next), bytes)?;
+        visit(*next, bytes);
+        *next += count;
+    }
+    Ok(())
 }
 
 impl EntryFiles {
@@ -372,7 +399,7 @@ impl EntryFiles {
         })
     }
 
-    /// Calls `visit` for the entries of `from..to` that the files cover, one file at a time, with
+    /// Calls `visit` for the entries of `from..to` that the files cover, some at a time, with
     /// the offset of the first entry and the bytes of all of them.
     ///
     /// Files at the start of the range may be deleted concurrently. The remaining ones are still
@@ -397,14 +424,9 @@ impl EntryFiles {
                 offset = self.visit_unmapped(offset, stop, visit)?;
                 continue;
             }
-            let base = segment.base().get();
-            let range = offset * INDEX_ENTRY_BYTES - base..stop * INDEX_ENTRY_BYTES - base;
             let map = segment.map()?;
-            match map.make_resident(range.clone()) {
-                // Callers only request offsets below the queue's published maximum.
-                Ok(()) => {
-                    visit(offset, map.bytes(range, Published::all()).expect("all of it is mapped"));
-                }
+            match visit_mapped(&map, segment.base(), &mut offset, stop, visit) {
+                Ok(()) => {}
                 Err(error) if is_out_of_resources(&error) => return Err(error.at(segment.path())),
                 // A full tmpfs cannot map the hole after the last entry, but it can read it.
                 Err(_) => {

@@ -66,8 +66,8 @@ impl Active {
         if !file.linked.load(Ordering::Relaxed) {
             active.relink(count)?;
         }
-        active.begin_ms = active.map.load_u64(BEGIN_MS) as i64;
-        active.used_slots = active.map.load_word(USED);
+        active.begin_ms = active.map.load_u64(BEGIN_MS)? as i64;
+        active.used_slots = active.map.load_word(USED)?;
         Ok(active)
     }
 
@@ -95,12 +95,12 @@ impl Active {
         self.map.make_resident(0..shape.entry_at(count))?;
         let mut newest = vec![0; shape.slots as usize];
         for number in 1..count {
-            let hash = self.map.load_word(shape.entry_at(number) + HASH);
+            let hash = self.map.load_word(shape.entry_at(number) + HASH)?;
             newest[shape.slot_of(hash) as usize] = number;
         }
         for (slot, &number) in newest.iter().enumerate() {
             let at = shape.slot_at(slot as u32);
-            if self.map.load_word(at) >= count {
+            if self.map.load_word(at)? >= count {
                 self.prepare_range(at..at + SLOT_BYTES)?;
                 self.store(at, [number])?;
             }
@@ -112,12 +112,12 @@ impl Active {
         Ok(())
     }
 
-    /// Stores consecutive words at byte `at` in ascending order. Requires: the range was prepared.
+    /// Stores consecutive words at byte `at`. Requires: the range was prepared.
     #[inline(always)]
     fn store<const N: usize>(&self, at: u64, words: [u32; N]) -> Result<()> {
         debug_assert!(at.is_multiple_of(4), "words are aligned");
         match &self.unmapped {
-            None => self.map.store_words(at, words),
+            None => self.map.store_words(at, words)?,
             Some(file) => self.write(file.as_ref(), at, words)?,
         }
         Ok(())
@@ -181,7 +181,7 @@ impl Active {
     pub(super) fn save_header(&mut self) -> Result<()> {
         let Some(end_ms) = self.unsaved_ms else { return Ok(()) };
         let Summary { end, count, .. } = self.file.summary();
-        // The fields are written in order, the count last.
+        // The count is written last, together with the fields next to it.
         self.store_u64(END_MS, end_ms as u64)?;
         self.store(END, [(end.get() >> 32) as u32, end.get() as u32, self.used_slots, count])?;
         self.unsaved_ms = None;
@@ -204,7 +204,7 @@ impl Active {
         if !self.is_slot_prepared(slot_at) || entry_at + ENTRY_BYTES > self.prepared_end {
             self.prepare(slot_at, entry_at)?;
         }
-        let previous = self.map.load_word(slot_at);
+        let previous = self.map.load_word(slot_at)?;
         let high = (position.get() >> 32) as u32;
         let low = position.get() as u32;
         self.store(entry_at, [hash, high, low, seconds, previous])?;
@@ -225,8 +225,7 @@ impl Active {
         self.prepared_slots[(chunk / 64) as usize] >> (chunk % 64) & 1 == 1
     }
 
-    /// Makes the file writable at these offsets. On a full disk, a write to a hole in a mapped file
-    /// would kill the process, so the blocks are allocated first.
+    /// Makes the file writable at these offsets. That takes fewer page faults than the stores would.
     #[cold]
     fn prepare(&mut self, slot_at: u64, entry_at: u64) -> Result<()> {
         if self.is_sparing {

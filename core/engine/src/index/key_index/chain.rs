@@ -34,7 +34,7 @@ impl KeyChain {
         map.make_resident(at..at + SLOT_BYTES)?;
         let next = {
             let _storing = file.storing.lock();
-            map.load_word(at)
+            map.load_word(at)?
         };
         // The writer updates the count before the slot.
         let count = file.count.load(Ordering::Acquire);

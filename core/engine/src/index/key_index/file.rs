@@ -121,10 +121,10 @@ impl Shape {
         map.make_resident(at..at + ENTRY_BYTES)?;
         Ok(KeyEntry {
             number,
-            hash: map.load_word(at + HASH),
-            position: map.load_u64(at + POSITION),
-            seconds: map.load_word(at + SECONDS),
-            previous: map.load_word(at + PREVIOUS),
+            hash: map.load_word(at + HASH)?,
+            position: map.load_u64(at + POSITION)?,
+            seconds: map.load_word(at + SECONDS)?,
+            previous: map.load_word(at + PREVIOUS)?,
         })
     }
 }
@@ -149,11 +149,11 @@ impl IndexHeader {
     pub fn read(map: &Map) -> Result<Self> {
         map.make_resident(0..INDEX_HEADER_BYTES)?;
         Ok(Self {
-            count: map.load_word(COUNT),
-            begin_ms: map.load_u64(BEGIN_MS).cast_signed(),
-            end_ms: map.load_u64(END_MS).cast_signed(),
-            begin: map.load_u64(BEGIN),
-            end: map.load_u64(END),
+            count: map.load_word(COUNT)?,
+            begin_ms: map.load_u64(BEGIN_MS)?.cast_signed(),
+            end_ms: map.load_u64(END_MS)?.cast_signed(),
+            begin: map.load_u64(BEGIN)?,
+            end: map.load_u64(END)?,
         })
     }
 }

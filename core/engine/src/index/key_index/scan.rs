@@ -22,6 +22,8 @@ pub struct FileScan {
     file: IndexFile,
     map: Arc<Map>,
     summary: Summary,
+    /// The time in the header from which those of the entries count.
+    begin_ms: i64,
     /// Number of the next entry.
     next: u32,
     /// The newest entry of each slot, among those before `next`.
@@ -39,6 +41,7 @@ impl FileScan {
         let map = file.segment.map()?;
         map.make_resident(0..INDEX_HEADER_BYTES)?;
         Ok(Self {
+            begin_ms: map.load_u64(BEGIN_MS)?.cast_signed(),
             map,
             summary: file.summary(),
             next: 1,
@@ -108,8 +111,7 @@ impl FileScan {
         if entry.number + 1 == self.summary.count {
             self.last_ms = Some(store_ms);
         }
-        let begin_ms = self.map.load_u64(BEGIN_MS).cast_signed();
-        let seconds = store_ms.saturating_sub(begin_ms) / 1000;
+        let seconds = store_ms.saturating_sub(self.begin_ms) / 1000;
         i64::from(entry.seconds) == seconds.clamp(0, i32::MAX.into())
     }
 
@@ -133,12 +135,12 @@ impl FileScan {
         ];
         for (at, value, is_stable) in fields {
             let Some(value) = value else { continue };
-            if is_stable && value != self.map.load_u64(at) {
+            if is_stable && value != self.map.load_u64(at)? {
                 report(at..at + 8, BAD_HEADER);
             }
         }
         for (at, value) in [(USED, used as u32), (COUNT, summary.count)] {
-            let stored = self.map.load_word(at);
+            let stored = self.map.load_word(at)?;
             if is_final && value != stored && (summary.count > 1 || stored != 0) {
                 report(at..at + 4, BAD_HEADER);
             }
@@ -149,7 +151,7 @@ impl FileScan {
     /// Returns true if RocketMQ has added entries since the store was closed.
     fn has_later_entries(&self) -> Result<bool> {
         let count = self.summary.count;
-        if count >= self.file.shape.entries || self.map.load_word(COUNT) <= count {
+        if count >= self.file.shape.entries || self.map.load_word(COUNT)? <= count {
             return Ok(false);
         }
         let entry = self.file.entry(&self.map, count)?;
@@ -165,7 +167,7 @@ impl FileScan {
         for newest in self.newest.chunks(CHUNK_SLOTS) {
             self.map.make_resident(at..at + newest.len() as u64 * SLOT_BYTES)?;
             for &number in newest {
-                let value = self.map.load_word(at);
+                let value = self.map.load_word(at)?;
                 let is_later = !is_final && value >= self.summary.count;
                 if value != number && !is_later {
                     report(at..at + SLOT_BYTES, BAD_SLOT);

@@ -127,7 +127,7 @@ impl KeyWriter<'_> {
     fn change_file(&mut self, store_ms: i64) -> Result<()> {
         if let Some(full) = &mut *self.active {
             full.save_header()?;
-            self.index.set_full_ms(full.map.load_u64(END_MS) as i64);
+            self.index.set_full_ms(full.map.load_u64(END_MS)? as i64);
         }
         *self.active = Some(self.next_active(store_ms)?);
         Ok(())

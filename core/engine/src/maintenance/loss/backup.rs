@@ -12,7 +12,7 @@ use crate::disk::{Access, Entry, EntryKind, is_inaccessible};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::parse_segment_name;
-use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation, resident_from};
+use crate::files::segment::{Budget, RecordBuffer, Segment, SegmentList, SegmentLocation};
 use crate::files::{KEYS, QUEUES, private_dir};
 use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::{ConsumeQueue, QueueRef};
@@ -197,7 +197,7 @@ impl Backup {
 
     fn first_record(&self, base: Position) -> Option<Identity> {
         let map = self.segments.find(base).filter(|found| found.base() == base)?.map().ok()?;
-        MessageView::parse(resident_from(&map, 0).ok()?).ok().map(|view| identity(&view))
+        RecordBuffer::default().first(&map).ok()?.map(|view| identity(&view))
     }
 
     /// Returns true if the records of `range` can keep the positions that they have in the backup.

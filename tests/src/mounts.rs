@@ -49,6 +49,8 @@ pub enum Kind {
     Btrfs,
     /// Answers no call once it is shut down, not even from its caches. Needs 300 MiB.
     Xfs,
+    /// As older systems create it. It overwrites in place, so it is written through mappings.
+    XfsWithoutReflinks,
 }
 
 /// How long to wait for another process to close its files, and for a test to thaw its disk.
@@ -114,6 +116,7 @@ fn make_file_system(kind: Kind, device: &str) -> Result<(), String> {
             run("mkfs.btrfs", &["-q", device])
         }
         Kind::Xfs => run("mkfs.xfs", &["-q", device]),
+        Kind::XfsWithoutReflinks => run("mkfs.xfs", &["-q", "-m", "reflink=0", device]),
     }
 }
 

@@ -387,6 +387,7 @@ fn options(rng: &mut Rng, dirs: &[PathBuf]) -> QueueOptions {
         .placement(Placement::ALL[rng.usize(..3)])
         .segment_size(segment_size)
         .capacity(segment_size * rng.u64(4..12))
+        .zero_copy(rng.clone().u64(..).is_multiple_of(2))
         .max_maps(rng.usize(4..10))
         .durability(durability)
         .on_full(on_full)

@@ -8,6 +8,7 @@ mod configure;
 pub mod deletions;
 pub mod expirations;
 pub mod losses;
+mod returned;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

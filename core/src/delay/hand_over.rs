@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use spanlog_engine::directory::check_present;
 use spanlog_engine::disk::{Disk, store_dir_exists};
 use spanlog_engine::engine::background::fill_reserved_offsets;
 use spanlog_engine::error::Result;
@@ -44,6 +45,7 @@ impl ParkingState {
     /// See [`Store::hand_over`](crate::Store::hand_over).
     pub fn hand_over(&mut self) -> Result<()> {
         self.engine.check_writable()?;
+        check_present(&self.engine.directories().all(), "a broker needs the whole log")?;
         fill_reserved_offsets(&self.engine)?;
         self.write_broker_files()?;
         self.stop_delivering();

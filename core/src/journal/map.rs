@@ -138,6 +138,7 @@ impl Journal {
 
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
+        self.with(|state| state.check_none_offline(&self.engine))?;
         self.with(|state| state.catch_up(&self.engine))?;
         if !self.engine.log().status().is(LogState::EndMissing) {
             self.hide_deleted()?;
@@ -534,6 +535,7 @@ impl Journal {
         let capacity = self.engine.policy().capacity;
         // Only now, because following may have brought changes that the file lacks.
         let needs_flush = self.with(|state| {
+            state.save_after_roll(&self.engine);
             state.file().gauge.tick(now_ms);
             state.file().sizing.capacity = capacity;
             Ok(state.needs_flush || state.file().is_stale() || state.wants_successor())

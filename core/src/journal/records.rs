@@ -9,6 +9,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::engine::append::write_changes;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::losses::offline_gaps;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
@@ -122,6 +123,15 @@ impl Incoming {
     /// Starts to read at the offset `next`.
     pub fn at(next: u64) -> Self {
         Self { next, parts: None }
+    }
+
+    /// Returns true if a part of the log is offline at or after the next record.
+    pub fn may_be_offline(&self, engine: &Engine) -> Result<bool> {
+        let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(false) };
+        let Some(next) = queue.position_from(QueueOffset::new(self.next))? else {
+            return Ok(false);
+        };
+        Ok(offline_gaps(engine).iter().any(|gap| next < gap.end))
     }
 
     /// Calls `apply` with each group that can be read now, and the offset after it. `None` stands

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::check_present;
 use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::background::charged_bytes;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
@@ -57,6 +58,8 @@ pub(super) struct State {
     /// Another store has changed the deleted topics, and the engine does not know yet.
     pub has_new_deletions: bool,
     pub unpublished: Unpublished,
+    /// The number of the active segment at the last [`State::save_after_roll`].
+    saved_segment: u64,
     /// In a store opened read-only: how far the file was read.
     seen: Option<Seen>,
 }
@@ -223,6 +226,39 @@ impl State {
         if file.next < moment.next && !file.append(moment, &[], 0).unwrap_or(false) {
             file.set_stale();
         }
+    }
+
+    /// Has the file flushed once for each segment, so that recovery needs no finished one.
+    pub fn save_after_roll(&mut self, engine: &Engine) {
+        let segment = engine.log().visible().end().get() / engine.options().segment_size;
+        if std::mem::replace(&mut self.saved_segment, segment) != segment
+            && engine.directories().drives().has_several()
+            && self.file().half_bytes() > 0
+        {
+            self.save_next();
+            self.needs_flush = true;
+        }
+    }
+
+    /// Keeps the store from continuing if changes that the file lacks may be in a directory that
+    /// is missing. Requires: the store is being opened.
+    pub fn check_none_offline(&self, engine: &Engine) -> Result<()> {
+        let log = engine.log();
+        let missing = engine.directories().drives().offline();
+        // A node gets them from its leader.
+        if missing.is_empty()
+            || log.acks().are_required()
+            || !self.incoming.may_be_offline(engine)?
+        {
+            return Ok(());
+        }
+        let why = "changes of cursors or state may be there";
+        if !engine.options().allow_offline {
+            return check_present(&engine.directories().all(), why);
+        }
+        let path = missing[0].0.display();
+        log.status().set_end_missing(&format!("cannot append: {path} is offline, and {why}"));
+        Ok(())
     }
 
     /// Deletes the messages that `ends`, the map or the engine name, in both of these.

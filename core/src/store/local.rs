@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::directory::{ROCKETMQ_SEGMENT_BYTES, with_reserve};
+use spanlog_engine::directory::{ROCKETMQ_SEGMENT_BYTES, check_present, with_reserve};
 use spanlog_engine::disk::{Clock, Disk, Lock};
 use spanlog_engine::engine::background::{
     Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
@@ -119,6 +119,9 @@ impl LocalStore {
             replace_lost_watermark(disk.as_ref(), root)?;
         }
         let load = |engine: &Arc<Engine>| {
+            if options.replicates() && !options.allow_offline {
+                check_present(&engine.directories().all(), "replication needs the whole log")?;
+            }
             let journal = Journal::open(engine, options, is_member)?;
             let cursors = SavedCursors::recover(engine, &journal)?;
             Ok((journal, cursors))

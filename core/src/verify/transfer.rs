@@ -315,12 +315,12 @@ fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
 }
 
 /// Fails if an update would skip messages from `start` on that are only offline. No later update
-/// could add them.
+/// could add them. A first copy may leave them out with the option `allow_offline`.
 fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<()> {
     let offline = offline_positions(&source.local()?.engine);
     let Some(range) = offline.into_iter().find(|range| start < range.end) else { return Ok(()) };
     let Ok(copied) = target.queues() else { return Ok(()) };
-    if copied.is_empty() {
+    if copied.is_empty() && source.local()?.engine.options().allow_offline {
         return Ok(());
     }
     let text = "cannot update the copy while new messages are offline: bring their directory \

@@ -19,7 +19,7 @@ use super::model::{JOBS, Kind, State};
 use super::moves::duplicate_names;
 use super::policy::giving;
 use super::view::{View, read_state};
-use super::world::{MAX_DIRS, World, describe, dir_path};
+use super::world::{MAX_DIRS, World, dir_path};
 use super::{health, liveness};
 use crate::fault_disk::Conditions;
 use crate::small_store::files;
@@ -138,9 +138,11 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
         world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
     }
     let options = world.options.clone().shared(false);
-    let outcome = world.open_on(&world.healthy_disk(), options.clone()).map(drop);
-    let is_reported = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Offline);
-    ensure!(Damage, is_reported, "opening without a directory: {}", describe(&outcome));
+    let is_reported = match world.open_on(&world.healthy_disk(), options.clone()) {
+        Ok(store) => store.disks()?.iter().any(|disk| disk.path == dir && disk.offline.is_some()),
+        Err(error) => error.kind() == ErrorKind::Offline,
+    };
+    ensure!(Damage, is_reported, "the opening does not report the missing directory");
     let removed =
         world.open_on(&world.healthy_disk(), options.allow_offline(true)).and_then(|store| {
             store.remove_directory(&dir)?;

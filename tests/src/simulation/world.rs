@@ -606,6 +606,7 @@ fn random_options(rng: &mut Rng) -> Options {
         .forced_clean(rng.bool())
         .max_forced_per_round(rng.u32(1..5))
         .max_maps(if rng.u32(..8) == 0 { rng.usize(6..10) } else { 1024 })
+        .zero_copy(rng.clone().u32(..4) == 1)
         .prefault(rng.u64(..10_000))
         .checkpoint_bytes(if rng.clone().u32(..4) == 0 { 256 << 10 } else { 0 })
         .move_rate(0)

@@ -20,6 +20,7 @@ mod looking;
 mod lookup;
 mod losses;
 mod many_queues;
+mod missing_disks;
 mod missing_segments;
 mod moments;
 mod moved_jobs;

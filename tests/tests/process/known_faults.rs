@@ -1,22 +1,19 @@
 //! Tests that show entries of `tests/known-faults.md`. Each is named after the correct behavior,
 //! and moves to the tests of its subject when its fault is fixed.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::hint::black_box;
+use std::fs::{self};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rusty_fork::{fork, rusty_fork_id, rusty_fork_test, rusty_fork_test_name};
+use rusty_fork::rusty_fork_test;
 use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::Bounds;
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::shortage::limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open};
 
 #[test]
@@ -62,37 +59,6 @@ fn a_copy_does_not_roll_back_an_ancestor() {
     drop(copy(&second, &root));
     let value = Store::open(&root, bare_options()).unwrap().state("key").unwrap();
     known_fault("copy-rolls-back-an-ancestor", value.is_some());
-}
-
-/// Holds a message of a store in the current directory, and uses it after its page is gone. The
-/// kernel treats a page of a truncated file like one that a dead disk cannot load again.
-fn use_message_without_its_page() {
-    limit(libc::RLIMIT_CORE, Some(0));
-    let store = Store::open("store", bare_options()).unwrap();
-    append(&store, 0..60);
-    store.flush().unwrap();
-    let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
-    let stored = batch.iter().next().unwrap();
-    stored.decode_verified().unwrap();
-    File::create(&store.segments().unwrap()[0].path).unwrap();
-    // The message or an error would be right.
-    black_box(stored.decode_verified().is_ok());
-}
-
-#[test]
-fn a_held_message_of_a_dead_disk_raises_no_signal() {
-    // The child runs this function too, and must not create a directory that nothing removes.
-    let top = OnceCell::new();
-    let status = fork(
-        rusty_fork_test_name!(a_held_message_of_a_dead_disk_raises_no_signal),
-        rusty_fork_id!(),
-        |command| _ = command.current_dir(top.get_or_init(|| tempfile::tempdir().unwrap())),
-        |child, _| child.wait().unwrap(),
-        use_message_without_its_page,
-    );
-    let status = status.unwrap();
-    known_fault("held-message-raises-sigbus", status.success());
-    assert_eq!(status.unix_signal(), Some(libc::SIGBUS));
 }
 
 /// Returns the bytes that the process has allocated. `memory_limit.rs` makes it use a single heap.

@@ -5,6 +5,7 @@
 //! one. Otherwise it would disturb the other tests under a plain `cargo test`.
 
 mod bad_files;
+mod bus_errors;
 mod closed_files;
 mod closed_streams;
 mod cold_reads;

@@ -166,9 +166,14 @@ impl Directories {
     }
 
     /// Accepts directories that are back under another device or inode number, as a disk is after
-    /// it was attached again, and those that were offline when the store was opened. `is_complete`
-    /// receives the id and the entries of one, and tells whether they match the log.
-    pub fn adopt_returned(&self, is_complete: impl Fn(u64, &[Entry]) -> bool) {
+    /// it was attached again, and those that were offline when the store was opened. `check` gets
+    /// one with its entries, and returns `None` unless they match the log. `finish` gets its result
+    /// once the directory can be used.
+    pub(crate) fn adopt_returned<T>(
+        &self,
+        check: impl Fn(&Directory, &[Entry]) -> Option<T>,
+        finish: impl Fn(T),
+    ) {
         let Some(mut locks) = self.drives.try_lock() else { return };
         for row in self.registry().directories.iter().filter(|row| row.is_missing()) {
             let Some(drive) = self.drives.drive(row.id) else { continue };
@@ -176,9 +181,10 @@ impl Directories {
             let Ok(Some((identity, entries))) = drive.call(move || found.find_returned()) else {
                 continue;
             };
-            if self.drives.state.lock().is_closed || !is_complete(row.id, &entries) {
-                continue;
+            if self.drives.state.lock().is_closed {
+                return;
             }
+            let Some(checked) = check(row, &entries) else { continue };
             if !self.is_read_only {
                 if check_ownership(self.disk.as_ref(), &self.root, &row.path, false).is_err() {
                     continue;
@@ -187,6 +193,7 @@ impl Directories {
                 locks.insert(row.id, lock);
             }
             drive.set_identity(identity);
+            finish(checked);
         }
     }
 }

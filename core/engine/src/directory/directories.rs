@@ -87,7 +87,7 @@ impl Directories {
     /// them unless the options are read-only.
     ///
     /// # Errors
-    /// See [`resolve`]; `Offline` if a directory is offline and the options do not allow it;
+    /// See [`resolve`]; `Offline` if a record queue or a reader lacks a directory that it needs;
     /// `Locked` if another process uses one.
     pub fn find(
         disk: &Arc<dyn Disk>,
@@ -469,6 +469,23 @@ fn root_directory(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Dir
     })
 }
 
+/// Fails with `Offline`, and names the directories, if any is missing. `why` they are needed may be
+/// empty.
+pub fn check_present(directories: &[Directory], why: &str) -> Result<()> {
+    let mut missing = directories.iter().filter(|directory| directory.is_missing());
+    let Some(first) = missing.next() else { return Ok(()) };
+    let cause = first.offline.as_deref().unwrap_or_default();
+    let mut text = format!("a directory of the store is offline: {cause}");
+    for other in missing {
+        text += &format!("; so is {}", other.path.display());
+    }
+    if !why.is_empty() {
+        text += &format!("; {why}");
+    }
+    let advice = "mount its disk, or open the store with the option allow_offline";
+    Err(Error::new(ErrorKind::Offline, text).at(&first.path).with_advice(advice))
+}
+
 /// Checks that the store can use the directories, and locks them. The first `requested_count` were
 /// requested by the caller.
 fn lock(
@@ -478,16 +495,10 @@ fn lock(
     found: &[Directory],
     requested_count: usize,
 ) -> Result<BTreeMap<u64, Lock>> {
-    for directory in found {
-        if let Some(why) = &directory.offline
-            && !options.allow_offline
-        {
-            let text = format!("a directory of the store is offline: {why}");
-            let advice = "mount its disk, or open the store with the option allow_offline";
-            return Err(Error::new(ErrorKind::Offline, text)
-                .at(&directory.path)
-                .with_advice(advice));
-        }
+    // For a store that is opened for writing, recovery decides.
+    let is_queue = options.queue_file_size == NO_QUEUE_FILES;
+    if !options.allow_offline && (options.read_only || is_queue) {
+        check_present(found, "")?;
     }
     if options.read_only {
         return Ok(BTreeMap::new());

@@ -148,7 +148,7 @@ pub(crate) struct Pending<T> {
 impl Drive {
     /// Creates the drive of a directory that was just found.
     pub(super) fn new(machine: &Arc<Machine>, directory: &Directory) -> Arc<Self> {
-        let state = State {
+        let mut state = State {
             health: Health::new(directory.offline.clone()),
             identity: if directory.is_online() {
                 Some((directory.device, directory.inode))
@@ -158,6 +158,7 @@ impl Drive {
             checked_ms: machine.clock.now_ms(),
             ..State::default()
         };
+        state.leftovers.has_cut = directory.cut.is_some();
         Arc::new(Self {
             machine: Arc::clone(machine),
             disk: MonitoredDisk::new(machine.disk.inner(), &machine.clock, &directory.path),

@@ -11,7 +11,7 @@ use crate::directory::registry::LENGTHS;
 use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
-use crate::disk::{Access, Disk, Entry, EntryKind, UNNAMED_PREFIX};
+use crate::disk::{Access, Disk, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{is_moving, parse_segment_file, parse_segment_name};
 use crate::files::segment::{RecordBuffer, SegmentLocation};
@@ -72,7 +72,7 @@ impl Inventory {
     ) -> Result<Self> {
         let mut inventory = Self::default();
         for directory in directories.iter().filter(|directory| !directory.is_missing()) {
-            inventory.list(disk, directory.id, &directory.path)?;
+            inventory.list(disk, directory)?;
         }
         inventory.segments.sort_by_key(|found| (found.base, found.directory));
         if let Some(saved) = saved {
@@ -121,13 +121,13 @@ impl Inventory {
         Ok(())
     }
 
-    fn list(&mut self, disk: &dyn Disk, directory: u64, dir: &Path) -> Result<()> {
-        for entry in disk.list(dir)? {
-            let path = dir.join(&entry.name);
+    fn list(&mut self, disk: &dyn Disk, directory: &Directory) -> Result<()> {
+        for entry in disk.list(&directory.path)? {
+            let path = directory.path.join(&entry.name);
             match parse_segment_file(&entry.name) {
+                Some(base) if directory.is_cut(base) => {}
                 Some(base) if entry.kind == EntryKind::File => {
-                    let Entry { len, allocated, .. } = entry;
-                    self.segments.push(SegmentLocation { base, len, allocated, path, directory });
+                    self.segments.push(SegmentLocation::of(&entry, base, path, directory.id));
                 }
                 _ if entry.name == PRIVATE_DIR => {}
                 _ => self.ignored.push(path),
@@ -290,8 +290,8 @@ impl Inventory {
     }
 
     /// Deletes the files of segments before the start of the log, and deletes or sets aside the
-    /// files that are not needed.
-    pub fn set_aside(&self, disk: &dyn Disk) -> Result<()> {
+    /// files that are not needed, except in those `directories` that are read-only.
+    pub fn set_aside(&self, disk: &dyn Disk, directories: &[Directory]) -> Result<()> {
         for SegmentLocation { path, .. } in &self.deleted {
             log::info!("deleting a segment before the start of the log: {}", path.display());
             // On a read-only disk, this fails at every opening.
@@ -301,8 +301,9 @@ impl Inventory {
         }
         for path in &self.redundant {
             let Some(dir) = path.parent() else { continue };
-            if disk.is_read_only(dir) {
-                log::warn!("an unneeded file remains on a read-only disk: {}", path.display());
+            let row = directories.iter().find(|row| row.path == dir);
+            if row.is_some_and(|row| row.role == Role::ReadOnly) || disk.is_read_only(dir) {
+                log::warn!("an unneeded file remains in a read-only directory: {}", path.display());
                 continue;
             }
             if let Some(stat) = disk.stat(path)?

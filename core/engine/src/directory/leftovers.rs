@@ -28,6 +28,8 @@ impl Removal {
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     files: Vec<(PathBuf, Removal)>,
+    /// There may be others, after the cut of the directory.
+    pub(super) has_cut: bool,
     /// The bases of failed files that were removed, until the log has forgotten their marks.
     removed_failures: Vec<Position>,
 }
@@ -39,7 +41,7 @@ impl Leftovers {
 
     /// Returns true if the directory must not take segments.
     pub(super) fn block_directory(&self) -> bool {
-        self.files.iter().any(|(_, removal)| removal.blocks_directory())
+        self.has_cut || self.files.iter().any(|(_, removal)| removal.blocks_directory())
     }
 
     /// Returns the files that are the reason, oldest first.

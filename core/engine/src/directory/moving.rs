@@ -107,7 +107,10 @@ impl Drives {
     /// be read.
     pub(crate) fn files_of(&self, base: Position) -> Result<Vec<SegmentLocation>> {
         let mut files = Vec::new();
-        for row in self.registry().directories.iter().filter(|row| !row.is_missing()) {
+        for row in self.registry().directories.iter() {
+            if row.is_missing() || row.is_cut(base) {
+                continue;
+            }
             for path in segment_paths(&row.path, base) {
                 let disk = self.disk_of(row.id);
                 let wanted = path.clone();

@@ -36,8 +36,8 @@ pub struct Registry {
     pub segment_len: u64,
     /// Length of every consume queue file in bytes.
     pub queue_file_len: u64,
-    /// The segment directories, in the order in which they were given. Only their ids, roles and
-    /// paths are saved.
+    /// The segment directories, in the order in which they were given. Only their ids, roles,
+    /// paths and cuts are saved.
     pub directories: Vec<Directory>,
     /// No new directory gets a lower id. A removed one may still have its label.
     pub(crate) min_id: u64,
@@ -122,6 +122,11 @@ impl Registry {
             writeln!(text, "directory {} {} {path}", directory.id, directory.role)
                 .expect("writing to a String cannot fail");
         }
+        for Directory { id, cut, .. } in &self.directories {
+            if let Some(cut) = cut {
+                writeln!(text, "cut {id} {cut}").expect("writing to a String cannot fail");
+            }
+        }
         if self.min_id > 0 {
             writeln!(text, "min_id {}", self.min_id).expect("writing to a String cannot fail");
         }
@@ -186,6 +191,7 @@ impl Registry {
         for line in lines {
             match line.split_once(' ')? {
                 ("min_id", id) => registry.min_id = u64::from(id.parse::<u32>().ok()?),
+                ("cut", cut) => set_cut(&mut registry.directories, cut)?,
                 ("lost", range) => registry.lost.push(lost_range(range)?),
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
                 _ => registry.directories.push(directory(line)?),
@@ -200,6 +206,14 @@ impl Registry {
 #[must_use]
 pub(crate) fn is_queue_file_len(len: u64) -> bool {
     len == NO_QUEUE_FILES || (len.is_multiple_of(20) && len <= *LENGTHS.end())
+}
+
+fn set_cut(directories: &mut [Directory], text: &str) -> Option<()> {
+    let (id, position) = text.split_once(' ')?;
+    let id: u64 = id.parse().ok()?;
+    let directory = directories.iter_mut().find(|directory| directory.id == id)?;
+    directory.cut = Some(Position::new(position.parse().ok()?));
+    Some(())
 }
 
 fn lost_range(text: &str) -> Option<Range<u64>> {

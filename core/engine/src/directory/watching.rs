@@ -67,7 +67,7 @@ impl CurrentDirectories {
             {
                 continue;
             }
-            if !saved.has_failed(directory.id, base) {
+            if !saved.has_failed(directory.id, base) && !directory.is_cut(base) {
                 return Ok(Some(file));
             }
         }

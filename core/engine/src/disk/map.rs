@@ -223,6 +223,11 @@ impl Map {
         }
     }
 
+    /// Returns the address of byte `at`.
+    pub(crate) fn hint(&self, at: u32) -> Hint {
+        Hint(self.address(at as usize).addr())
+    }
+
     /// Locks and returns the change tracker of an in-memory file. Other maps have none.
     pub(super) fn changes(&self) -> Option<MutexGuard<'_, Changes>> {
         self.changes.as_ref().map(|changes| changes.lock())
@@ -619,6 +624,21 @@ impl MapWriter {
             self.put(at, bytes)?;
         }
         Ok(())
+    }
+}
+
+/// An address in a map, which may be unmapped by now. It can only be prefetched.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hint(usize);
+
+impl Hint {
+    /// Like [`Map::prefetch`], for bytes that are needed much later.
+    #[inline]
+    pub(crate) fn prefetch(self, at: u32, len: u32) {
+        let start = self.0 + at as usize;
+        for line in (start..start + len.min(MAX_PREFETCH_BYTES) as usize).step_by(LINE_BYTES) {
+            prefetch_line(ptr::without_provenance(line));
+        }
     }
 }
 

@@ -159,6 +159,13 @@ pub(crate) fn lost_gaps(engine: &Engine) -> Vec<Range<Position>> {
     without(&gaps, &without(&gaps, &lost))
 }
 
+/// Returns the other ranges of the log without a segment.
+#[must_use]
+pub fn offline_gaps(engine: &Engine) -> Vec<Range<Position>> {
+    let end = engine.log.appended();
+    without(&engine.log.snapshot().gaps_in(engine.log.start()..end), &lost_gaps(engine))
+}
+
 /// Returns the messages that the consume queues have in each of the `gaps`, which are in order.
 pub(crate) fn describe(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<MissingRange>> {
     let mut ranges = Vec::new();

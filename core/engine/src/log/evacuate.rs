@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::disk::{Entry, ok_unless_exhausted};
+use crate::disk::ok_unless_exhausted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
-use crate::files::segment::name::parse_segment_name;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::flush::Flusher;
 use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files};
@@ -90,40 +89,6 @@ impl Log {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Io, "cannot move the last segment").at(last.path()))
-    }
-
-    /// Returns true if `entries`, of a directory that has returned as `id`, are exactly the
-    /// segments that the log expects there, and none of them is still being written.
-    pub(crate) fn matches_directory(&self, id: u64, entries: &[Entry]) -> bool {
-        if self.status.is(LogState::EndMissing) {
-            return false;
-        }
-        let snapshot = self.snapshot();
-        let mut expected = Vec::new();
-        for segment in snapshot.segments() {
-            if segment.directory() != id {
-                continue;
-            }
-            if segment.end() > self.flushed() {
-                return false;
-            }
-            expected.push(segment.base());
-        }
-        let mut found = Vec::new();
-        for entry in entries {
-            let name = entry.name.split('.').next().unwrap_or_default();
-            let Some(base) = parse_segment_name(name) else { continue };
-            let is_replaced = match snapshot.find(base) {
-                Some(copy) => copy.directory() != id && self.saved.has_failed(id, base),
-                None => self.stale_files.contains(&(id, base)),
-            };
-            if base >= self.start() && !is_replaced {
-                found.push(base);
-            }
-        }
-        found.sort_unstable();
-        found.dedup();
-        found == expected
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Access, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
+use crate::disk::{Access, Hint, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::{Log, LogState, Suspect, Suspects};
@@ -217,6 +217,14 @@ impl LogReader {
     /// Lets spans refer to the mappings, for the option `zero_copy`. Requires: there is none yet.
     pub(crate) fn stop_copying(&mut self) {
         self.copies = None;
+    }
+
+    /// Returns the address of byte `at` of the only segment from which bytes were copied.
+    pub(crate) fn hint(&self, at: u32) -> Option<Hint> {
+        match &self.maps[..] {
+            [only] if self.copies.is_some() => Some(only.map().hint(at)),
+            _ => None,
+        }
     }
 
     /// Ends reading, and lets go of the files that no span needs, so that their space can return.

@@ -74,7 +74,7 @@ pub struct Status {
     /// The first cause of `Poisoned`. Later ones follow from it.
     poison: OnceLock<String>,
     /// The cause of `EndMissing`.
-    missing_end: Option<String>,
+    missing_end: OnceLock<String>,
     /// The node that accepts appends while the log is `Following`.
     leader: Mutex<Option<String>>,
 }
@@ -82,14 +82,20 @@ pub struct Status {
 impl Status {
     /// Returns the status of a log that was just recovered.
     pub(crate) fn opened(is_read_only: bool, missing_end: Option<String>) -> Self {
-        let status = Self { missing_end, ..Self::default() };
+        let status = Self::default();
         if is_read_only {
             status.enter(LogState::ReadOnly);
         }
-        if status.missing_end.is_some() {
-            status.enter(LogState::EndMissing);
+        if let Some(cause) = missing_end {
+            status.set_end_missing(&cause);
         }
         status
+    }
+
+    /// Enters [`LogState::EndMissing`]. Requires: the store is being opened.
+    pub fn set_end_missing(&self, cause: &str) {
+        self.missing_end.get_or_init(|| cause.to_owned());
+        self.enter(LogState::EndMissing);
     }
 
     /// Returns the state that is in effect.
@@ -147,7 +153,11 @@ impl Status {
     /// Returns the cause of [`LogState::EndMissing`], if that applies.
     #[must_use]
     pub fn missing_end(&self) -> Option<&str> {
-        if self.is(LogState::EndMissing) { self.missing_end.as_deref() } else { None }
+        if self.is(LogState::EndMissing) {
+            self.missing_end.get().map(String::as_str)
+        } else {
+            None
+        }
     }
 
     /// Sets the node that the error of [`LogState::Following`] names.
@@ -168,7 +178,7 @@ impl Status {
                 self.poison_cause().expect("the cause is set first"),
             ),
             LogState::EndMissing => {
-                let cause = self.missing_end.as_deref().expect("the cause is set first");
+                let cause = self.missing_end.get().expect("the cause is set first");
                 Error::new(ErrorKind::Offline, cause)
             }
             LogState::Following => {

@@ -95,8 +95,9 @@ macro_rules! store_options {
     /// How to handle corrupt records before the end of the log: `refuse` (fail), `skip` (continue
     /// after them) or `truncate` (delete everything after them).
     on_damage: OnDamage = "refuse" in Opening;
-    /// Whether the store opens although directories or segments are missing; reads of the missing
-    /// ranges then fail with the error `offline`.
+    /// Whether the store opens whatever directories or segments are missing, even if it cannot
+    /// append then. Without it, a store that writes opens if it can continue without the missing
+    /// directories. Reads of their messages fail with the error `offline`.
     allow_offline: bool = "false" in Opening;
     /// Whether to take over the segment directories if the store's registry is missing or corrupt,
     /// or if the store is a copy whose original still uses them. The given directories are added,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::base::bytes;
 use crate::base::offsets::{Position, QueueOffset};
-use crate::disk::{Clock, Slice};
+use crate::disk::{Clock, Hint, Slice};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{Bounds, ConsumeQueue};
@@ -99,6 +99,9 @@ pub struct Batch {
     pub(super) bounds: Bounds,
     /// The read stopped at a missing message: before it, or after it and those that follow it.
     pub(super) has_met_loss: bool,
+    /// With the offset of a record, where its counterpart in the next batch probably is. Verifying
+    /// a copy leaves the memory idle, so that one is prefetched meanwhile.
+    ahead: Option<Hint>,
     /// The queue that was read, if it ever had a message.
     pub(super) queue: Option<Arc<ConsumeQueue>>,
     /// In a deserialized batch, the bytes of each message, its queue and position, and the
@@ -142,6 +145,7 @@ impl Batch {
             kept_from: bounds.min,
             has_met_loss: false,
             bounds,
+            ahead: None,
             queue: None,
             copies: Vec::new(),
         }
@@ -158,6 +162,15 @@ impl Batch {
         self.reader.keep();
         self.bytes += u64::from(span.len);
         self.messages.push(Located { offset, span, attempt: 0 });
+    }
+
+    /// Prepares for a next read with records of the same lengths and distances.
+    pub(super) fn expect_successor(&mut self) {
+        let [first, .., previous, last] = self.messages[..] else { return };
+        let step = last.span.at.saturating_sub(previous.span.at);
+        if self.next < self.bounds.max && self.bytes <= MAX_PREFETCHED_BYTES {
+            self.ahead = self.reader.hint(last.span.at.saturating_sub(first.span.at) + step);
+        }
     }
 
     /// Returns the result of the read.
@@ -378,8 +391,10 @@ impl<'a> Stored<'a> {
     /// `Corrupt` if the record is malformed, has a wrong checksum or is in the wrong queue. The
     /// error has its path and position.
     pub fn decode_verified(&self) -> Result<MessageView<'a>> {
-        // Verifying reads the whole record. Meanwhile, prefetch the next one.
-        if let Some(next) = self.batch.messages.get(self.at + 1) {
+        // Verifying reads the whole record. Meanwhile, prefetch a later one.
+        if let Some(ahead) = self.batch.ahead {
+            ahead.prefetch(self.span().at, self.span().len);
+        } else if let Some(next) = self.batch.messages.get(self.at + 1) {
             self.batch.reader.prefetch_span(next.span, AHEAD_BYTES);
         }
         let view = self.decode()?;
@@ -413,6 +428,9 @@ impl<'a> Stored<'a> {
 /// Number of bytes of a record that are prefetched before it is read. The processor prefetches the
 /// rest by itself; prefetching everything takes a sixth longer.
 const AHEAD_BYTES: u32 = 768;
+
+/// The successor of a longer batch would leave the cache of the processor before it is read.
+const MAX_PREFETCHED_BYTES: u64 = 2 << 20;
 
 /// Where a record contains its queue and its queue offset.
 pub(super) const QUEUE: usize = 12;
@@ -469,6 +487,7 @@ impl<'de> Deserialize<'de> for Batch {
             kept_from,
             bounds,
             has_met_loss,
+            ahead: None,
             queue: None,
             copies,
         })

@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
-use crate::index::consume_queue::{Queues, is_hidden};
+use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
@@ -83,7 +83,7 @@ impl Default for KeyQuery {
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
     engine.index_topic(topic)?;
-    let finder = || Finder::new(engine, topic, key, *query, is_hidden);
+    let finder = || Finder::new(engine, topic, key, *query, Goal::Messages);
     run_query(engine, &finder, Position::ZERO..Position::MAX_STORED)
 }
 
@@ -96,7 +96,7 @@ pub fn query_in(
     query: &KeyQuery,
     range: Range<Position>,
 ) -> Result<Batch> {
-    run_query(engine, &|| Finder::new(engine, topic, key, *query, Queues::is_deleted), range)
+    run_query(engine, &|| Finder::new(engine, topic, key, *query, Goal::Ids), range)
 }
 
 fn run_query<'a>(
@@ -175,8 +175,14 @@ fn find_by_position(
     Ok(batch)
 }
 
-/// Returns true for a message that a lookup omits.
-type IsOmitted = fn(&Queues, &MessageView<'_>) -> bool;
+/// What a lookup is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    /// [`query`].
+    Messages,
+    /// [`query_in`], which decides whether an append is a duplicate.
+    Ids,
+}
 
 /// A lookup.
 struct Finder<'a> {
@@ -184,7 +190,7 @@ struct Finder<'a> {
     topic: &'a str,
     key: &'a str,
     query: KeyQuery,
-    is_omitted: IsOmitted,
+    goal: Goal,
     batch: Batch,
     /// The oldest record checked so far. Only older ones are still checked.
     oldest: Position,
@@ -192,29 +198,37 @@ struct Finder<'a> {
 }
 
 impl<'a> Finder<'a> {
-    fn new(
-        engine: &'a Engine,
-        topic: &'a str,
-        key: &'a str,
-        query: KeyQuery,
-        is_omitted: IsOmitted,
-    ) -> Self {
+    fn new(engine: &'a Engine, topic: &'a str, key: &'a str, query: KeyQuery, goal: Goal) -> Self {
         let batch = no_match(engine);
         let oldest = Position::new(u64::MAX);
-        Self { engine, topic, key, query, is_omitted, batch, oldest, is_index_damaged: false }
+        Self { engine, topic, key, query, goal, batch, oldest, is_index_damaged: false }
     }
 
     fn find(&mut self, range: &Range<Position>) -> Result<()> {
         let reader = &self.batch.reader;
         let end = self.engine.indexed().min(reader.end()).min(range.end);
         let start = reader.start().max(range.start);
-        for source in self.engine.keys.sources(start.min(end)..end, self.query.kind) {
-            match source {
-                Source::Log(range) => self.search_log(range)?,
-                Source::File(file) => self.search_file(&file, start)?,
-            }
+        let start = start.min(end);
+        let sources = self.engine.keys.sources(start..end, self.query.kind);
+        let skipped = self.engine.keys.skipped();
+        let skipped = skipped.start.max(start)..skipped.end.min(end);
+        if !skipped.is_empty() {
+            let later = self.engine.keys.sources(skipped.end..end, self.query.kind);
+            self.search(later, skipped.end)?;
+            self.search(vec![Source::Log(skipped)], start)?;
+        }
+        self.search(sources, start)
+    }
+
+    /// Adds the matching records from `start` on that are older than those checked so far.
+    fn search(&mut self, sources: Vec<Source>, start: Position) -> Result<()> {
+        for source in sources {
             if self.is_full() {
                 break;
+            }
+            match source {
+                Source::Log(range) => self.search_log(range.start..range.end.min(self.oldest))?,
+                Source::File(file) => self.search_file(&file, start)?,
             }
         }
         Ok(())
@@ -229,7 +243,10 @@ impl<'a> Finder<'a> {
         (from_ms..=to_ms).contains(&view.store_ms())
             && view.topic() == self.topic
             && kind.matches(view, self.key)
-            && !(self.is_omitted)(&self.engine.queues, view)
+            && match self.goal {
+                Goal::Messages => !is_hidden(&self.engine.queues, view),
+                Goal::Ids => !self.engine.queues.is_deleted(view),
+            }
     }
 
     /// Checks every record in a range, and adds the newest ones that match.
@@ -237,6 +254,8 @@ impl<'a> Finder<'a> {
         debug_assert!(!self.is_full(), "a lookup ends once its batch is full");
         let remaining = self.query.max_messages - self.batch.len();
         let mut found = VecDeque::new();
+        // Otherwise all appends with an id would fail until the directory is back.
+        let may_be_offline = self.goal == Goal::Ids && range.end <= self.engine.keys.skipped().end;
         let errors = self.engine.log.walk(range, &mut |view| {
             if self.is_found(view) {
                 found.push_back(view.position());
@@ -246,7 +265,9 @@ impl<'a> Finder<'a> {
             }
         })?;
         for error in errors {
-            self.tolerate(error)?;
+            if !may_be_offline || error.kind() != ErrorKind::Offline {
+                self.tolerate(error)?;
+            }
         }
         for position in found.into_iter().rev() {
             self.check_record(position, None)?;

@@ -49,6 +49,7 @@ pub fn read_queue(
         let sizes = entries.filter(|entry| !entry.is_filler()).map(|entry| u64::from(entry.size));
         batch.reader.expect_bytes(limits.max_bytes.min(sizes.sum()));
         batch.add_all(engine, limits, index_entries, &|_| Some(true))?;
+        batch.expect_successor();
         Ok(ReadStatus::Removed)
     })
 }

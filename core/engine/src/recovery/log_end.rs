@@ -44,7 +44,7 @@ impl Survey {
             }
         };
         let missing = last_end..expected;
-        if expected <= end || self.options.allow_offline || self.is_lost(&missing) {
+        if expected <= end || self.partial || self.options.allow_offline || self.is_lost(&missing) {
             return Ok(expected.max(end));
         }
         let text = "the log is shorter than expected: segments or a directory are missing";
@@ -60,13 +60,14 @@ impl Survey {
         &self,
         expected: Position,
         report: &Recovery,
+        built_with_gaps: bool,
     ) -> Option<String> {
         if self.end_of_lost(report.end).is_some() {
             return None;
         }
         let offline = self.directories.drives().offline();
         let is_complete = offline.is_empty() && report.offline.is_empty();
-        if expected <= report.end && (is_complete || self.was_closed_at_end(report)) {
+        if expected <= report.end && (is_complete || self.is_end_known(report, built_with_gaps)) {
             return None;
         }
         let text = "cannot append: the end of the log may be missing";
@@ -76,10 +77,11 @@ impl Survey {
         }
     }
 
-    /// Returns true if the store was closed cleanly where its records stop, so that nothing after
-    /// them can be offline.
-    fn was_closed_at_end(&self, report: &Recovery) -> bool {
-        if self.clean_end() != Some(report.end) {
+    /// Returns true if no record that may be offline follows those of `report`, or has an offset
+    /// that the queues do not know.
+    fn is_end_known(&self, report: &Recovery, built_with_gaps: bool) -> bool {
+        let was_closed_here = self.clean_end() == Some(report.end);
+        if !was_closed_here && (built_with_gaps || !ends_in_active_segment(self, report)) {
             return false;
         }
         if let Some(gap) = report.offline.last()
@@ -93,7 +95,8 @@ impl Survey {
         {
             return false;
         }
-        match (&self.watermarks, self.inventory.segments.last()) {
+        let last = self.inventory.segments.iter().rfind(|found| found.base <= report.end);
+        match (&self.watermarks, last) {
             (Some(saved), Some(last)) => !saved.has_failed(last.directory, last.base),
             _ => true,
         }
@@ -132,4 +135,19 @@ impl Survey {
                     another role for it and the option adopt, or open it read-only";
         Err(Error::new(ErrorKind::Invalid, text).at(last.path()).with_offset(end.get()))
     }
+}
+
+/// Returns true if the records stop in a segment without a padding, and the last checkpoint covers
+/// all offline ones. A padding is written, and made durable, before any record after it. So a later
+/// segment has only what a power failure may lose.
+fn ends_in_active_segment(survey: &Survey, report: &Recovery) -> bool {
+    let checked = report.scanned_from.min(survey.flushed());
+    survey.watermarks.is_some()
+        // A node may have to truncate its log to any segment.
+        && survey.acknowledged.is_none()
+        && !survey.directories.drives().offline().is_empty()
+        && survey.directories.registry().doubtful.iter().all(|range| range.end <= report.end.get())
+        && survey.flushed() <= report.end
+        && survey.snapshot.find(report.end).is_some()
+        && report.offline.iter().all(|gap| gap.end <= checked)
 }

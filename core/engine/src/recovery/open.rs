@@ -12,7 +12,9 @@ use std::sync::atomic::AtomicU64;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
-use crate::directory::{Removal, SavedWatermarks, with_reserve};
+use crate::directory::{
+    Removal, SavedWatermarks, apply_cuts, check_present, cut_missing, with_reserve,
+};
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::changes::Unlogged;
@@ -31,7 +33,7 @@ use crate::log::{
     Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, salvage,
     truncate_where_possible,
 };
-use crate::options::{Durability, Options};
+use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::rewind::Rewind;
@@ -88,6 +90,9 @@ pub fn open<T>(
         let _ = disk.remove(&root.join(ABORT));
     }
     let opened = opened?;
+    for (path, why) in opened.engine.directories.drives().offline() {
+        log::error!("opened without the directory {} and its messages: {why}", path.display());
+    }
     opened.engine.directories.options().warn_of_ignored(options);
     Ok(Opened { lock: Some(lock), ..opened })
 }
@@ -166,6 +171,30 @@ fn add_opener(disk: &dyn Disk, root: &Path, error: Error) -> Error {
     error
 }
 
+/// Fails with `Offline` if a directory is missing, unless the options allow that for any reason.
+fn require_directories(survey: &Survey, why: &str) -> Result<()> {
+    if survey.options.allow_offline {
+        return Ok(());
+    }
+    check_present(&survey.directories.all(), why)
+}
+
+/// Fails if the store needs all its directories, wherever its log ends.
+fn check_may_be_partial(survey: &Survey) -> Result<()> {
+    let why = if survey.watermarks.is_none() {
+        "no file shows how long the log was"
+    } else if survey.acknowledged.is_some() {
+        "replication needs the whole log"
+    } else if survey.options.on_damage == OnDamage::Truncate || survey.options.adopt {
+        "the options adopt and on_damage=truncate need the whole log"
+    } else if !survey.directories.registry().directories.iter().any(|row| row.is_writer()) {
+        "no other directory takes segments"
+    } else {
+        return Ok(());
+    };
+    require_directories(survey, why)
+}
+
 impl Survey {
     /// Surveys the store at `root`, and checks that its files are valid and complete.
     fn checked(
@@ -181,7 +210,9 @@ impl Survey {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }
-        if !options.allow_offline {
+        if survey.partial {
+            check_may_be_partial(&survey)?;
+        } else if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;
         }
         survey.queues.detect_case(disk.as_ref(), root)?;
@@ -222,6 +253,9 @@ impl Survey {
         let restored = self.restore_queues()?;
         let is_restored = restored.is_some();
         let built_with_gaps = self.builds_with_gaps(restored);
+        if built_with_gaps {
+            require_directories(&self, "the queues lack messages that may be there")?;
+        }
         self.prepare_replay(is_restored, built_with_gaps)?;
         let from = restored.unwrap_or_else(|| self.first_base());
         // The file may be older than the offset table, which only covers acknowledged records.
@@ -246,7 +280,12 @@ impl Survey {
         let start = self.start(report.end);
         self.warn_if_removed(start);
         report.offline = self.offline_in(start..expected);
-        let missing_end = self.why_end_is_missing(expected, &report);
+        let missing_end = self.why_end_is_missing(expected, &report, built_with_gaps);
+        if missing_end.is_some() {
+            require_directories(&self, "the end of the log may be there")?;
+        } else if self.acknowledged.is_none() && !self.options.read_only {
+            cut_missing(&self.directories, report.end);
+        }
         *is_whole = self.clean && !truncate;
         let is_changed = !*is_whole || report.records > 0 || !is_restored;
         let is_changed = is_changed || self.end_of_lost(report.end).is_some();
@@ -472,7 +511,8 @@ impl Survey {
         for found in &self.inventory.kept {
             drives.remove_later(found.directory, &found.path, Removal::Expired);
         }
-        self.inventory.set_aside(disk.as_ref())?;
+        apply_cuts(&directories);
+        self.inventory.set_aside(disk.as_ref(), &directories.all())?;
         self.inventory.set_stale_aside(disk.as_ref(), &self.lost, |id| drives.is_writable(id));
         directories.remove_unnamed_files()?;
         let mut stuck = Stuck::default();

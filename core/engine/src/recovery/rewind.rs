@@ -1,7 +1,7 @@
 //! Changes to the log that an open store cannot make, because its watermarks only increase.
 
 use crate::base::offsets::Position;
-use crate::directory::SavedWatermarks;
+use crate::directory::{SavedWatermarks, check_present};
 use crate::disk::slots::Slots;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::checkpoint::OffsetTable;
@@ -22,6 +22,7 @@ impl Survey {
     /// Applies the change. Requires: the root is locked.
     pub(crate) fn rewind(self, rewind: Rewind) -> Result<()> {
         assert!(!self.options.read_only, "a read-only store is not rewound");
+        check_present(&self.directories.all(), "the log has to be truncated")?;
         match rewind {
             Rewind::Truncate(end) => self.truncate(end),
             Rewind::SegmentLen(_) if self.snapshot.last().is_some() => Ok(()),

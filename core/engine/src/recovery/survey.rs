@@ -278,7 +278,8 @@ impl Survey {
             directories: Arc::new(directories),
             inventory,
         };
-        survey.partial = options.allow_offline && survey.lacks_segments();
+        let lacks_directory = !survey.directories.drives().offline().is_empty();
+        survey.partial = lacks_directory || options.allow_offline && survey.lacks_segments();
         Ok(survey)
     }
 
@@ -330,14 +331,11 @@ impl Survey {
         Err(Error::new(ErrorKind::Closed, text).at(&self.root))
     }
 
-    /// Returns true if the watermarks, a gap or an offline directory indicate that segments are
-    /// missing.
+    /// Returns true if the watermarks or a gap indicate that segments are missing.
     fn lacks_segments(&self) -> bool {
         let end = self.snapshot.last().map_or(Position::ZERO, |last| last.end());
         let missing = end..self.flushed();
-        !missing.is_empty() && !self.is_lost(&missing)
-            || !self.inventory.gaps.is_empty()
-            || !self.directories.drives().offline().is_empty()
+        !missing.is_empty() && !self.is_lost(&missing) || !self.inventory.gaps.is_empty()
     }
 
     /// Returns the start of the first segment. Without one, that is 0, unless a follower has just

@@ -145,19 +145,14 @@ fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
 
 /// The missing directory has been read-only for several segments, so it cannot have the end.
 #[test]
-fn appends_continue_after_a_kill_without_an_old_directory() {
+fn appends_continue_after_a_kill_without_the_active_directory() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
-    append(&store, 0..1);
-    let old = active_directory(&store);
-    append(&store, 1..20);
-    store.set_role(&old, Role::ReadOnly).unwrap();
-    append(&store, 20..100);
+    append(&store, 0..100);
     store.flush().unwrap();
     store.run(Task::Checkpoint).unwrap();
-    assert_ne!(active_directory(&store), old);
     let disk = Arc::new(disk.kill());
-    disk.lose(&old);
+    disk.lose(&active_directory(&store));
     let store = open(&disk, options().allow_offline(true)).unwrap();
     let outcome = try_append(&store, 100);
     known_fault("crash-and-missing-disk-stop-appends", outcome.is_ok());
@@ -389,18 +384,4 @@ fn changes_on_an_offline_disk_outlive_a_later_change() {
     let store = open(&mem, bare_options()).unwrap();
     assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
     known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
-}
-
-#[test]
-fn a_duplicate_stays_in_a_read_only_directory() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..3);
-    let path = store.segments().unwrap().remove(0).path;
-    store.set_role("/d2", Role::ReadOnly).unwrap();
-    drop(store);
-    let copy = Path::new("/d2").join(path.file_name().unwrap());
-    disk.write(&copy, &disk.read(&path).unwrap().unwrap());
-    open(&disk, bare_options()).unwrap();
-    known_fault("duplicate-leaves-a-read-only-directory", disk.stat(&copy).unwrap().is_some());
 }

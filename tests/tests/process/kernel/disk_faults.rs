@@ -82,7 +82,7 @@ fn run(kind: Kind, new: fn(Kind, Durability) -> Result<Cell, String>, check_faul
 
 /// Gives this thread its own mounts. A namespace of another test could otherwise keep a file
 /// system alive that was unmounted here. They also end with the process, even after a signal.
-fn unshare_mounts() -> Result<(), String> {
+pub fn unshare_mounts() -> Result<(), String> {
     // SAFETY: the call takes only flags.
     if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
         return Err(format!("unshare: {}", io::Error::last_os_error()));
@@ -234,7 +234,7 @@ fn smallest_bytes(kind: Kind) -> u64 {
     match kind {
         Kind::Ext2 | Kind::Ext4 => 32 * MIB,
         Kind::Btrfs => 128 * MIB,
-        Kind::Xfs => 300 * MIB,
+        Kind::Xfs | Kind::XfsWithoutReflinks => 300 * MIB,
     }
 }
 

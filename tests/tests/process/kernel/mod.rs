@@ -1,6 +1,7 @@
 //! The suite `kernel`: what a simulation cannot show, because the kernel decides it.
 
 mod disk_faults;
+mod dying_disks;
 mod reserve;
 #[cfg(target_env = "gnu")]
 mod soak;

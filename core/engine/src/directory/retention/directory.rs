@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::capacity::Capacity;
 use super::usage::{Pressure, Usage, pressure};
+use crate::base::offsets::Position;
 use crate::options::{Role, Thresholds};
 
 /// A directory for segment files, or the root directory of the store.
@@ -16,6 +17,8 @@ pub struct Directory {
     pub path: PathBuf,
     /// How the directory is used.
     pub role: Role,
+    /// Its segment files from this position on are not a part of the log: see `directory/cut.rs`.
+    pub cut: Option<Position>,
     /// Whether this is the store's root, which contains the consume queues and no segments.
     /// `clean_on` and `refuse_on` do not apply to it: its disk triggers cleaning and refusal by
     /// itself.
@@ -66,6 +69,11 @@ const SPARE_SHARE: u128 = 64;
 const MAX_SPARE_BYTES: u128 = 64 << 20;
 
 impl Directory {
+    /// Returns true if its file for the segment at `base` is not a part of the log.
+    pub(crate) fn is_cut(&self, base: Position) -> bool {
+        self.cut.is_some_and(|cut| cut <= base)
+    }
+
     /// Creates an online directory that was not probed yet, with the default thresholds.
     #[must_use]
     pub fn new(id: u64, path: impl Into<PathBuf>, role: Role) -> Self {
@@ -73,6 +81,7 @@ impl Directory {
             id,
             path: path.into(),
             role,
+            cut: None,
             is_root: false,
             thresholds: Thresholds::default(),
             device: 0,

@@ -435,8 +435,10 @@ fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool 
         return true;
     }
     let growth = now.indexed.since(written.indexed).max(now.keys.since(written.keys));
-    // RocketMQ recovers only a few segments, so a whole one always justifies a checkpoint.
-    now != written && growth >= checkpoint_cost(engine).min(engine.options.segment_size)
+    // RocketMQ recovers only a few segments, and the disk of a finished one may be missing then.
+    let len = engine.options.segment_size;
+    let has_rolled = now.indexed.get() / len > written.indexed.get() / len;
+    has_rolled || now != written && growth >= checkpoint_cost(engine).min(len)
 }
 
 fn are_watermarks_due(engine: &Engine, saved_ms: Option<i64>, now_ms: i64) -> bool {

@@ -125,11 +125,6 @@ impl Engine {
         self.directories.all().iter().all(|row| row.is_online() && row.pressure < Pressure::Force)
     }
 
-    /// Accepts directories that have returned under another identity, if they match the log.
-    pub fn adopt_returned(&self) {
-        self.directories.adopt_returned(|id, entries| self.log.matches_directory(id, entries));
-    }
-
     /// Returns the end of the last segment.
     pub(crate) fn segments_end(&self) -> Position {
         match self.log.snapshot().last() {

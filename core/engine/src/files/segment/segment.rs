@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, File, Map, Presence, is_not_found, vanished};
+use crate::disk::{Access, Disk, Entry, File, Map, Presence, is_not_found, vanished};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 
@@ -78,6 +78,13 @@ pub struct SegmentLocation {
     pub path: PathBuf,
     /// Id of the directory within its store.
     pub directory: u64,
+}
+
+impl SegmentLocation {
+    /// Returns the location of the file at `path`, which is an `entry` of `directory`.
+    pub(crate) fn of(entry: &Entry, base: Position, path: PathBuf, directory: u64) -> Self {
+        Self { base, len: entry.len, allocated: entry.allocated, path, directory }
+    }
 }
 
 impl Segment {

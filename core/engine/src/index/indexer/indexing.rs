@@ -273,8 +273,12 @@ impl Indexing {
             // The index lacks the records of this range, so the next open has to rebuild it.
             keys.mark_incomplete();
         }
-        let next = log.resume_after(range.start, &error)?.ok_or(error)?;
-        Ok(next.min(range.end))
+        let Some(next) = log.resume_after(range.start, &error)? else { return Err(error) };
+        let next = next.min(range.end);
+        if error.kind() == ErrorKind::Offline {
+            keys.skip(range.start..next, log.start());
+        }
+        Ok(next)
     }
 
     /// Logs an error of the key index, unless it is the same as the last one.

@@ -60,6 +60,8 @@ pub struct KeyIndex {
     failed: AtomicBool,
     /// Records are being restored that the index lacks, so no catalogue is written for now.
     is_stale: AtomicBool,
+    /// The start and the end of [`KeyIndex::skipped`].
+    skipped: [AtomicU64; 2],
 }
 
 /// Where to look for records with a key.
@@ -138,6 +140,7 @@ impl KeyIndex {
             synced: AtomicU64::new(0),
             failed: AtomicBool::new(false),
             is_stale: AtomicBool::new(false),
+            skipped: Default::default(),
         }
     }
 
@@ -395,6 +398,21 @@ impl KeyIndex {
     /// index continues from the last catalogue.
     pub(crate) fn mark_incomplete(&self) {
         self.failed.store(true, Ordering::Release);
+    }
+
+    /// Records that the keys of `range` are not added because it is offline. The log begins at
+    /// `start`. Requires: the index lock is held.
+    pub(crate) fn skip(&self, range: Range<Position>, start: Position) {
+        let before = self.skipped();
+        let first = if before.end <= start { range.start } else { range.start.min(before.start) };
+        self.skipped[0].store(first.get(), Ordering::Release);
+        self.skipped[1].fetch_max(range.end.get(), Ordering::Release);
+    }
+
+    /// Returns a range with all records that were skipped. Lookups have to read the log there.
+    pub(crate) fn skipped(&self) -> Range<Position> {
+        let end = self.skipped[1].load(Ordering::Acquire);
+        Position::new(self.skipped[0].load(Ordering::Acquire).min(end))..Position::new(end)
     }
 
     /// Sets whether the index lacks records that are being restored. No catalogue is written then.

@@ -1,0 +1,88 @@
+//! Keeps the remains of a crash out of the log if their directory was missing during recovery.
+//!
+//! Recovery removes the segments after the end of the log, whose positions are then used again. A
+//! missing directory gets a *cut* in the registry instead. Its files from that position on are not
+//! listed, and it takes no segments until they were set aside.
+
+use super::aside::set_aside;
+use super::change::ChangeGuard;
+use super::directories::Directories;
+use super::inventory::holds_records;
+use super::retention::Directory;
+use crate::base::offsets::Position;
+use crate::disk::{Disk, EntryKind};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::SegmentLocation;
+use crate::files::segment::name::parse_segment_file;
+use crate::options::Role;
+
+/// Cuts the missing directories at `end`, without saving that. Requires: the log ends there.
+pub(crate) fn cut_missing(directories: &Directories, end: Position) {
+    let state = &mut *directories.drives.state.lock();
+    for row in state.registry.directories.iter_mut().filter(|row| row.is_missing()) {
+        row.cut = Some(row.cut.map_or(end, |earlier| earlier.min(end)));
+        state.drives[&row.id].with_leftovers(|leftovers| leftovers.has_cut = true);
+    }
+}
+
+/// Applies the cuts of the directories that are back. After a failure, the next call tries again.
+pub(crate) fn apply_cuts(directories: &Directories) {
+    let drives = &directories.drives;
+    let has_cut = drives.state.lock().registry.directories.iter().any(|row| row.cut.is_some());
+    if !has_cut || directories.is_read_only {
+        return;
+    }
+    let Some(change) = directories.try_change() else { return };
+    if drives.state.lock().is_closed {
+        return;
+    }
+    for row in directories.registry().directories {
+        if row.cut.is_some()
+            && !drives.is_unlisted(row.id)
+            && let Err(error) = apply_cut(directories, &change, row)
+        {
+            log::debug!("cannot remove the files after the end of the log yet: {error}");
+        }
+    }
+}
+
+fn apply_cut(directories: &Directories, change: &ChangeGuard<'_>, row: Directory) -> Result<()> {
+    let id = row.id;
+    let drive = directories.drives.drive(id).expect("the directories do not change meanwhile");
+    if drive.is_busy() {
+        // An earlier attempt could resume later, and take a new segment.
+        return Err(drive.offline_error());
+    }
+    let disk = directories.drives.disk_of(id);
+    drive.call(move || remove_cut_files(disk.as_ref(), &row))?;
+    change.save_registry(|registry| {
+        for row in registry.directories.iter_mut().filter(|row| row.id == id) {
+            row.cut = None;
+        }
+    })?;
+    drive.with_leftovers(|leftovers| leftovers.has_cut = false);
+    Ok(())
+}
+
+fn remove_cut_files(disk: &dyn Disk, row: &Directory) -> Result<()> {
+    for entry in disk.list(&row.path)? {
+        let Some(base) = parse_segment_file(&entry.name) else { continue };
+        if entry.kind != EntryKind::File || !row.is_cut(base) {
+            continue;
+        }
+        let path = row.path.join(&entry.name);
+        if row.role == Role::ReadOnly {
+            return Err(Error::new(ErrorKind::Invalid, "the directory is read-only").at(&path));
+        }
+        if entry.len > 0
+            && holds_records(disk, &SegmentLocation::of(&entry, base, path.clone(), row.id))?
+        {
+            let saved = set_aside(disk, &path)?;
+            log::warn!("saved records found after the end of the log: {}", saved.display());
+        } else {
+            disk.remove(&path)?;
+        }
+    }
+    // Also if there was none: an earlier attempt may have ended before this.
+    disk.sync_dir(&row.path)
+}

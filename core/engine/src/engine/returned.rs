@@ -1,0 +1,96 @@
+//! Takes a directory back into an open store: one that was missing at the opening, or that is
+//! attached again under another identity.
+
+use std::collections::BTreeSet;
+
+use super::Engine;
+use super::losses::offline_gaps;
+use crate::directory::retention::Directory;
+use crate::directory::{Removal, apply_cuts};
+use crate::disk::{Entry, EntryKind};
+use crate::files::segment::SegmentLocation;
+use crate::files::segment::name::{is_moving, parse_segment_file};
+use crate::log::LogState;
+
+impl Engine {
+    /// Accepts directories that have returned under another identity, if they match the log.
+    pub fn adopt_returned(&self) {
+        self.directories.adopt_returned(
+            |directory, entries| unknown_segments(self, directory, entries),
+            |segments| add_segments(self, segments),
+        );
+        apply_cuts(&self.directories);
+    }
+}
+
+/// Returns the segments among the `entries` of a directory that the log lacks or has deleted.
+/// Returns `None` if only an opening can make the directory agree with the log.
+fn unknown_segments(
+    engine: &Engine,
+    directory: &Directory,
+    entries: &[Entry],
+) -> Option<Vec<SegmentLocation>> {
+    let log = &engine.log;
+    let id = directory.id;
+    if log.status.is(LogState::EndMissing) {
+        return None;
+    }
+    let snapshot = log.snapshot();
+    let is_unlisted = engine.directories.drives().is_unlisted(id);
+    let mut known = BTreeSet::new();
+    let mut unknown = Vec::new();
+    for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
+        let Some(base) = parse_segment_file(&entry.name) else { continue };
+        let found = SegmentLocation::of(entry, base, directory.path.join(&entry.name), id);
+        match snapshot.find(base) {
+            _ if directory.is_cut(base) => {}
+            Some(segment) if segment.directory() == id => drop(known.insert(base)),
+            Some(_) if log.saved.has_failed(id, base) && !is_unlisted => {}
+            Some(_) if log.saved.has_failed(id, base) => unknown.push(found),
+            None if log.stale_files.contains(&(id, base)) => {}
+            _ if base < log.start() && !is_unlisted => {}
+            _ if base < log.start() => unknown.push(found),
+            None if is_unlisted && fits_gap(engine, &found) => unknown.push(found),
+            _ => return None,
+        }
+    }
+    let mut expected = snapshot.segments().iter().filter(|segment| segment.directory() == id);
+    let is_complete = expected.all(|one| known.contains(&one.base()) && one.end() <= log.flushed());
+    if is_complete { Some(unknown) } else { None }
+}
+
+/// Returns true if a file is the segment that the queues expect in a gap of the log.
+fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
+    let registry = engine.directories.registry();
+    let base = found.base.get();
+    !engine.checkpoints.built_with_gaps()
+        && !engine.options.read_only
+        && !engine.log.acks.are_required()
+        && found.len == registry.segment_len
+        && base.is_multiple_of(found.len)
+        && found.base + found.len <= engine.log.flushed()
+        && !is_moving(&found.path)
+        && !engine.log.saved.has_failed(found.directory, found.base)
+        && registry.doubtful.is_empty()
+        && !registry.lost.iter().any(|lost| lost.contains(&base))
+}
+
+/// Puts the result of [`unknown_segments`] into the log, or has the files removed.
+fn add_segments(engine: &Engine, segments: Vec<SegmentLocation>) {
+    let log = &engine.log;
+    if engine.options.read_only || segments.is_empty() {
+        return;
+    }
+    for found in segments {
+        if !log.install(&engine.directories.segment(found.clone()), None) {
+            let is_expired = found.base < log.start();
+            let removal = if is_expired { Removal::Expired } else { Removal::Failed(found.base) };
+            engine.directories.drives().remove_later(found.directory, &found.path, removal);
+        }
+    }
+    if offline_gaps(engine).is_empty() {
+        log.set_gaps_are_lost(true);
+    }
+    engine.losses.count_change();
+    engine.notify_waiters();
+}

@@ -1,0 +1,191 @@
+//! A store opens and appends without a disk, unless it cannot know what that disk had.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use spanlog::config::Role;
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::read::KeyQuery;
+use spanlog::{ErrorKind, Message, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::simulation::alarm;
+use spanlog_tests::small_store::{append, bare_options, check, files, numbers, open, options};
+
+fn active_directory(store: &Store) -> PathBuf {
+    store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
+}
+
+/// Appends from `next` on until the active segment is in `dir`. Returns the next number.
+fn append_until(store: &Store, mut next: u32, dir: &str) -> u32 {
+    loop {
+        append(store, next..next + 1);
+        next += 1;
+        if active_directory(store) == Path::new(dir) {
+            return next;
+        }
+    }
+}
+
+fn run_background(store: &Store) {
+    store.wait_indexed().unwrap();
+    for task in [Task::Flush, Task::Checkpoint, Task::Probe] {
+        store.run(task).unwrap();
+    }
+}
+
+/// Returns a store with segments on each disk and the active one on `/d0`, and its messages.
+fn running() -> (Arc<MemDisk>, Store, u32) {
+    let mem = Arc::new(MemDisk::new());
+    // Neither the growth of the log nor a flush of the caller may be needed.
+    let store = open(&mem, options().checkpoint_bytes(1 << 30)).unwrap();
+    let next = append_until(&store, 0, "/d1");
+    store.set_state("vote", Some(b"1")).unwrap();
+    let next = append_until(&store, next, "/d2");
+    append(&store, next..next + 5);
+    run_background(&store);
+    let next = append_until(&store, next + 5, "/d0");
+    run_background(&store);
+    (mem, store, next)
+}
+
+fn without(mem: &Arc<MemDisk>, dir: &str) -> Arc<FaultDisk> {
+    let disk = Arc::new(FaultDisk::new(Arc::<MemDisk>::clone(mem)));
+    disk.set_conditions(Conditions { unmounted: Some(dir.into()), ..Conditions::default() });
+    disk
+}
+
+fn bring_back(disk: &FaultDisk, store: &Store, dir: &str) {
+    disk.set_conditions(Conditions::default());
+    store.run(Task::Probe).unwrap();
+    // This tests it at once, although the clock stands still.
+    store.set_role(dir, Role::ReadWrite).unwrap();
+}
+
+#[test]
+fn appends_continue_after_a_crash_and_the_messages_return_with_their_disk() {
+    let (mem, _store, next) = running();
+    for dir in ["/d1", "/d2"] {
+        for crashed in [mem.kill(), mem.crash(&mut || false)].map(Arc::new) {
+            let disk = without(&crashed, dir);
+            let store = open(&disk, bare_options()).unwrap();
+            assert!(alarm(&store.inspect().unwrap()).is_some());
+            assert_eq!(numbers(&store, 0).unwrap_err().kind(), ErrorKind::Offline);
+            assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Offline);
+            assert_eq!(store.state("vote").unwrap().unwrap(), b"1");
+            append(&store, next..200);
+            bring_back(&disk, &store, dir);
+            check(&store, 0..200);
+            let end = append_until(&store, 200, dir);
+            check(&open(&Arc::new(crashed.kill()), bare_options()).unwrap(), 0..end);
+        }
+    }
+}
+
+#[test]
+fn an_opening_without_the_end_of_the_log_names_all_missing_directories() {
+    let (mem, _store, _) = running();
+    let mem = Arc::new(mem.kill());
+    mem.lose(Path::new("/d0"));
+    mem.lose(Path::new("/d1"));
+    let error = open(&mem, bare_options()).unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Offline, Some(Path::new("/d0"))));
+    assert!(error.message().contains("/d1"), "{error}");
+}
+
+/// Returns disks after a power failure that took the end of the segment on `/d0`, but left the next
+/// one on `/d1`. Also returns the number of messages before the hole.
+fn with_records_after_the_end() -> (Arc<MemDisk>, u32) {
+    let (mem, store, next) = running();
+    let crashed = Arc::new(mem.crash(&mut || false));
+    append_until(&store, 1000, "/d1");
+    let later = store.segments().unwrap().pop().unwrap().path;
+    crashed.write(&later, &mem.read(&later).unwrap().unwrap());
+    (crashed, next)
+}
+
+#[test]
+fn records_after_the_end_do_not_return_with_their_disk() {
+    for is_reopened in [false, true] {
+        let (mem, next) = with_records_after_the_end();
+        let disk = without(&mem, "/d1");
+        let mut store = open(&disk, bare_options()).unwrap();
+        append(&store, next..150);
+        drop(store);
+        // A second opening must not move the cut.
+        store = open(&disk, bare_options()).unwrap();
+        check(&open(&mem, bare_options().read_only(true)).unwrap(), 0..150);
+        if is_reopened {
+            drop(store);
+            store = open(&mem, bare_options()).unwrap();
+        } else {
+            bring_back(&disk, &store, "/d1");
+        }
+        assert_eq!(files(mem.as_ref(), Path::new("/d1.aside")).len(), 1);
+        let end = append_until(&store, 150, "/d1");
+        check(&open(&Arc::new(mem.kill()), bare_options()).unwrap(), 0..end);
+    }
+}
+
+#[test]
+fn a_directory_takes_no_segment_while_it_has_records_after_the_end() {
+    let (mem, next) = with_records_after_the_end();
+    open(&without(&mem, "/d1"), bare_options()).unwrap().set_role("/d1", Role::ReadOnly).unwrap();
+    let before = files(mem.as_ref(), Path::new("/d1"));
+    let store = open(&mem, bare_options()).unwrap();
+    store.set_role("/d1", Role::ReadWrite).unwrap();
+    append(&store, next..200);
+    assert_eq!(files(mem.as_ref(), Path::new("/d1")), before);
+    check(&open(&Arc::new(mem.kill()), bare_options()).unwrap(), 0..200);
+}
+
+#[test]
+fn changes_that_only_a_missing_disk_has_are_not_passed_over() {
+    let (mem, store, next) = running();
+    let next = append_until(&store, next, "/d1");
+    store.set_state("vote", Some(b"2")).unwrap();
+    append_until(&store, next, "/d2");
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let mem = Arc::new(mem.crash(&mut || false));
+    let disk = without(&mem, "/d1");
+    assert_eq!(open(&disk, bare_options()).unwrap_err().kind(), ErrorKind::Offline);
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    assert_eq!(store.append(&Message::new("t", 0, b"")).unwrap_err().kind(), ErrorKind::Offline);
+    drop(store);
+    assert_eq!(open(&mem, bare_options()).unwrap().state("vote").unwrap().unwrap(), b"2");
+}
+
+#[test]
+fn a_lookup_misses_no_key_that_was_offline_when_it_was_indexed() {
+    let (mem, store, mut next) = running();
+    for dir in ["/d1", "/d2", "/d0"] {
+        store.append(&Message::new("t", 0, b"").keys(&["key"])).unwrap();
+        next = append_until(&store, next, dir);
+    }
+    drop(store);
+    mem.lose(Path::new("/store/index"));
+    let disk = without(&mem, "/d1");
+    let store = open(&disk, bare_options()).unwrap();
+    for _ in 0..10 {
+        store.run(Task::Index).unwrap();
+    }
+    let look_up = || store.query("t", "key", &KeyQuery::new());
+    assert_eq!(look_up().unwrap_err().kind(), ErrorKind::Offline);
+    bring_back(&disk, &store, "/d1");
+    assert_eq!(look_up().unwrap().len(), 3);
+}
+
+#[test]
+fn a_duplicate_stays_in_a_read_only_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    let path = store.segments().unwrap().remove(0).path;
+    store.set_role("/d2", Role::ReadOnly).unwrap();
+    drop(store);
+    let copy = Path::new("/d2").join(path.file_name().unwrap());
+    disk.write(&copy, &disk.read(&path).unwrap().unwrap());
+    open(&disk, bare_options()).unwrap();
+    assert!(disk.stat(&copy).unwrap().is_some());
+}

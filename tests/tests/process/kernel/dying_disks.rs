@@ -1,0 +1,75 @@
+//! Twelve real file systems die one after the other under a fast writer, a reader and a consumer
+//! of jobs. Requires root; skipped otherwise.
+
+use std::path::Path;
+use std::time::Duration;
+
+use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::mounts::{Kind, Mount, mounted};
+
+use super::disk_faults::unshare_mounts;
+
+/// The messages before and after each death. So many are written through the mapping.
+const ROUND: u64 = 4000;
+
+fn body(number: u64) -> Vec<u8> {
+    number.to_be_bytes().repeat(32)
+}
+
+fn append_round(store: &Store, next: &mut u64) {
+    for _ in 0..ROUND {
+        let receipt = store.append(&Message::new("t", 0, &body(*next))).unwrap();
+        assert_eq!(receipt.queue_offset.get(), *next);
+        *next += 1;
+    }
+}
+
+fn finish_jobs(cursor: &Cursor, next: &mut u64, end: u64) {
+    while *next < end {
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+        assert!(!delivery.is_empty(), "job {next} is missing");
+        for stored in delivery.iter() {
+            assert_eq!(*stored.decode_verified().unwrap().body().unwrap(), body(*next));
+            *next += 1;
+        }
+        cursor.ack_up_to(0, QueueOffset::new(*next)).unwrap();
+    }
+}
+
+fn twelve_disks(top: &Path) -> Result<Vec<Mount>, String> {
+    unshare_mounts()?;
+    let kinds = [Kind::XfsWithoutReflinks, Kind::Ext4, Kind::Xfs].into_iter().cycle();
+    let mount = |(number, kind)| Mount::image(&top.join(format!("d{number}")), kind, 300 << 20);
+    (0..12).zip(kinds).map(mount).collect()
+}
+
+#[test]
+fn the_active_disk_may_die_as_long_as_another_one_is_left() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
+    // All messages fit into the active segment, so that none is only on a dead disk.
+    let options = Options::new().segment_size(64 << 20).background(false);
+    let options = disks.iter().map(|disk| disk.dir().join("log")).fold(options, Options::directory);
+    let root = top.path().join("root");
+    let store = Store::open(&root, options.clone()).unwrap();
+    let cursor = store.cursor("t", "workers", CursorOptions::new()).unwrap();
+    let mut appended = 0;
+    let mut finished = 0;
+    for _ in 1..disks.len() {
+        append_round(&store, &mut appended);
+        let held = store.read("t", 0, QueueOffset::new(finished), ReadLimits::new()).unwrap();
+        let active = store.segments().unwrap().pop().unwrap().path;
+        disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
+        append_round(&store, &mut appended);
+        store.flush().unwrap();
+        assert!(held.iter().all(|stored| stored.decode_verified().is_ok()));
+        finish_jobs(&cursor, &mut finished, appended);
+    }
+    store.close().unwrap();
+
+    let store = Store::open(&root, options).unwrap();
+    assert_eq!(store.disks().unwrap().iter().filter(|disk| disk.offline.is_some()).count(), 11);
+    append_round(&store, &mut appended);
+    let cursor = store.cursor("t", "workers", CursorOptions::new()).unwrap();
+    finish_jobs(&cursor, &mut finished, appended);
+}

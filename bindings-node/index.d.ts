@@ -358,6 +358,12 @@ export interface QueueOptions {
    */
   maxRecord?: number | Size;
   /**
+   * Whether popped records refer to the mapped files instead of being copied. Pops are faster, but
+   * a record keeps its file from being reused, and the process ends with `SIGBUS` if a disk fails
+   * under one. Default: `false`.
+   */
+  zeroCopy?: boolean;
+  /**
    * Maximum number of segments mapped into memory at a time. Only a push of a longer record exceeds
    * it, because all segments of the record are mapped together. Default: `16`; range: `4` to
    * `60000`.
@@ -1913,8 +1919,9 @@ export interface Options {
    */
   onDamage?: 'refuse' | 'skip' | 'truncate';
   /**
-   * Whether the store opens although directories or segments are missing; reads of the missing
-   * ranges then fail with the error `offline`. Default: `false`.
+   * Whether the store opens whatever directories or segments are missing, even if it cannot append
+   * then. Without it, a store that writes opens if it can continue without the missing directories.
+   * Reads of their messages fail with the error `offline`. Default: `false`.
    */
   allowOffline?: boolean;
   /**
@@ -2038,6 +2045,12 @@ export interface Options {
    * `capacity` lowers it. Default: as saved, or `auto`; range: `2` to `107374082`.
    */
   indexEntries?: number | 'auto';
+  /**
+   * Whether messages that are read refer to the mapped files instead of being copied. Reads are
+   * faster, but a message keeps the space of its file, and the process ends with `SIGBUS` if a disk
+   * fails under one. Default: `false`.
+   */
+  zeroCopy?: boolean;
   /**
    * Maximum number of files that are mapped or open at a time; Linux allows a process 65,530
    * mappings by default. Default: `1024`; range: `4` to `60000`.

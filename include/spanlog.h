@@ -113,6 +113,7 @@
  *   queue_file_size=6MB (20B to 2147483647)
  *   index_slots=auto (1 to 536870811)
  *   index_entries=auto (2 to 107374082)
+ *   zero_copy=false
  *   max_maps=1024 (4 to 60000)
  *   prefault=64MiB (0B to 2147483647)
  *   checkpoint_interval=1s (10ms to 1d)
@@ -127,6 +128,7 @@
  *   segment_size=2MiB (4KiB to 1GiB)
  *   capacity=500MiB
  *   max_record=4MiB (1B to 2147483647)
+ *   zero_copy=false
  *   max_maps=16 (4 to 60000)
  *   on_full=refuse (refuse, drop-oldest, block=DURATION)
  *   durability=async (none, async, async=DURATION,NUMBER, group, each)

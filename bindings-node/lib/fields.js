@@ -30,15 +30,15 @@ const STORE = [
   'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver',
   'testClock', 'group', 'leader', 'master', 'minFollowers', 'replicationTimeout', 'peerListen',
   'peerTimeout', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots',
-  'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval',
-  'cleanInterval', 'maxForcedPerRound',
+  'indexEntries', 'zeroCopy', 'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes',
+  'probeInterval', 'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [
   'directories',
   // Generated from QueueOptions::LIST (fields):
-  'placement', 'segmentSize', 'capacity', 'maxRecord', 'maxMaps', 'onFull', 'durability',
-  'thresholds', 'readOnly', 'create', 'background',
+  'placement', 'segmentSize', 'capacity', 'maxRecord', 'zeroCopy', 'maxMaps', 'onFull',
+  'durability', 'thresholds', 'readOnly', 'create', 'background',
   // End of the generated lines.
 ].join(' ');
 const NESTED = { directories: DIRECTORY, thresholds: THRESHOLDS };

@@ -42,6 +42,9 @@ use crate::reports;
 ///     max_record: Maximum length of a record, which can span several segments, but must fit into
 ///         the capacity less one segment. Default: as saved, or "4MiB"; range: "1B" to
 ///         "2147483647".
+///     zero_copy: Whether popped records refer to the mapped files instead of being copied. Pops
+///         are faster, but a record keeps its file from being reused, and the process ends with
+///         `SIGBUS` if a disk fails under one. Default: False.
 ///     max_maps: Maximum number of segments mapped into memory at a time. Only a push of a longer
 ///         record exceeds it, because all segments of the record are mapped together. Default: 16;
 ///         range: 4 to 60000.
@@ -84,8 +87,8 @@ impl Queue {
         signature = (root, *, directories=None, **options),
         // Generated from QueueOptions::LIST (signature):
         text_signature = "(root, *, directories=None, placement=None, segment_size=None, \
-            capacity=None, max_record=None, max_maps=None, on_full=None, durability=None, \
-            thresholds=None, read_only=None, create=None, background=None)"
+            capacity=None, max_record=None, zero_copy=None, max_maps=None, on_full=None, \
+            durability=None, thresholds=None, read_only=None, create=None, background=None)"
         // End of the generated lines.
     )]
     fn new(

@@ -84,8 +84,10 @@ use crate::{arguments, reports};
 ///         broker. Default: as saved, or "127.0.0.1:10911".
 ///     on_damage: How to handle corrupt records before the end of the log: `refuse` (fail), `skip`
 ///         (continue after them) or `truncate` (delete everything after them). Default: "refuse".
-///     allow_offline: Whether the store opens although directories or segments are missing; reads
-///         of the missing ranges then fail with the error `offline`. Default: False.
+///     allow_offline: Whether the store opens whatever directories or segments are missing, even if
+///         it cannot append then. Without it, a store that writes opens if it can continue without
+///         the missing directories. Reads of their messages fail with the error `offline`. Default:
+///         False.
 ///     adopt: Whether to take over the segment directories if the store's registry is missing or
 ///         corrupt, or if the store is a copy whose original still uses them. The given directories
 ///         are added, and get the given roles. Default: False.
@@ -142,6 +144,9 @@ use crate::{arguments, reports};
 ///         `auto` selects that of the existing index, or 20,000,000 per GiB of segment length for a
 ///         new one. A small `capacity` lowers it. Default: as saved, or "auto"; range: 2 to
 ///         107374082.
+///     zero_copy: Whether messages that are read refer to the mapped files instead of being copied.
+///         Reads are faster, but a message keeps the space of its file, and the process ends with
+///         `SIGBUS` if a disk fails under one. Default: False.
 ///     max_maps: Maximum number of files that are mapped or open at a time; Linux allows a process
 ///         65,530 mappings by default. Default: 1024; range: 4 to 60000.
 ///     prefault: Maximum number of bytes after the end of the log whose memory pages are
@@ -208,8 +213,9 @@ impl Store {
             group=None, leader=None, master=None, min_followers=None, replication_timeout=None, \
             peer_listen=None, peer_timeout=None, peer_cert=None, peer_key=None, peer_ca=None, \
             peer_allow_plain=None, queue_file_size=None, index_slots=None, index_entries=None, \
-            max_maps=None, prefault=None, checkpoint_interval=None, checkpoint_bytes=None, \
-            probe_interval=None, clean_interval=None, max_forced_per_round=None)"
+            zero_copy=None, max_maps=None, prefault=None, checkpoint_interval=None, \
+            checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
+            max_forced_per_round=None)"
         // End of the generated lines.
     )]
     fn new(

@@ -18,9 +18,10 @@ def append_and_read(store: spanlog.Store, body: bytes, copy: bool = False) -> sp
     return store.read("orders", 0, offset, copy=copy)[0]
 
 
-def test_view_outlives_message_store_and_files(root: Path) -> None:
+@pytest.mark.parametrize("zero_copy", [False, True])
+def test_view_outlives_message_store_and_files(root: Path, zero_copy: bool) -> None:
     """Views used to read unmapped memory after the store was closed."""
-    store = spanlog.Store(root, **SMALL)
+    store = spanlog.Store(root, **SMALL, zero_copy=zero_copy)
     view = memoryview(append_and_read(store, b"stays" * 100))
     store.close()
     del store
@@ -43,7 +44,7 @@ def test_view_is_read_only_and_contains_the_body(store: spanlog.Store, copy: boo
 
 def test_copied_message_releases_its_segment(root: Path) -> None:
     # Without background threads, because they also use segments.
-    with spanlog.Store(root, **SMALL, background=False) as store:
+    with spanlog.Store(root, **SMALL, background=False, zero_copy=True) as store:
         for _ in range(20):
             store.append("orders", b"x" * 10_000)
         copied = store.read("orders", copy=True)[0]
@@ -52,6 +53,16 @@ def test_copied_message_releases_its_segment(root: Path) -> None:
         assert store.segments()[0].held and copied.body == lent.body
         del lent
         assert not store.segments()[0].held
+
+
+def test_view_outlives_the_page_of_its_message(store: spanlog.Store) -> None:
+    """The page of a truncated file is missing like that of a dead disk."""
+    view = memoryview(append_and_read(store, b"stays"))
+    store.flush()
+    path = store.segments()[0].path
+    store.close()
+    Path(path).write_bytes(b"")
+    assert bytes(view) == b"stays"
 
 
 def test_messages_outlive_their_batch(store: spanlog.Store) -> None:

@@ -232,6 +232,15 @@ impl Delivery {
         self.is_empty() || self.len_bytes() + first <= self.limits.max_bytes
     }
 
+    /// Records that there is no room for `batch`. A long one ends the poll, which could otherwise
+    /// copy such a message from each queue in vain.
+    pub(super) fn refuse(&mut self, batch: &Batch) {
+        const LONG_BYTES: u64 = 64 << 10;
+        if batch.len_bytes() > LONG_BYTES {
+            self.limits.max_bytes = self.len_bytes();
+        }
+    }
+
     /// Returns the size that this delivery may have after the next of the remaining `queues`, or
     /// `None` if the limits of the poll are reached.
     pub(super) fn next_goal(&self, queues: usize) -> Option<ReadLimits> {

@@ -389,6 +389,10 @@ impl Member {
                 delivery.add(batch);
                 end
             }
+            ReadStatus::Found => {
+                delivery.refuse(&batch);
+                from
+            }
             ReadStatus::TooSmall => {
                 self.skip_deleted(id, progress, delivery, next);
                 next.get()

@@ -45,7 +45,12 @@ impl ParkingState {
     /// See [`Store::hand_over`](crate::Store::hand_over).
     pub fn hand_over(&mut self) -> Result<()> {
         self.engine.check_writable()?;
-        check_present(&self.engine.directories().all(), "a broker needs the whole log")?;
+        let directories = self.engine.directories().all();
+        check_present(&directories, "a broker needs the whole log")?;
+        if let Some(row) = directories.iter().find(|row| row.cut.is_some()) {
+            let text = "the directory has files after the end of the log: make it writable first";
+            return Err(Error::new(ErrorKind::Offline, text).at(&row.path));
+        }
         fill_reserved_offsets(&self.engine)?;
         self.write_broker_files()?;
         self.stop_delivering();

@@ -10,6 +10,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::base::waiting::Waiter;
 use spanlog_engine::base::watermark::Published;
+use spanlog_engine::disk::refresh_guard;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::queue::batch::QueueBatch;
@@ -156,6 +157,7 @@ impl LocalReader {
     /// # Errors
     /// `Closed` if the queue was closed.
     fn open(&self) -> Result<MutexGuard<'_, ReadBuffer>> {
+        refresh_guard();
         let frames = self.reader.condition().frames.lock();
         // Checked under the lock: `close` waits for it, and the reader must not move afterwards.
         self.queue.check_open()?;

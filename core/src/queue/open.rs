@@ -291,7 +291,7 @@ impl RecordQueue {
                 log::warn!("removed a free segment file that cannot be reused: {}", fault.error);
                 discard(self.disk.as_ref(), &fault.found.path)?;
             }
-            inventory.set_aside(self.disk.as_ref(), &self.directories.all())?;
+            inventory.set_aside(self.disk.as_ref())?;
             self.directories.remove_unnamed_files()?;
         }
         Ok(inventory)

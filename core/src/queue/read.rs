@@ -13,6 +13,9 @@ use crate::queue::frame::{
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 
+/// Maximum memory that a reader keeps for the bodies of short records.
+const KEPT_BYTES: usize = 1 << 20;
+
 impl RecordQueue {
     /// Returns the header of the record that follows `at`, the end of the previous one. Returns
     /// None if there is no valid record that ends at or before the end of `visible`.
@@ -60,8 +63,10 @@ impl RecordQueue {
 
     /// Copies a body, which may continue in later segments. Returns false if one of them is
     /// missing.
+    #[inline]
     fn gather_body(&self, frames: &mut ReadBuffer, head: &FrameHead) -> Result<bool> {
         frames.gathered.clear();
+        frames.gathered.shrink_to(KEPT_BYTES.max(head.len as usize));
         let mut at = Position::new(head.position + FRAME_HEAD_BYTES);
         let end = at + u64::from(head.len);
         // Grow the buffer per segment: a corrupt length must not allocate more than there is data.
@@ -82,12 +87,18 @@ impl RecordQueue {
 
     /// Maps the segment that contains `position` and loads its pages. Returns false if it has no
     /// file.
+    #[inline]
     fn load_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
         if let Some((segment, _)) = &frames.current
             && segment.covers(position)
         {
             return Ok(true);
         }
+        self.map_segment(frames, position)
+    }
+
+    #[inline(never)]
+    fn map_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
         frames.current = None;
         let Some(segment) = self.ring.get(self.ring.number_of(position)) else {
             return Ok(false);

@@ -50,7 +50,7 @@ impl OpenSegment {
         match &mut self.map {
             Some(map) if is_fast => {
                 // A recycled file was mapped under another name.
-                map.put(at, bytes).map_err(|error| error.at(self.segment.path()))
+                map.put_unordered(at, bytes).map_err(|error| error.at(self.segment.path()))
             }
             _ => self.write_to_file(at, bytes),
         }

@@ -17,7 +17,9 @@ use crate::handle::{Queue, QueueReader};
 const NO_WAIT: Duration = Duration::ZERO;
 
 fn options() -> QueueOptions {
-    QueueOptions::new().segment_size(4096).capacity(8 * 4096).max_maps(8).background(false)
+    // Only then do batches keep files from being reused. The simulation covers both.
+    let options = QueueOptions::new().zero_copy(true);
+    options.segment_size(4096).capacity(8 * 4096).max_maps(8).background(false)
 }
 
 fn open_with(disk: &Arc<MemDisk>, options: QueueOptions) -> Result<Queue> {

@@ -228,7 +228,7 @@ fn find_appended(
 ) -> Result<Option<Receipt>> {
     let mut found = None;
     let mut count = 0;
-    engine.log().walk(from..engine.log().visible().end(), &mut |view| {
+    let skipped = engine.log().walk(from..engine.log().visible().end(), &mut |view| {
         let Some(next) = sent.get(count) else { return };
         if !next.is_stored_as(view) {
             // The batch may begin again with this record.
@@ -242,5 +242,11 @@ fn find_appended(
         }
     })?;
     debug_assert!(count <= sent.len(), "each record matches at most one message");
-    Ok(if count == sent.len() { found } else { None })
+    if count == sent.len() {
+        return Ok(found);
+    }
+    if skipped.iter().any(|error| error.kind() == ErrorKind::Offline) {
+        return Err(unknown_outcome());
+    }
+    Ok(None)
 }

@@ -323,7 +323,7 @@ fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<
     if copied.is_empty() && source.local()?.engine.options().allow_offline {
         return Ok(());
     }
-    let text = "cannot update the copy while new messages are offline: bring their directory \
+    let text = "cannot copy the store while new messages are offline: bring their directory \
                 back, or remove it";
     let range = range.start.get()..range.end.get();
     Err(Error::new(ErrorKind::Offline, text).at(source.root()).with_range(range))

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::Role;
+use spanlog::config::{Role, Usage};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{append, bare_options, check, files, numbers, open, options};
 
@@ -177,15 +178,70 @@ fn a_lookup_misses_no_key_that_was_offline_when_it_was_indexed() {
 }
 
 #[test]
-fn a_duplicate_stays_in_a_read_only_directory() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..3);
-    let path = store.segments().unwrap().remove(0).path;
-    store.set_role("/d2", Role::ReadOnly).unwrap();
+fn full_disks_do_not_delete_an_archive_that_is_mounted_late() {
+    for role in [Role::ReadOnly, Role::Cold, Role::ReadWrite] {
+        let (mem, store, _) = running();
+        store.set_role("/d1", role).unwrap();
+        let archived = store.segments().unwrap()[1].base;
+        drop(store);
+        let store = open(&without(&mem, "/d1"), bare_options()).unwrap();
+        for dir in ["/d0", "/d2"] {
+            store.set_usage(dir, Usage::new(99 << 30, 1 << 30)).unwrap();
+        }
+        store.clean().unwrap();
+        // The death of an ordinary disk must not stop retention.
+        let is_deleted = store.watermarks().unwrap().start > archived;
+        assert_eq!(is_deleted, role == Role::ReadWrite, "{role}");
+    }
+}
+
+#[test]
+fn a_cut_hides_nothing_that_a_broker_has_written_since() {
+    let (mem, _store, next) = running();
+    let mem = Arc::new(mem.kill());
+    open(&without(&mem, "/d1"), bare_options()).unwrap();
+    // Like this store, a broker changes none of the private files.
+    let private = ["store", "marks"].map(|name| Path::new("/store/.spanlog").join(name));
+    let saved = private.clone().map(|path| mem.read(&path).unwrap().unwrap());
+    let end = append_until(&open(&mem, bare_options()).unwrap(), next, "/d1");
+    for (path, bytes) in private.iter().zip(saved) {
+        mem.write(path, &bytes);
+    }
+    check(&open(&mem, bare_options()).unwrap(), 0..end);
+}
+
+#[test]
+fn a_directory_returns_although_a_move_was_interrupted() {
+    let (mem, store, _) = running();
+    let path = store.segments().unwrap().remove(1).path;
     drop(store);
-    let copy = Path::new("/d2").join(path.file_name().unwrap());
-    disk.write(&copy, &disk.read(&path).unwrap().unwrap());
-    open(&disk, bare_options()).unwrap();
-    assert!(disk.stat(&copy).unwrap().is_some());
+    mem.rename(&path, &path.with_extension("moving")).unwrap();
+    let disk = without(&mem, "/d1");
+    let store = open(&disk, bare_options()).unwrap();
+    bring_back(&disk, &store, "/d1");
+    let reason = store.disks().unwrap().remove(1).offline.unwrap();
+    known_fault("returned-disk-needs-reopening", numbers(&store, 0).is_ok());
+    assert!(reason.contains("reopen the store"), "{reason}");
+}
+
+#[test]
+fn a_reader_opens_beside_a_writer_that_lacks_a_disk() {
+    let (mem, store, _) = running();
+    drop(store);
+    let disk = without(&mem, "/d1");
+    let _writer = open(&disk, bare_options()).unwrap();
+    let reader = open(&disk, bare_options().read_only(true));
+    known_fault("missing-disk-stops-readers", reader.is_ok());
+}
+
+#[test]
+fn an_older_registry_hides_no_segment() {
+    let (mem, _store, next) = running();
+    let mem = Arc::new(mem.kill());
+    open(&without(&mem, "/d1"), bare_options()).unwrap();
+    let path = Path::new("/store/.spanlog/store");
+    let older = mem.read(path).unwrap().unwrap();
+    append(&open(&mem, bare_options()).unwrap(), next..200);
+    mem.write(path, &older);
+    known_fault("older-registry-hides-segments", open(&mem, bare_options()).is_ok());
 }

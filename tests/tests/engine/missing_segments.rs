@@ -219,9 +219,8 @@ fn a_disk_that_died_while_mounted_is_offline() {
     let dir = Path::new(DIRS.into_iter().find(|dir| !original.last.starts_with(dir)).unwrap());
     let faults = Arc::new(FaultDisk::new(Arc::new(original.disk.kill())));
     faults.kill_disk(dir);
-    let error = open(&faults, bare_options()).unwrap_err();
-    assert_eq!((error.kind(), error.path()), (ErrorKind::Offline, Some(dir)));
-    let store = open(&faults, bare_options().allow_offline(true)).unwrap();
+    let store = open(&faults, bare_options()).unwrap();
+    assert!(store.disks().unwrap().iter().all(|disk| disk.offline.is_some() == (disk.path == dir)));
     assert!(!survivors(&store).numbers.is_empty());
     original.check_appends(&store);
 }

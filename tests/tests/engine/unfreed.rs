@@ -32,10 +32,14 @@ fn options() -> Options {
 
 impl Machine {
     fn new() -> Self {
+        Self::with(options())
+    }
+
+    fn with(options: Options) -> Self {
         let disk = Arc::new(MemDisk::new());
         disk.set_capacity(Path::new(LOG), 1 << 30);
         let clock = Arc::new(Clock::manual(NOW_MS));
-        let options = options().directory(LOG).retention(Duration::from_secs(1 << 30));
+        let options = options.directory(LOG).retention(Duration::from_secs(1 << 30));
         let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options).unwrap();
         let machine = Self { disk, clock, store };
         for _ in 0..SEGMENTS {
@@ -210,8 +214,18 @@ fn a_refusal_names_the_cause_and_ends_when_the_files_are_closed() {
 }
 
 #[test]
-fn batches_of_the_writer_are_named_as_the_cause() {
+fn copied_batches_keep_no_space() {
     let machine = Machine::new();
+    let batches: Vec<_> = (0..SEGMENTS).map(|offset| read(&machine.store, offset)).collect();
+    machine.fill_to(99);
+    machine.put().unwrap();
+    assert!(machine.used_segments() < SEGMENTS);
+    assert!(batches.iter().flatten().all(|stored| stored.decode_verified().is_ok()));
+}
+
+#[test]
+fn batches_of_the_writer_are_named_as_the_cause() {
+    let machine = Machine::with(options().zero_copy(true));
     let batches: Vec<_> = (0..SEGMENTS).map(|offset| read(&machine.store, offset)).collect();
     machine.fill_to(99);
     let error = machine.put().unwrap_err();

@@ -15,6 +15,7 @@ use std::{mem, ptr, thread};
 
 use rusty_fork::{ExitStatusWrapper, fork, rusty_fork_id};
 use spanlog::config::QueueDurability;
+use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, OsDisk};
 use spanlog::read::KeyQuery;
 use spanlog::{
@@ -55,7 +56,8 @@ fn busy_store(root: &Path, options: Options) -> Store {
         store.set_state("count", Some(BODY)).unwrap();
         append(&store).unwrap();
     }
-    store.run(spanlog::embedding::Task::Checkpoint).unwrap();
+    store.wait_keys_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
     store
 }
 
@@ -121,13 +123,10 @@ fn a_busy_store_survives_the_loss_of_any_pages() {
         let work = || {
             let changed = store.set_state("count", Some(b"1"));
             let found = store.query("t", "key", &KeyQuery::new()).map(drop);
-            [changed, found, append(&store), read(&store, 0).map(drop), store.wait_indexed()]
+            [changed, found, append(&store), read(&store, 0).map(drop), store.wait_keys_indexed()]
         };
-        for round in 0..MANY / 4 {
+        for _ in 0..MANY / 4 {
             assert!(work().iter().all(Result::is_ok));
-            if round == 0 {
-                store.run(spanlog::embedding::Task::Checkpoint).unwrap();
-            }
         }
         truncate_all(&top.path().join(dir));
         for error in work().into_iter().filter_map(Result::err) {
@@ -262,6 +261,20 @@ fn a_thread_that_blocks_all_signals_is_guarded_too() {
             // SAFETY: likewise.
             unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &raw const all, ptr::null_mut()) };
         });
+    });
+    assert!(status.success(), "{status}");
+}
+
+#[test]
+fn a_quiet_reader_notices_a_later_handler() {
+    let status = in_child(|| {
+        let store = Store::open("store", Options::new().background(false)).unwrap();
+        append(&store).unwrap();
+        read(&store, 0).unwrap();
+        set_handler(libc::SIG_DFL);
+        thread::sleep(Duration::from_millis(200));
+        truncate_all(Path::new("store/commitlog"));
+        assert_eq!(read(&store, 0).unwrap_err().kind(), ErrorKind::Io);
     });
     assert!(status.success(), "{status}");
 }

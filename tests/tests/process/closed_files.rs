@@ -47,7 +47,7 @@ fn a_closed_store_has_no_open_files() {
     for durability in [Durability::default(), Durability::Group] {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
-        let options = Options::new().segment_size(1 << 16).durability(durability);
+        let options = Options::new().zero_copy(true).segment_size(1 << 16).durability(durability);
         let store = Store::open(&root, options.clone()).unwrap();
         let bodies = vec![[b'x'; 1000]; MESSAGES as usize];
         let messages: Vec<_> = bodies.iter().map(|body| Message::new("orders", 0, body)).collect();
@@ -68,7 +68,8 @@ fn a_closed_store_has_no_open_files() {
 fn a_closed_queue_has_no_open_files() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().canonicalize().unwrap();
-    let queue = Queue::open(&root, QueueOptions::new().segment_size(1 << 16)).unwrap();
+    let queue =
+        Queue::open(&root, QueueOptions::new().zero_copy(true).segment_size(1 << 16)).unwrap();
     for _ in 0..MESSAGES {
         queue.push(&[b'x'; 1000]).unwrap();
     }
@@ -91,7 +92,8 @@ fn deleted_files_in_use(root: &Path) -> Vec<String> {
 fn idle_readers_keep_no_deleted_file() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().canonicalize().unwrap();
-    let options = Options::new().segment_size(1 << 16).queue_file_size(1000).shared(true);
+    let options =
+        Options::new().zero_copy(true).segment_size(1 << 16).queue_file_size(1000).shared(true);
     let options = options.index_slots(Some(4)).index_entries(Some(50));
     let append = |store: &Store| {
         for _ in 0..MESSAGES {
@@ -129,7 +131,7 @@ fn idle_readers_keep_no_deleted_file() {
 fn an_idle_read_only_queue_keeps_no_segment() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().canonicalize().unwrap();
-    let options = QueueOptions::new().segment_size(1 << 16);
+    let options = QueueOptions::new().zero_copy(true).segment_size(1 << 16);
     let queue = Queue::open(&root, options.clone()).unwrap();
     for _ in 0..MESSAGES {
         queue.push(&[b'x'; 1000]).unwrap();
@@ -145,9 +147,9 @@ fn an_idle_read_only_queue_keeps_no_segment() {
 fn a_forked_child_keeps_only_the_segments_of_the_messages_that_it_holds() {
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path().canonicalize().unwrap();
-    let options = Options::new().segment_size(1 << 16).background(false);
+    let options = Options::new().zero_copy(true).segment_size(1 << 16).background(false);
     let store = Store::open(home.join("store"), options).unwrap();
-    let options = QueueOptions::new().segment_size(1 << 16).background(false);
+    let options = QueueOptions::new().zero_copy(true).segment_size(1 << 16).background(false);
     let queue = Queue::open(home.join("queue"), options).unwrap();
     for _ in 0..MESSAGES {
         store.append(&Message::new("orders", 0, &[b'x'; 1000]).keys(&["tea"])).unwrap();

@@ -184,7 +184,11 @@ impl Directories {
             if self.drives.state.lock().is_closed {
                 return;
             }
-            let Some(checked) = check(row, &entries) else { continue };
+            let Some(checked) = check(row, &entries) else {
+                let text = "it is back, but only an opening can check its files: reopen the store";
+                drive.set_reason(text);
+                continue;
+            };
             if !self.is_read_only {
                 if check_ownership(self.disk.as_ref(), &self.root, &row.path, false).is_err() {
                     continue;

@@ -7,10 +7,11 @@
 use super::aside::set_aside;
 use super::change::ChangeGuard;
 use super::directories::Directories;
-use super::inventory::holds_records;
+use super::inventory::{Inventory, holds_records};
 use super::retention::Directory;
+use super::watermarks::SavedWatermarks;
 use crate::base::offsets::Position;
-use crate::disk::{Disk, EntryKind};
+use crate::disk::{Access, Disk, EntryKind, HEAD_BYTES};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::parse_segment_file;
@@ -18,18 +19,54 @@ use crate::options::Role;
 
 /// Cuts the missing directories at `end`, without saving that. Requires: the log ends there.
 pub(crate) fn cut_missing(directories: &Directories, end: Position) {
-    let state = &mut *directories.drives.state.lock();
-    for row in state.registry.directories.iter_mut().filter(|row| row.is_missing()) {
-        row.cut = Some(row.cut.map_or(end, |earlier| earlier.min(end)));
-        state.drives[&row.id].with_leftovers(|leftovers| leftovers.has_cut = true);
+    set_cuts(directories, |row| {
+        if row.is_missing() { Some(row.cut.unwrap_or(end).min(end)) } else { row.cut }
+    });
+}
+
+/// Forgets the cuts, without saving that, if a RocketMQ broker has continued the log: it does not
+/// know them, and may have put segments there. Returns true if there were any.
+pub(crate) fn drop_outdated_cuts(
+    directories: &Directories,
+    inventory: &Inventory,
+    saved: &SavedWatermarks,
+) -> Result<bool> {
+    if !saved.clean || !has_cut(directories) {
+        return Ok(false);
     }
+    let end = saved.flushed;
+    let mut head = [0; HEAD_BYTES];
+    let is_continued = match inventory.segments.iter().rfind(|found| found.base <= end) {
+        Some(last) if end + HEAD_BYTES as u64 <= last.base + last.len => {
+            directories.disk.open(&last.path, Access::Read)?.read_at(end - last.base, &mut head)?;
+            head != [0; HEAD_BYTES]
+        }
+        Some(_) => false,
+        // The broker has even deleted that segment.
+        None => !inventory.segments.is_empty(),
+    };
+    if is_continued {
+        set_cuts(directories, |_| None);
+    }
+    Ok(is_continued)
+}
+
+fn set_cuts(directories: &Directories, cut_of: impl Fn(&Directory) -> Option<Position>) {
+    let state = &mut *directories.drives.state.lock();
+    for row in &mut state.registry.directories {
+        row.cut = cut_of(row);
+        state.drives[&row.id].with_leftovers(|leftovers| leftovers.has_cut = row.cut.is_some());
+    }
+}
+
+fn has_cut(directories: &Directories) -> bool {
+    directories.drives.state.lock().registry.directories.iter().any(|row| row.cut.is_some())
 }
 
 /// Applies the cuts of the directories that are back. After a failure, the next call tries again.
 pub(crate) fn apply_cuts(directories: &Directories) {
     let drives = &directories.drives;
-    let has_cut = drives.state.lock().registry.directories.iter().any(|row| row.cut.is_some());
-    if !has_cut || directories.is_read_only {
+    if !has_cut(directories) || directories.is_read_only {
         return;
     }
     let Some(change) = directories.try_change() else { return };
@@ -39,9 +76,12 @@ pub(crate) fn apply_cuts(directories: &Directories) {
     for row in directories.registry().directories {
         if row.cut.is_some()
             && !drives.is_unlisted(row.id)
-            && let Err(error) = apply_cut(directories, &change, row)
+            && let Err(error) = apply_cut(directories, &change, row.clone())
         {
             log::debug!("cannot remove the files after the end of the log yet: {error}");
+            if let Some(drive) = drives.drive(row.id) {
+                drive.note_failure(&error);
+            }
         }
     }
 }

@@ -230,6 +230,11 @@ impl Drive {
         self.state.lock().health.fall_sick(&self.path, sickness, now_ms);
     }
 
+    /// Replaces the reason why the directory is offline.
+    pub(super) fn set_reason(&self, text: &str) {
+        self.state.lock().health.set_reason(&self.path, text);
+    }
+
     /// Takes the directory offline if `error`, of a write, shows that its disk fails.
     pub(super) fn note_failure(&self, error: &Error) {
         if let Some(sickness) = Sickness::of(Symptom::Failing, error)

@@ -105,6 +105,14 @@ impl Health {
         }
     }
 
+    /// Replaces the reason why the directory at `path` is offline.
+    pub(super) fn set_reason(&mut self, path: &Path, text: &str) {
+        if let Some(sickness) = self.sickness.as_mut().filter(|known| known.text != text) {
+            log::warn!("the directory {} is offline: {text}", path.display());
+            sickness.text = text.to_owned();
+        }
+    }
+
     /// Returns true if the directory has been offline for long enough to be tested again.
     pub(super) fn is_due(&self, now_ms: i64) -> bool {
         now_ms.abs_diff(self.changed_ms) >= self.delay_ms

@@ -290,8 +290,8 @@ impl Inventory {
     }
 
     /// Deletes the files of segments before the start of the log, and deletes or sets aside the
-    /// files that are not needed, except in those `directories` that are read-only.
-    pub fn set_aside(&self, disk: &dyn Disk, directories: &[Directory]) -> Result<()> {
+    /// files that are not needed.
+    pub fn set_aside(&self, disk: &dyn Disk) -> Result<()> {
         for SegmentLocation { path, .. } in &self.deleted {
             log::info!("deleting a segment before the start of the log: {}", path.display());
             // On a read-only disk, this fails at every opening.
@@ -301,9 +301,8 @@ impl Inventory {
         }
         for path in &self.redundant {
             let Some(dir) = path.parent() else { continue };
-            let row = directories.iter().find(|row| row.path == dir);
-            if row.is_some_and(|row| row.role == Role::ReadOnly) || disk.is_read_only(dir) {
-                log::warn!("an unneeded file remains in a read-only directory: {}", path.display());
+            if disk.is_read_only(dir) {
+                log::warn!("an unneeded file remains on a read-only disk: {}", path.display());
                 continue;
             }
             if let Some(stat) = disk.stat(path)?

@@ -337,7 +337,7 @@ fn inventory(files: &[Row]) -> Segments {
     })?;
     // After unneeded files were set aside, a second inventory finds the same segments and no such
     // files.
-    taken.set_aside(&disk, &[]).unwrap();
+    taken.set_aside(&disk).unwrap();
     let again = collect(&disk).unwrap();
     assert_eq!((&again.segments, again.redundant.len()), (&taken.segments, 0));
     Ok(taken.segments.iter().map(|found| (found.directory, found.base.get())).collect())
@@ -425,7 +425,7 @@ fn duplicate_is_set_aside() {
     let disk = disk_of(&[(0, 0, Record(1)), (1, 0, Record(1))]);
     let name = segment_name(Position::ZERO);
     for aside in [name.clone(), format!("{name}.1")] {
-        collect(&disk).unwrap().set_aside(&disk, &[]).unwrap();
+        collect(&disk).unwrap().set_aside(&disk).unwrap();
         let kept = Path::new("/d1.aside").join(aside);
         assert_eq!(disk.read(&kept).unwrap(), Some(file_bytes(Record(1), 0)));
         assert_eq!(disk.stat(&Path::new("/d1").join(&name)).unwrap(), None);
@@ -452,7 +452,7 @@ fn foreign_files_are_ignored_and_kept() {
     assert_eq!(inventory.segments.len(), 1);
     assert_eq!(inventory.ignored.len(), names.len());
     assert!(inventory.redundant.is_empty());
-    inventory.set_aside(&disk, &[]).unwrap();
+    inventory.set_aside(&disk).unwrap();
     for name in names {
         assert_eq!(disk.read(&Path::new("/d0").join(name)).unwrap().unwrap(), b"kept");
     }

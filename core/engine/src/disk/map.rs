@@ -595,9 +595,15 @@ impl MapWriter {
     pub fn put(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
         let (head, rest) = bytes.split_at(HEAD_BYTES.min(bytes.len()));
         if !rest.is_empty() {
-            self.map.store(at + HEAD_BYTES as u64, rest)?;
+            self.put_unordered(at + HEAD_BYTES as u64, rest)?;
         }
-        self.map.store(at, head)?;
+        self.map.store(at, head)
+    }
+
+    /// Like [`MapWriter::put`], but stores the bytes in any order, after those of earlier calls.
+    #[inline]
+    pub fn put_unordered(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
+        self.map.store(at, bytes)?;
         // Prefetch the destination of the next record. Otherwise releasing the append lock, which
         // waits for all stores, stalls until each of these cache lines has arrived from memory.
         self.map.prefetch(at + bytes.len() as u64, bytes.len() as u32);

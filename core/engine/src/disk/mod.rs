@@ -37,7 +37,7 @@ pub use monitor::DiskActivity;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, LOCK, MAX_WHOLE_FILE_BYTES, OsDisk,
     PRIVATE_DIR, descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
-    process_number, random_number, wait_readable, without_forks, without_signals,
+    process_number, random_number, refresh_guard, wait_readable, without_forks, without_signals,
 };
 pub use pool::{Call, Job, Pool, sleep, start_thread};
 pub use read_only::ReadOnlyDisk;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Engine;
+use super::background::Checkpointer;
 use super::losses::offline_gaps;
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts};
@@ -11,6 +12,9 @@ use crate::disk::{Entry, EntryKind};
 use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::{is_moving, parse_segment_file};
 use crate::log::LogState;
+
+/// The key index is rebuilt if each lookup would have to read more of the log.
+const MAX_SKIPPED_BYTES: u64 = 64 << 20;
 
 impl Engine {
     /// Accepts directories that have returned under another identity, if they match the log.
@@ -90,6 +94,12 @@ fn add_segments(engine: &Engine, segments: Vec<SegmentLocation>) {
     }
     if offline_gaps(engine).is_empty() {
         log.set_gaps_are_lost(true);
+        let skipped = engine.keys.skipped();
+        if skipped.end - skipped.start > MAX_SKIPPED_BYTES
+            && let Err(error) = Checkpointer::new(engine).rebuild_keys()
+        {
+            log::warn!("lookups are slow until the store is reopened: {error}");
+        }
     }
     engine.losses.count_change();
     engine.notify_waiters();

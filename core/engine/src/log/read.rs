@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Access, Hint, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources};
+use crate::disk::{Hint, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources, refresh_guard};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList};
+use crate::files::segment::{SHORT_RECORD_BYTES, Segment, SegmentList};
 use crate::log::{Log, LogState, Suspect, Suspects};
 use crate::record::{MessageView, SIZE_PREFIX_BYTES, check_size};
 
@@ -193,10 +193,26 @@ impl LogReader {
         Ok(span)
     }
 
+    /// Like [`LogReader::span`], for a record whose `size` may be corrupt. A long one is read only
+    /// if its header agrees. Otherwise the span has only that header.
+    #[inline]
+    pub(crate) fn record_span(&mut self, position: Position, size: u32) -> Result<Span> {
+        let bytes = u64::from(size);
+        if bytes > SHORT_RECORD_BYTES && bytes <= self.readable(position)? {
+            let header = self.span(position, SIZE_PREFIX_BYTES as u32)?;
+            if check_size(self.bytes(header), bytes) != Ok(bytes) {
+                return Ok(header);
+            }
+        }
+        self.span(position, size)
+    }
+
     /// Returns the `error` of a read in the current segment, and has the record repaired.
     #[cold]
     fn read_error(&self, position: Position, error: Error) -> Error {
-        self.suspect(position);
+        if !is_out_of_resources(&error) {
+            self.suspect(position);
+        }
         error.at(self.maps[self.current].segment.path())
     }
 
@@ -229,9 +245,9 @@ impl LogReader {
 
     /// Ends reading, and lets go of the files that no span needs, so that their space can return.
     pub(crate) fn detach(&mut self) {
-        if self.copies.is_none() {
-            return;
-        }
+        let Some(copies) = &mut self.copies else { return };
+        copies.truncate(self.kept);
+        copies.shrink_to(2 * self.kept + PAGE_BYTES as usize);
         for mapped in &mut self.maps {
             mapped.map = None;
             mapped.segment.unmap_if_deleted();
@@ -402,6 +418,7 @@ impl LogReader {
         }
         let segment = Arc::clone(self.segment_at(position)?);
         let map = segment.map()?;
+        refresh_guard();
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
         self.maps.push(Mapped { segment, map: Some(PinnedMap::new(map)) });
         Ok(self.maps.len() - 1)
@@ -435,7 +452,7 @@ impl LogReader {
 /// Returns whether the device can read byte `at`, or `None` if this process lacks the resources to
 /// find out.
 fn can_read(map: &Map, at: u64) -> Option<bool> {
-    match map.populate(at..at + 1, Access::Read) {
+    match map.read_chunk(at..at + 1) {
         Err(error) if is_out_of_resources(&error) => None,
         outcome => Some(outcome.is_ok()),
     }

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
@@ -52,8 +51,8 @@ impl Log {
                 return Ok(chunk);
             }
             // The first record may be longer than the chunk.
-            let size = read_i32(reader.bytes(span), 0).unwrap_or(0);
-            len = left.min(u64::try_from(size).unwrap_or(0));
+            let Some(span) = reader.record(position)? else { break };
+            len = u64::from(span.len);
         }
         Err(corrupt_at(&reader, position))
     }

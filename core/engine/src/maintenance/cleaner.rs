@@ -12,6 +12,7 @@ mod fit;
 mod forced;
 mod forecast;
 mod gain;
+mod missing;
 mod moves;
 mod reserve;
 mod room;
@@ -551,6 +552,7 @@ impl Cleaner {
         {
             plan.keep_from(at, Reason::KeptFreesNothing);
         }
+        missing::keep_archives(&self.engine, &mut plan);
         plan
     }
 

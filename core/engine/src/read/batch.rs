@@ -92,6 +92,8 @@ pub struct Batch {
     pub(super) messages: Vec<Located>,
     /// Total length of the records.
     pub(super) bytes: u64,
+    /// Total length of those that were read, but did not match a filter.
+    pub(super) rejected_bytes: u64,
     pub(super) status: ReadStatus,
     pub(super) next: QueueOffset,
     /// Retention has deleted the messages before this offset, though `bounds` may include them.
@@ -145,6 +147,7 @@ impl Batch {
             kept_from: bounds.min,
             has_met_loss: false,
             bounds,
+            rejected_bytes: 0,
             ahead: None,
             queue: None,
             copies: Vec::new(),
@@ -487,6 +490,7 @@ impl<'de> Deserialize<'de> for Batch {
             kept_from,
             bounds,
             has_met_loss,
+            rejected_bytes: 0,
             ahead: None,
             queue: None,
             copies,

@@ -167,11 +167,11 @@ fn find_by_position(
         }
         _ => return Ok(no_match(engine)),
     };
-    batch.reader.detach();
-    let Ok(view) = MessageView::parse(batch.reader.bytes(span)) else { return Ok(batch) };
+    let view = MessageView::parse(batch.reader.bytes(span)).expect("the reader has parsed it");
     if view.topic() == topic && view.store_host() == host && !is_hidden(&engine.queues, &view) {
         batch.push(span);
     }
+    batch.reader.detach();
     Ok(batch)
 }
 

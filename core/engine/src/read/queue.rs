@@ -101,7 +101,9 @@ pub(super) fn read_with(
             return Ok(Batch::empty(engine, ReadStatus::TooSmall, queue.bounds().min, bounds));
         }
         Err(error) => {
-            if let Some(suspects) = engine.log.suspects.get() {
+            if let Some(suspects) = engine.log.suspects.get()
+                && !is_out_of_resources(&error)
+            {
                 suspects.add(Suspect::Entry(topic.to_owned(), queue.id(), batch.next));
             }
             return Err(error);
@@ -136,6 +138,9 @@ fn out_of_bounds(from: QueueOffset, bounds: Bounds) -> Option<(ReadStatus, Queue
 /// How many record headers are prefetched. The records of a queue are far apart, and a dozen
 /// headers can be checked in the time that it takes to load one from memory.
 const AHEAD_RECORDS: usize = 12;
+
+/// A read ends after its filter has rejected records of this length. It has to copy them too.
+const MAX_REJECTED_BYTES: u64 = 64 << 20;
 
 /// The part of each record that is checked while a batch is filled.
 const HEADER_BYTES: u32 = 36;
@@ -237,6 +242,7 @@ impl Batch {
 
     fn is_full(&self, limits: ReadLimits, entry: IndexEntry) -> bool {
         self.len() >= limits.max_messages
+            || self.rejected_bytes >= MAX_REJECTED_BYTES
             || (!self.is_empty() && self.bytes + u64::from(entry.size) > limits.max_bytes)
     }
 
@@ -249,7 +255,7 @@ impl Batch {
         entry: IndexEntry,
         is_wanted: &impl Fn(&[u8]) -> Option<bool>,
     ) -> Result<bool> {
-        let span = match self.reader.span(entry.position, entry.size) {
+        let span = match self.reader.record_span(entry.position, entry.size) {
             Err(error) if error.kind() == ErrorKind::Gone => {
                 // The segment may have been deleted after the reader was created.
                 let is_deleted = entry.position < engine.log.start();
@@ -275,7 +281,7 @@ impl Batch {
         let wanted = if is_match { is_wanted(record) } else { None };
         match wanted {
             Some(true) => self.add(offset, span),
-            Some(false) => {}
+            Some(false) => self.rejected_bytes += u64::from(span.len),
             None => {
                 // Either of them can be wrong. The caller suspects the entry.
                 self.reader.suspect(entry.position);

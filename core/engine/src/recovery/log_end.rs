@@ -17,7 +17,7 @@ impl Survey {
     /// store, first removes the records that are not acknowledged from the log.
     ///
     /// # Errors
-    /// `Offline` if segments are missing, unless the options allow it or they were abandoned.
+    /// `Offline` if segments are missing, unless that is allowed or a directory is missing too.
     pub(crate) fn expected_end(&mut self, report: &mut Recovery) -> Result<Position> {
         let end = report.end;
         if self.options.read_only
@@ -138,8 +138,8 @@ impl Survey {
 }
 
 /// Returns true if the records stop in a segment without a padding, and the last checkpoint covers
-/// all offline ones. A padding is written, and made durable, before any record after it. So a later
-/// segment has only what a power failure may lose.
+/// all offline ones. No record is written, or counts as durable, before the padding that precedes
+/// it. So a later segment has only what a power failure may lose.
 fn ends_in_active_segment(survey: &Survey, report: &Recovery) -> bool {
     let checked = report.scanned_from.min(survey.flushed());
     survey.watermarks.is_some()

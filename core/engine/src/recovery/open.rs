@@ -1,7 +1,7 @@
 //! Opening a store: lock it, find its directories, recover the log and save the result.
 //!
-//! Records are changed only after the whole log was checked, so a failed open changes none. Index
-//! entries and the offset table are derived from the log and may be rewritten earlier.
+//! Records are changed only after the whole log was checked, so a log that is refused stays as it
+//! is. Index entries and the offset table are derived from the log and may be rewritten earlier.
 
 use std::mem;
 use std::ops::{Range, RangeInclusive};
@@ -179,6 +179,12 @@ fn require_directories(survey: &Survey, why: &str) -> Result<()> {
     check_present(&survey.directories.all(), why)
 }
 
+/// Returns true if a missing directory may have a file after `end`, where the log continues.
+fn may_leave_files(survey: &Survey, end: Position) -> bool {
+    let is_tidy = survey.clean_end() == Some(end) && survey.snapshot.find(end).is_some();
+    !is_tidy && survey.acknowledged.is_none() && !survey.options.read_only
+}
+
 /// Fails if the store needs all its directories, wherever its log ends.
 fn check_may_be_partial(survey: &Survey) -> Result<()> {
     let why = if survey.watermarks.is_none() {
@@ -210,16 +216,15 @@ impl Survey {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }
-        if survey.partial {
-            check_may_be_partial(&survey)?;
-        } else if !options.allow_offline {
+        if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;
         }
         survey.queues.detect_case(disk.as_ref(), root)?;
         Ok(survey)
     }
 
-    /// Fails with `Offline` if the log lacks segments that were not abandoned.
+    /// Fails with `Offline` if the log lacks segments that were not abandoned, and that cannot be
+    /// in a missing directory.
     fn check_no_segment_is_missing(&self, is_read_only: bool) -> Result<()> {
         let mut missing = self.inventory.gaps.first().cloned();
         if let Some(saved) = &self.watermarks
@@ -232,6 +237,9 @@ impl Survey {
             if missing.is_none() && is_node && saved.start < self.first_base() {
                 missing = Some(saved.start..self.first_base());
             }
+        }
+        if self.partial {
+            return check_may_be_partial(self);
         }
         let Some(gap) = missing else { return Ok(()) };
         let text = "segments are missing: check that all directories are listed";
@@ -283,7 +291,7 @@ impl Survey {
         let missing_end = self.why_end_is_missing(expected, &report, built_with_gaps);
         if missing_end.is_some() {
             require_directories(&self, "the end of the log may be there")?;
-        } else if self.acknowledged.is_none() && !self.options.read_only {
+        } else if may_leave_files(&self, report.end) {
             cut_missing(&self.directories, report.end);
         }
         *is_whole = self.clean && !truncate;
@@ -512,7 +520,7 @@ impl Survey {
             drives.remove_later(found.directory, &found.path, Removal::Expired);
         }
         apply_cuts(&directories);
-        self.inventory.set_aside(disk.as_ref(), &directories.all())?;
+        self.inventory.set_aside(disk.as_ref())?;
         self.inventory.set_stale_aside(disk.as_ref(), &self.lost, |id| drives.is_writable(id));
         directories.remove_unnamed_files()?;
         let mut stuck = Stuck::default();

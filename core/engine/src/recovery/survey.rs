@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    holds_segments, is_lost, read_registry, refuse_dledger_root, refuse_segment_directory,
-    split_lists, with_reserve,
+    drop_outdated_cuts, holds_segments, is_lost, read_registry, refuse_dledger_root,
+    refuse_segment_directory, split_lists, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -239,6 +239,11 @@ impl Survey {
         let acknowledged = read_acknowledged(disk.as_ref(), &private_dir(root).join(ACKNOWLEDGED))?;
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let mut inventory = directories.inventory(watermarks.as_ref())?;
+        if let Some(saved) = &watermarks
+            && drop_outdated_cuts(&directories, &inventory, saved)?
+        {
+            inventory = directories.inventory(Some(saved))?;
+        }
         if directories.settle_doubts(&inventory) {
             inventory = directories.inventory(watermarks.as_ref())?;
         }

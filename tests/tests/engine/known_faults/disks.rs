@@ -385,3 +385,17 @@ fn changes_on_an_offline_disk_outlive_a_later_change() {
     assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
     known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
 }
+
+#[test]
+fn a_duplicate_stays_in_a_read_only_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    let path = store.segments().unwrap().remove(0).path;
+    store.set_role("/d2", Role::ReadOnly).unwrap();
+    drop(store);
+    let copy = Path::new("/d2").join(path.file_name().unwrap());
+    disk.write(&copy, &disk.read(&path).unwrap().unwrap());
+    open(&disk, bare_options()).unwrap();
+    known_fault("duplicate-leaves-a-read-only-directory", disk.stat(&copy).unwrap().is_some());
+}

@@ -38,6 +38,7 @@ pub use calls::{descriptor_limit, effective_user, random_number};
 pub use event::{Deadline, EventFd, poll, wait_readable};
 pub use file_system::OsDisk;
 pub use fork::{CloseOnFork, process_number, without_forks};
+pub use guard::refresh_guard;
 pub use opening::{LOCK, MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of};
 pub use resources::is_out_of_resources;
 pub use signals::without_signals;

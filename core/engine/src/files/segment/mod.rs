@@ -16,6 +16,6 @@ pub use list::SegmentList;
 pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
-pub(crate) use record_buffer::RecordBuffer;
+pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};
 pub(crate) use segment::FindMoved;
 pub(crate) use store_time::{is_dated_by_index, last_store_ms};

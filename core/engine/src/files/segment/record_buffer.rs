@@ -10,7 +10,7 @@ use crate::record::{
 
 /// A longer record is copied only if its size agrees with the rest of its header. A corrupt size
 /// may cover a hole, or a gigabyte.
-const SHORT_BYTES: u64 = 64 << 10;
+pub(crate) const SHORT_RECORD_BYTES: u64 = 64 << 10;
 
 /// The copy of the record that was read last.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl RecordBuffer {
             Ok(size) => size,
             Err(other) => return Ok(Some(other)),
         };
-        if size > SHORT_BYTES || from + size > self.loaded_end {
+        if size > SHORT_RECORD_BYTES || from + size > self.loaded_end {
             self.read(map, from..from + size.min(SIZE_PREFIX_BYTES))?;
             if let Err(damage) = check_size(&self.bytes, left) {
                 return Ok(Some(Content::Damaged(damage)));

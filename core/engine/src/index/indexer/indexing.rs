@@ -269,7 +269,7 @@ impl Indexing {
         if is_corrupt && expects_repair {
             return Err(error);
         }
-        if error.kind() == ErrorKind::Offline || is_corrupt && is_given_up {
+        if is_corrupt && is_given_up {
             // The index lacks the records of this range, so the next open has to rebuild it.
             keys.mark_incomplete();
         }

@@ -225,7 +225,7 @@ impl Active {
         self.prepared_slots[(chunk / 64) as usize] >> (chunk % 64) & 1 == 1
     }
 
-    /// Makes the file writable at these offsets. That takes fewer page faults than the stores would.
+    /// Makes the file writable at these offsets. The stores would need more page faults.
     #[cold]
     fn prepare(&mut self, slot_at: u64, entry_at: u64) -> Result<()> {
         if self.is_sparing {

@@ -330,6 +330,7 @@ impl KeyIndex {
             || can_wait
             || indexed.get() == synced
             || self.failed.load(Ordering::Acquire)
+            || !self.skipped().is_empty()
             || self.is_stale.load(Ordering::Acquire)
         {
             return None;
@@ -381,6 +382,7 @@ impl KeyIndex {
         *self.files.write() = Arc::default();
         self.has_stray_files.store(true, Ordering::Relaxed);
         self.set_full_ms(0);
+        self.skipped[1].store(0, Ordering::Release);
         self.synced.store(0, Ordering::Relaxed);
         self.shape.store(pack(shape), Ordering::Release);
         // They no longer count in the capacity, and the log may have no record for a new one.
@@ -409,7 +411,8 @@ impl KeyIndex {
         self.skipped[1].fetch_max(range.end.get(), Ordering::Release);
     }
 
-    /// Returns a range with all records that were skipped. Lookups have to read the log there.
+    /// Returns a range with all records that were skipped. Lookups have to read the log there, and
+    /// no catalogue is written, so that the next opening adds them.
     pub(crate) fn skipped(&self) -> Range<Position> {
         let end = self.skipped[1].load(Ordering::Acquire);
         Position::new(self.skipped[0].load(Ordering::Acquire).min(end))..Position::new(end)

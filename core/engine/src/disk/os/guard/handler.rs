@@ -7,6 +7,7 @@
 
 use std::ffi::{c_int, c_void};
 use std::mem::{self, MaybeUninit};
+use std::ops::RangeInclusive;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
@@ -19,6 +20,9 @@ type Handler = extern "C" fn(c_int, *mut siginfo_t, *mut c_void);
 /// After this many different predecessors, a later handler stays first. That ends the contest with
 /// another library that acts like this one.
 const LAYERS: usize = 6;
+
+/// From `BUS_ADRALN` to `BUS_MCEERR_AR`: the interrupted instruction has caused the signal.
+const FAULT_CODES: RangeInclusive<c_int> = 1..=4;
 
 static HANDLERS: [Handler; LAYERS] =
     [handle::<0>, handle::<1>, handle::<2>, handle::<3>, handle::<4>, handle::<5>];
@@ -96,6 +100,7 @@ fn exchange_action(new: Option<&sigaction>) -> sigaction {
 /// thread-local variables.
 #[cfg(all(target_env = "gnu", not(target_feature = "crt-static")))]
 fn prevent_unloading() {
+    type Open = extern "C" fn(*const libc::c_char, c_int) -> *mut c_void;
     fn object_at(address: *const c_void) -> Option<libc::Dl_info> {
         // SAFETY: the structure consists of pointers.
         let mut info = unsafe { MaybeUninit::zeroed().assume_init() };
@@ -111,14 +116,19 @@ fn prevent_unloading() {
         return;
     }
     let flags = libc::RTLD_LAZY | libc::RTLD_NOLOAD | libc::RTLD_NODELETE;
-    // SAFETY: the name comes from the loader, and nothing is loaded.
-    unsafe { libc::dlopen(library.dli_fname, flags) };
+    // A plain call would make the linker warn about each static program.
+    // SAFETY: the name is a C string.
+    let dlopen = unsafe { libc::dlsym(libc::RTLD_DEFAULT, c"dlopen".as_ptr()) };
+    // SAFETY: that is the type of the function, and null becomes `None`.
+    if let Some(dlopen) = unsafe { mem::transmute::<*mut c_void, Option<Open>>(dlopen) } {
+        dlopen(library.dli_fname, flags);
+    }
 }
 
 extern "C" fn handle<const LAYER: usize>(_: c_int, info: *mut siginfo_t, context: *mut c_void) {
     // SAFETY: the system passes the cause of the signal. Another handler may pass null instead.
     let code = unsafe { info.as_ref() }.map(|info| info.si_code);
-    let is_fault = matches!(code, Some(libc::BUS_ADRALN | libc::BUS_ADRERR | libc::BUS_OBJERR));
+    let is_fault = code.is_some_and(|code| FAULT_CODES.contains(&code));
     // SAFETY: the context is that of this signal.
     if is_fault && !context.is_null() && unsafe { routine::abort_copy(context.cast()) } {
         return;

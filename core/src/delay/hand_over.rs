@@ -6,7 +6,7 @@ use std::path::Path;
 use spanlog_engine::directory::check_present;
 use spanlog_engine::disk::{Disk, store_dir_exists};
 use spanlog_engine::engine::background::fill_reserved_offsets;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::name::parse_segment_name;
 use spanlog_engine::log::LogState;
 

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::{Role, Usage};
+use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
+use spanlog::report::Usage;
 use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
@@ -188,7 +189,7 @@ fn full_disks_do_not_delete_an_archive_that_is_mounted_late() {
         for dir in ["/d0", "/d2"] {
             store.set_usage(dir, Usage::new(99 << 30, 1 << 30)).unwrap();
         }
-        store.clean().unwrap();
+        store.clean(None).unwrap();
         // The death of an ordinary disk must not stop retention.
         let is_deleted = store.watermarks().unwrap().start > archived;
         assert_eq!(is_deleted, role == Role::ReadWrite, "{role}");

@@ -23,7 +23,7 @@ use spanlog_engine::{Engine, recovery};
 
 use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
-use crate::journal::{Claim, Journal};
+use crate::journal::{Claim, Journal, Snapshots};
 use crate::options::Options;
 use crate::replication::{Grants, Replica, can_refetch, saved_group};
 use crate::store::deleted_ids::DeletedIds;
@@ -160,6 +160,7 @@ impl LocalStore {
                 cursors.clone(),
                 journal.clone(),
                 deleted_ids.clone(),
+                Arc::new(Snapshots::new(&journal, options.deliver)),
                 limited.clone(),
                 grants.clone(),
             ];

@@ -214,6 +214,7 @@ fn crash(world: &mut World, fault: Fault) -> Checked {
         return maintenance::kill_owner(world);
     }
     world.crash(loses_power);
+    super::missing::check_missing_disk(world)?;
     while world.rng.u32(..4) == 0 {
         let disk = world.new_disk();
         disk.fail_from(world.rng.u64(1..150));

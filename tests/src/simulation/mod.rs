@@ -33,6 +33,7 @@ mod liveness;
 mod loss;
 mod maintenance;
 mod mishaps;
+mod missing;
 mod model;
 mod moved;
 mod moves;

@@ -8,7 +8,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::report::Usage;
-use spanlog::{ErrorKind, Message, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::simulation::alarm;
@@ -245,4 +245,35 @@ fn an_older_registry_hides_no_segment() {
     append(&open(&mem, bare_options()).unwrap(), next..200);
     mem.write(path, &older);
     known_fault("older-registry-hides-segments", open(&mem, bare_options()).is_ok());
+}
+
+#[test]
+fn cursors_and_state_outlive_retention_and_the_root() {
+    let (mem, store, _) = running();
+    store.cursor("refunds", "clerk", CursorOptions::new()).unwrap();
+    for _ in 0..3 {
+        append(&store, 0..60);
+        store.trim(store.watermarks().unwrap().appended).unwrap();
+        let crashed = Arc::new(mem.crash(&mut || false));
+        crashed.lose(Path::new("/store"));
+        let adopted = open(&crashed, options().adopt(true)).unwrap();
+        assert_eq!(adopted.state("vote").unwrap().unwrap(), b"1");
+        assert_eq!(adopted.cursors().unwrap()[0].name, "clerk");
+    }
+}
+
+#[test]
+fn a_snapshot_is_written_only_when_the_last_one_is_deleted_and_not_on_a_single_disk() {
+    for (options, expected) in [(options(), 1), (bare_options(), 0)] {
+        let store = open(&Arc::new(MemDisk::new()), options).unwrap();
+        store.set_state("vote", Some(b"1")).unwrap();
+        append(&store, 0..100);
+        let mut snapshots = 0;
+        for segment in store.segments().unwrap() {
+            let end = store.watermarks().unwrap().appended;
+            store.trim(segment.base).unwrap();
+            snapshots += u32::from(store.watermarks().unwrap().appended > end);
+        }
+        assert_eq!(snapshots, expected);
+    }
 }

@@ -103,6 +103,19 @@ pub fn interleaved_reads(dir: &Path) -> Outcome<()> {
     Ok(())
 }
 
+/// Measures what the option `zero_copy` saves in verified reads.
+pub fn zero_copy(dir: &Path) -> Outcome<()> {
+    let store = contender(Spanlog, "store-zero-copy", "spanlog store, `zero_copy`");
+    let queue = contender(Spanlog, "queue-zero-copy", "spanlog queue, `zero_copy`");
+    for len in [128, 1024] {
+        let mut runners = runners(dir, &[STORE, store, QUEUE, queue], len, 1)?;
+        let rates = repeated_reads(dir, &mut runners)?;
+        publish_millions(&runners, &format!("read {}", bytes(len)), &rates);
+        runners.iter_mut().try_for_each(Runner::remove)?;
+    }
+    Ok(())
+}
+
 /// Measures jobs in one process and in eight.
 pub fn jobs(dir: &Path) -> Outcome<()> {
     let shared = |store, label| Contender { processes: 8, ..contender(Spanlog, store, label) };

@@ -8,6 +8,7 @@
 
 mod compare;
 mod disks;
+mod guard;
 mod harness;
 mod instructions;
 mod jobs;
@@ -37,6 +38,8 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("peers_read_8_queues", compare::interleaved_reads),
     ("peers_sustained_128", |dir| compare::sustained(dir, 128)),
     ("peers_sustained_1k", |dir| compare::sustained(dir, 1024)),
+    ("guard", guard::measure),
+    ("zero_copy", compare::zero_copy),
     ("python", compare::python),
     ("node", compare::node),
     ("jobs", compare::jobs),

@@ -274,6 +274,12 @@ impl Drives {
         drive.is_separate() && self.has_several()
     }
 
+    /// Returns true if the store has several directories, or one on another disk than its root.
+    #[must_use]
+    pub fn may_outlive_root(&self) -> bool {
+        self.has_several() || self.by_id().values().any(|drive| drive.is_separate())
+    }
+
     /// Returns true if the store has several directories.
     #[must_use]
     pub fn has_several(&self) -> bool {

@@ -257,10 +257,10 @@ fn a_store_without_its_root_leaves_the_options_of_its_successor_alone() {
 
 /// Retention has deleted the record of the change, so only the journal has the value.
 #[test]
-fn the_state_is_rebuilt_from_the_other_disks() {
+fn a_large_state_is_rebuilt_from_the_other_disks() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
-    store.set_state("vote", Some(b"1")).unwrap();
+    store.set_state("vote", Some(&[1; 3000])).unwrap();
     append(&store, 0..60);
     trim_all(&store);
     store.close().unwrap();

@@ -419,7 +419,7 @@ export interface QueueOptions {
  * @throws `SPANLOG_INVALID` if an option is out of range, a directory cannot be used, or no store
  * exists and `create` is false.
  * @throws `SPANLOG_LOCKED` if another process or another handle has the store open for writing.
- * @throws `SPANLOG_OFFLINE` if a directory or a part of the log is missing, and `allowOffline` is
+ * @throws `SPANLOG_OFFLINE` if a needed directory or segment is missing, and `allowOffline` is
  * not set.
  * @throws `SPANLOG_FOREIGN` if a directory belongs to another store.
  * @throws `SPANLOG_VERSION` if a later release of spanlog wrote the store.

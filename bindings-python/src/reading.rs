@@ -55,8 +55,7 @@ impl Filter {
 impl Store {
     /// Reads one batch of a queue, as large as the limits allow. To read all of it, use messages.
     ///
-    /// This includes all messages appended before the call. Messages keep the file of their segment
-    /// mapped while they exist.
+    /// This includes all messages appended before the call.
     ///
     /// Args:
     ///     topic: The topic.
@@ -70,7 +69,7 @@ impl Store {
     ///     where: Return only messages whose properties meet this condition, in RocketMQ's subset
     ///         of SQL-92, such as "price > 10 AND region = 'eu'". Default: None (all).
     ///     verify: Whether to verify the checksums of the messages. Default: True.
-    ///     copy: Whether to copy the messages, so that they keep no file mapped. Default: False.
+    ///     copy: Whether to copy the messages in spite of the option zero_copy. Default: False.
     ///
     /// Returns:
     ///     A Batch. Its `next` is the offset at which to continue.

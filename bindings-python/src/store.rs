@@ -170,7 +170,7 @@ use crate::{arguments, reports};
 ///     InvalidError: An option is out of range, a directory cannot be used, or there is no store
 ///         and `create` is False.
 ///     LockedError: Another process or another handle has the store open for writing.
-///     OfflineError: A directory or a part of the log is missing, and `allow_offline` is not set.
+///     OfflineError: A needed directory or segment is missing, and `allow_offline` is not set.
 ///     ForeignError: A directory belongs to another store.
 ///     VersionError: The store was written by a later release of spanlog.
 ///     CorruptError: The log is corrupt before its end, and `on_damage` is "refuse".

@@ -14,8 +14,8 @@ use crate::status::spanlog_status;
 use crate::view::{Bodies, spanlog_message_view};
 
 /// The messages found by one read. They stay in memory until the batch is freed with
-/// spanlog_batch_free(), even after the store is closed or retention deletes them. Their disk space
-/// is not freed before that.
+/// spanlog_batch_free(), even after the store is closed or retention deletes them. With the option
+/// `zero_copy`, their disk space is not freed before that.
 pub struct spanlog_batch {
     _opaque: [u8; 0],
 }

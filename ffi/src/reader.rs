@@ -26,8 +26,8 @@ pub struct spanlog_reader {
 }
 
 /// Records that were popped together. Free them with spanlog_records_free(): until then their
-/// bodies stay valid, even after the records were acknowledged and after the queue was closed, and
-/// the segment files in use count against the capacity of the queue.
+/// bodies stay valid, even after the records were acknowledged and after the queue was closed. With
+/// the option `zero_copy`, their segment files count against the capacity of the queue.
 pub struct spanlog_records {
     _opaque: [u8; 0],
 }

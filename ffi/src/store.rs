@@ -72,7 +72,7 @@ impl Drop for SetOnDrop<'_> {
 /// - SPANLOG_STATUS_INVALID: an option is out of range, a directory cannot be used, or there is no
 ///   store and the options do not allow creating one.
 /// - SPANLOG_STATUS_LOCKED: another process or another handle has the store open for writing.
-/// - SPANLOG_STATUS_OFFLINE: a directory or a part of the log is missing, and `allow_offline` is
+/// - SPANLOG_STATUS_OFFLINE: a needed directory or segment is missing, and `allow_offline` is
 ///   not set.
 /// - SPANLOG_STATUS_FOREIGN: a directory belongs to another store.
 /// - SPANLOG_STATUS_VERSION: the store was written by a later release of spanlog.

@@ -12,7 +12,7 @@ use crate::handle::store::Store;
 
 /// A copy of a stored message, whose checksums were verified.
 ///
-/// To read messages without copying them, use [`Store::read`].
+/// To read messages without an allocation for each, use [`Store::read`].
 #[derive(Clone, Debug)]
 pub struct OwnedMessage {
     record: Vec<u8>,

@@ -102,7 +102,7 @@ impl Store {
     ///   the options do not allow creating one.
     /// - `Locked`: another process or another handle has the store open for writing, and does not
     ///   share it.
-    /// - `Offline`: a directory or a part of the log is missing, and `allow_offline` is not set.
+    /// - `Offline`: a needed directory or segment is missing, and `allow_offline` is not set.
     /// - `Foreign`: a directory belongs to another store.
     /// - `Version`: the store was written by a later release of spanlog.
     /// - `Corrupt`: the log is corrupt before its end, and `on_damage` is [`OnDamage::Refuse`].

@@ -1,8 +1,8 @@
 //! Finds out which pages of a map are in the page cache, and loads exactly the missing ones.
 //!
-//! A plain access to a missing page loads megabytes around it, and kills the process if the disk
-//! cannot read it. Asking the system before each access would cost more than most reads, so its
-//! answers are remembered for a short time (docs/design/decisions/083-reads.md).
+//! A plain access to a missing page loads megabytes around it. Asking the system before each
+//! access would cost more than most reads, so its answers are remembered for a short time
+//! (docs/design/decisions/083-reads.md).
 
 use std::ops::Range;
 use std::sync::OnceLock;

@@ -62,6 +62,10 @@ pub trait Hold: Send + Sync {
     /// to find its records catches up here, so that it never has to read much.
     fn catch_up(&self) {}
 
+    /// Called before the records before `end` are deleted, and before the space that this frees is
+    /// measured. It may be called twice. The hold may append.
+    fn expect_deletion(&self, _end: Position) {}
+
     /// Saves what must outlive the records before `end`, which this store or a follower is about
     /// to delete. After an error, they are kept.
     fn before_deletion(&self, _end: Position) -> Result<()> {
@@ -388,6 +392,11 @@ impl Cleaner {
         std::mem::swap(&mut self.progress.state.lock().in_use, &mut segments);
     }
 
+    /// See [`Hold::expect_deletion`].
+    fn expect_deletion(&self, end: Position) {
+        self.holds.iter().for_each(|hold| hold.expect_deletion(end));
+    }
+
     /// See [`Hold::before_deletion`].
     fn before_deletion(&self, end: Position) -> Result<()> {
         self.holds.iter().try_for_each(|hold| hold.before_deletion(end))
@@ -672,6 +681,7 @@ impl Cleaner {
         if start > engine.log.acknowledged_end() {
             return Ok(Vec::new());
         }
+        self.expect_deletion(start);
         let persisted = persist_below(engine, start);
         let is_persisted = persisted.is_ok();
         self.before_deletion(start)?;

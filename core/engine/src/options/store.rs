@@ -145,7 +145,7 @@ macro_rules! store_options {
     /// Minimum time between two checkpoints; recovery after a crash starts at the last one.
     checkpoint_interval: Duration = "1s" from "10ms" to "1d" in Opening;
     /// Growth of the log that justifies the writes of a checkpoint; a quarter is added for each
-    /// queue with new messages. With 0, every change does.
+    /// queue with new messages. With 0, every change does; a new segment always does.
     checkpoint_bytes: u64 = "256KiB" from "0B" to "1GiB" in Opening;
     /// Time between two measurements of disk usage; near a threshold they are up to ten times as
     /// frequent.

@@ -399,3 +399,17 @@ fn a_duplicate_stays_in_a_read_only_directory() {
     open(&disk, bare_options()).unwrap();
     known_fault("duplicate-leaves-a-read-only-directory", disk.stat(&copy).unwrap().is_some());
 }
+
+#[test]
+fn a_new_root_knows_the_end_of_an_expired_queue() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let rare = Message::new("rare", 0, b"");
+    store.append(&rare).unwrap();
+    append(&store, 0..60);
+    trim_all(&store);
+    store.close().unwrap();
+    disk.lose(Path::new(ROOT));
+    let receipt = open(&disk, options().adopt(true)).unwrap().append(&rare).unwrap();
+    known_fault("lost-root-forgets-offsets", receipt.queue_offset.get() == 1);
+}

@@ -89,6 +89,8 @@ impl Cleaner {
         now_ms: i64,
     ) -> Result<Vec<DeletedSegment>> {
         let engine = &self.engine;
+        // A segment that grows during the measurement could pass for space that was freed.
+        self.expect_deletion(super::end_of(decision));
         let snapshot = engine.log.snapshot();
         let directories = engine.directories.all();
         let room_before = self.situation().room;

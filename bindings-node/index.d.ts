@@ -2068,7 +2068,8 @@ export interface Options {
   checkpointInterval?: Duration;
   /**
    * Growth of the log that justifies the writes of a checkpoint; a quarter is added for each queue
-   * with new messages. With 0, every change does. Default: `256KiB`; range: `0B` to `1GiB`.
+   * with new messages. With 0, every change does; a new segment always does. Default: `256KiB`;
+   * range: `0B` to `1GiB`.
    */
   checkpointBytes?: number | Size;
   /**

@@ -152,10 +152,11 @@
  * FORK. With the option shared, a child process can use the stores, cursors and watches that it has
  * inherited: it becomes another client, and gets its own descriptors. Without that option they
  * return SPANLOG_STATUS_CLOSED, as queues, readers and verifications always do. Closing or freeing
- * a handle in the child does not affect the parent. The bodies of inherited records are valid only
- * as long as the parent keeps the records.
+ * a handle in the child does not affect the parent. With the option `zero_copy`, the bodies of
+ * inherited records are valid only as long as the parent keeps the records.
  *
- * PROCESS. The library installs no signal handlers, and starts threads only for open stores and
+ * PROCESS. The library handles SIGBUS, and unblocks it in the threads that call it, so that a dead
+ * disk is an error. The host still gets its own faults. It starts threads only for open stores and
  * queues. They block all signals except those of faults, such as SIGSEGV, so they never receive the
  * host's. The only environment variables that it reads are TZ, RUST_BACKTRACE and RUST_MIN_STACK.
  * If a bug in the library interrupts a call, the call returns SPANLOG_STATUS_INTERNAL, and a
@@ -459,7 +460,7 @@ typedef struct spanlog_store spanlog_store;
  * - SPANLOG_STATUS_INVALID: an option is out of range, a directory cannot be used, or there is no
  *   store and the options do not allow creating one.
  * - SPANLOG_STATUS_LOCKED: another process or another handle has the store open for writing.
- * - SPANLOG_STATUS_OFFLINE: a directory or a part of the log is missing, and `allow_offline` is
+ * - SPANLOG_STATUS_OFFLINE: a needed directory or segment is missing, and `allow_offline` is
  *   not set.
  * - SPANLOG_STATUS_FOREIGN: a directory belongs to another store.
  * - SPANLOG_STATUS_VERSION: the store was written by a later release of spanlog.
@@ -743,8 +744,8 @@ SPANLOG_API spanlog_status spanlog_store_bounds(
 
 /**
  * The messages found by one read. They stay in memory until the batch is freed with
- * spanlog_batch_free(), even after the store is closed or retention deletes them. Their disk space
- * is not freed before that.
+ * spanlog_batch_free(), even after the store is closed or retention deletes them. With the option
+ * `zero_copy`, their disk space is not freed before that.
  */
 struct spanlog_batch;
 
@@ -1026,8 +1027,8 @@ typedef struct spanlog_reader spanlog_reader;
 
 /**
  * Records that were popped together. Free them with spanlog_records_free(): until then their
- * bodies stay valid, even after the records were acknowledged and after the queue was closed, and
- * the segment files in use count against the capacity of the queue.
+ * bodies stay valid, even after the records were acknowledged and after the queue was closed. With
+ * the option `zero_copy`, their segment files count against the capacity of the queue.
  */
 typedef struct spanlog_records spanlog_records;
 

@@ -155,8 +155,8 @@ use crate::{arguments, reports};
 ///     checkpoint_interval: Minimum time between two checkpoints; recovery after a crash starts at
 ///         the last one. In seconds. Default: 1; range: 0.01 to 86400.
 ///     checkpoint_bytes: Growth of the log that justifies the writes of a checkpoint; a quarter is
-///         added for each queue with new messages. With 0, every change does. Default: "256KiB";
-///         range: "0B" to "1GiB".
+///         added for each queue with new messages. With 0, every change does; a new segment always
+///         does. Default: "256KiB"; range: "0B" to "1GiB".
 ///     probe_interval: Time between two measurements of disk usage; near a threshold they are up to
 ///         ten times as frequent. In seconds. Default: as saved, or 10; range: 0.01 to 86400.
 ///     clean_interval: Time between the starts of two cleaning rounds while there is enough space.

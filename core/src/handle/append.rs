@@ -227,8 +227,9 @@ impl Store {
     /// them. Close the store afterwards.
     ///
     /// # Errors
-    /// `Invalid` if the store is shared, and `Offline` if a directory may still have reserved
-    /// space. Otherwise as [`Store::append_durable`] and [`Store::read`].
+    /// `Invalid` if the store is shared, and `Offline` if a directory is missing, or may still
+    /// have reserved space or files after the end of the log.
+    /// Otherwise as [`Store::append_durable`] and [`Store::read`].
     pub fn hand_over(&self) -> Result<()> {
         if self.is_shared() {
             let text = "cannot hand over a shared store: other processes could continue to deliver";

@@ -41,10 +41,10 @@ use crate::journal::values::{Values, number_at};
 use crate::options::Options;
 
 /// The key of the id of the store from which this one was last copied.
-const SOURCE: &str = "$source";
+pub(super) const SOURCE: &str = "$source";
 
 /// The key of the end of this store's log after that copy.
-const COPIED: &str = "$copied";
+pub(super) const COPIED: &str = "$copied";
 
 /// The key of the id of the store that has led the group first.
 const ORIGIN: &str = "$origin";
@@ -896,6 +896,9 @@ impl Changes for Journal {
         if let Ok(state) = guard.as_mut()
             && state.content.has_unlogged()
         {
+            if state.content.is_all_unlogged() {
+                state.mark_snapshot(&self.engine);
+            }
             let next = state.outgoing.write(&self.engine, &state.content, purpose)?;
             let parts = next.saturating_sub(state.content.moment.next);
             state.content.set_logged(next);

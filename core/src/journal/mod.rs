@@ -9,7 +9,7 @@
 //! - The log is never ahead of the map. Before the next append, the change is copied into a system
 //!   topic, from which recovery, backups and followers apply it.
 //!
-//! So a change needs no room in the log, and the file is the snapshot that lets retention delete
+//! So a change needs no room in the log, and the file has the map, which lets retention delete
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
 //! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
 //! `sizing` decides how long the file is. `image` writes it and `source` reads it in parts.

@@ -21,6 +21,9 @@ use crate::journal::format::{Change, decode_changes, put_change};
 /// it.
 pub(super) const INCOMPLETE: &str = "$incomplete";
 
+/// The key of a queue offset from which the records give the whole map. It is 0 if absent.
+pub(super) const SNAPSHOT: &str = "$snapshot";
+
 const FIRST: u8 = 1;
 const LAST: u8 = 2;
 
@@ -33,6 +36,11 @@ const MIN_PART_BYTES: usize = 1 << 10;
 /// Returns the maximum length of a part in this store.
 pub(super) fn max_part_bytes(engine: &Engine) -> usize {
     MAX_PART_BYTES.min(engine.directories().segment_limit() / 4) as usize
+}
+
+/// Returns true if the log has to have the whole map. A node gets that from another one.
+pub(super) fn keeps_snapshots(engine: &Engine) -> bool {
+    engine.directories().drives().may_outlive_root() && !engine.log().acks().are_required()
 }
 
 /// Returns the offset of the next record of changes.

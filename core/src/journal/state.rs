@@ -23,7 +23,9 @@ use crate::journal::deletions::{
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
-use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, gap, next_offset};
+use crate::journal::records::{
+    INCOMPLETE, Incoming, Outgoing, SNAPSHOT, gap, keeps_snapshots, next_offset,
+};
 use crate::journal::topics::{
     EXPIRED, Unpublished, decode_expirations, expiration, fit_expirations,
 };
@@ -225,6 +227,16 @@ impl State {
         // The next flush writes the whole map, and reports what is wrong with the disk.
         if file.next < moment.next && !file.append(moment, &[], 0).unwrap_or(false) {
             file.set_stale();
+        }
+    }
+
+    /// Records in the map that all of it is about to be written to the log.
+    #[cold]
+    pub fn mark_snapshot(&mut self, engine: &Engine) {
+        if keeps_snapshots(engine) && !self.outgoing.is_begun() {
+            let offset = next_offset(engine).to_be_bytes().to_vec();
+            self.content.apply(&mut (SNAPSHOT.to_owned(), Some(offset)));
+            self.file().set_stale();
         }
     }
 

@@ -245,6 +245,7 @@ fn find_appended(
     if count == sent.len() {
         return Ok(found);
     }
+    // Unlike a deleted or corrupt record, such a one can come back as a duplicate.
     if skipped.iter().any(|error| error.kind() == ErrorKind::Offline) {
         return Err(unknown_outcome());
     }

@@ -160,7 +160,7 @@ impl LocalStore {
                 cursors.clone(),
                 journal.clone(),
                 deleted_ids.clone(),
-                Arc::new(Snapshots::new(&journal, options.deliver)),
+                Arc::new(Snapshots::new(&journal)),
                 limited.clone(),
                 grants.clone(),
             ];

@@ -277,3 +277,31 @@ fn a_snapshot_is_written_only_when_the_last_one_is_deleted_and_not_on_a_single_d
         assert_eq!(snapshots, expected);
     }
 }
+
+#[test]
+fn the_state_is_written_again_after_its_data_disk_is_lost() {
+    let (mem, store, next) = running();
+    drop(store);
+    mem.lose(Path::new("/d1"));
+    let store = open(&mem, bare_options()).unwrap();
+    store.remove_directory("/d1").unwrap();
+    append(&store, next..next + 1);
+    store.run(Task::Clean).unwrap();
+    drop(store);
+    mem.lose(Path::new("/store/.spanlog/journal"));
+    assert_eq!(open(&mem, bare_options()).unwrap().state("vote").unwrap().unwrap(), b"1");
+}
+
+#[test]
+fn a_store_that_may_be_a_backup_gets_its_snapshot_with_the_next_append() {
+    let (mem, store, next) = running();
+    drop(store);
+    let store = open(&mem, bare_options()).unwrap();
+    let end = store.watermarks().unwrap().appended;
+    store.trim(end).unwrap();
+    assert_eq!(store.watermarks().unwrap().appended, end);
+    drop(store);
+    append(&open(&mem, bare_options()).unwrap(), next..next + 1);
+    mem.lose(Path::new("/store/.spanlog/journal"));
+    assert_eq!(open(&mem, bare_options()).unwrap().state("vote").unwrap().unwrap(), b"1");
+}

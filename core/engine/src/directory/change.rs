@@ -168,7 +168,7 @@ impl Directories {
     /// Accepts directories that are back under another device or inode number, as a disk is after
     /// it was attached again, and those that were offline when the store was opened. `check` gets
     /// one with its entries, and returns `None` unless they match the log. `finish` gets its result
-    /// once the directory can be used.
+    /// just before the directory counts as listed.
     pub(crate) fn adopt_returned<T>(
         &self,
         check: impl Fn(&Directory, &[Entry]) -> Option<T>,
@@ -196,8 +196,8 @@ impl Directories {
                 let Ok(lock) = self.disk.lock(&row.path) else { continue };
                 locks.insert(row.id, lock);
             }
-            drive.set_identity(identity);
             finish(checked);
+            drive.set_identity(identity);
         }
     }
 }

@@ -172,6 +172,8 @@ impl Engine {
         let Stamp { position, queue_offset, store_ms } = loop {
             if !appender.has_room(size) {
                 appender = limit_unindexed(self, appender, purpose)?.make_room(size)?;
+                // The first append after an opening always gets here.
+                self.unlogged.has_own_records.store(true, Ordering::Relaxed);
             }
             if is_removed(&queue) {
                 // Its deleted topic was forgotten while this thread waited for the lock.

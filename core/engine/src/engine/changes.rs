@@ -27,6 +27,8 @@ pub trait Changes: Send + Sync {
 #[derive(Debug, Default)]
 pub struct Unlogged {
     is_set: AtomicBool,
+    /// Set by the first record that is not a copy of one of another log.
+    pub(super) has_own_records: AtomicBool,
     changes: OnceLock<Weak<dyn Changes>>,
 }
 
@@ -46,6 +48,13 @@ impl Unlogged {
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.is_set.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the store has appended a record of its own since it was opened. Otherwise it
+    /// may be a backup, which could not be updated after one.
+    #[must_use]
+    pub fn has_own_records(&self) -> bool {
+        self.has_own_records.load(Ordering::Relaxed)
     }
 
     /// Has the changes written, if there are any.

@@ -2,6 +2,7 @@
 //! attached again under another identity.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::Engine;
 use super::background::Checkpointer;
@@ -9,8 +10,8 @@ use super::losses::offline_gaps;
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts};
 use crate::disk::{Entry, EntryKind};
-use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::{is_moving, parse_segment_file};
+use crate::files::segment::{Segment, SegmentLocation};
 use crate::log::LogState;
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
@@ -24,6 +25,25 @@ impl Engine {
             |segments| add_segments(self, segments),
         );
         apply_cuts(&self.directories);
+        index_skipped_keys(self);
+    }
+}
+
+/// Rebuilds the key index if it lacks much of the log, and all of that can be read again.
+fn index_skipped_keys(engine: &Engine) {
+    let skipped = engine.keys.skipped();
+    let drives = engine.directories.drives();
+    let is_readable = |segment: &Arc<Segment>| {
+        let is_skipped = segment.base() < skipped.end && skipped.start < segment.end();
+        !is_skipped || drives.is_ready(segment.directory()) && segment.why_unreachable().is_none()
+    };
+    if skipped.end.since(skipped.start.max(engine.log.start())) > MAX_SKIPPED_BYTES
+        && drives.offline().is_empty()
+        && offline_gaps(engine).is_empty()
+        && engine.log.snapshot().segments().iter().all(is_readable)
+        && let Err(error) = Checkpointer::new(engine).rebuild_keys()
+    {
+        log::debug!("cannot rebuild the key index yet: {error}");
     }
 }
 
@@ -94,12 +114,6 @@ fn add_segments(engine: &Engine, segments: Vec<SegmentLocation>) {
     }
     if offline_gaps(engine).is_empty() {
         log.set_gaps_are_lost(true);
-        let skipped = engine.keys.skipped();
-        if skipped.end - skipped.start > MAX_SKIPPED_BYTES
-            && let Err(error) = Checkpointer::new(engine).rebuild_keys()
-        {
-            log::warn!("lookups are slow until the store is reopened: {error}");
-        }
     }
     engine.losses.count_change();
     engine.notify_waiters();

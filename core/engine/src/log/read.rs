@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Hint, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources, refresh_guard};
@@ -194,13 +195,13 @@ impl LogReader {
     }
 
     /// Like [`LogReader::span`], for a record whose `size` may be corrupt. A long one is read only
-    /// if its header agrees. Otherwise the span has only that header.
+    /// if it has that size. Otherwise the span has only that header.
     #[inline]
     pub(crate) fn record_span(&mut self, position: Position, size: u32) -> Result<Span> {
         let bytes = u64::from(size);
         if bytes > SHORT_RECORD_BYTES && bytes <= self.readable(position)? {
             let header = self.span(position, SIZE_PREFIX_BYTES as u32)?;
-            if check_size(self.bytes(header), bytes) != Ok(bytes) {
+            if read_i32(self.bytes(header), 0) != Some(size.cast_signed()) {
                 return Ok(header);
             }
         }

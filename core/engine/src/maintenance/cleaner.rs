@@ -493,6 +493,7 @@ impl Cleaner {
         let now_ms = now_ms.min(self.note_clock_step());
         let mut directories = engine.directories.all();
         let indexed = engine.indexed();
+        let archive = missing::MissingArchive::find(engine);
         let mut infos = self.segment_infos(options, &directories, now_ms);
         // The space of deleted segments becomes free once readers release them, so no further
         // segments have to be deleted for it, unless a writer needs the space now.
@@ -561,7 +562,9 @@ impl Cleaner {
         {
             plan.keep_from(at, Reason::KeptFreesNothing);
         }
-        missing::keep_archives(&self.engine, &mut plan);
+        if let Some(archive) = archive {
+            archive.keep(&mut plan);
+        }
         plan
     }
 

@@ -89,6 +89,8 @@ pub enum Reason {
     /// Kept although the disks are full: the segments that were deleted before it have freed no
     /// space yet.
     KeptFreesNothing,
+    /// Kept: earlier segments may be in a cold or read-only directory that is missing.
+    KeptForMissing,
 }
 
 impl Reason {
@@ -151,6 +153,10 @@ impl Reason {
                 let text = "kept in this round: max_forced_per_round is reached";
                 ("kept_round_limit", text.to_owned())
             }
+            Self::KeptForMissing => {
+                let text = "kept because a cold or read-only directory is missing";
+                ("kept_for_missing", text.to_owned())
+            }
             Self::KeptFreesNothing => {
                 let text = "kept until the segments that were deleted have freed their space";
                 ("kept_frees_nothing", text.to_owned())
@@ -181,6 +187,7 @@ impl Reason {
             }
             Self::KeptForLeader => "trim the leader's log, or finish the jobs that it holds",
             Self::KeptFreesNothing => "release their files, or free other space",
+            Self::KeptForMissing => "bring that directory back, or remove it",
             Self::KeptReadOnly => "give the directory another role",
             Self::KeptYoung { .. } => "trim the log, or lower the retention",
             Self::KeptUndated => "bring back or remove the directory that cannot be read",
@@ -209,6 +216,7 @@ impl Reason {
             | Self::KeptUndated
             | Self::KeptNoPressure { .. }
             | Self::KeptRoundLimit
+            | Self::KeptForMissing
             | Self::KeptFreesNothing => false,
         }
     }

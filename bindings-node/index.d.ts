@@ -3033,7 +3033,9 @@ export type Reason =
    * Kept although the disks are full: the segments that were deleted before it have freed no space
    * yet.
    */
-  | 'kept_frees_nothing';
+  | 'kept_frees_nothing'
+  /** Kept: earlier segments may be in a cold or read-only directory that is missing. */
+  | 'kept_for_missing';
 
 /** Where a message was stored. For a batch, position and offset are those of the first message. */
 export interface Receipt {

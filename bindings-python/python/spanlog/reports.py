@@ -864,6 +864,7 @@ Reason = Literal[
     "kept_no_pressure",
     "kept_round_limit",
     "kept_frees_nothing",
+    "kept_for_missing",
 ]
 
 

@@ -16,6 +16,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{DEAD_LETTERS, STATE_KEYS};
 use super::moved::check_few_jobs_keep_nothing;
 use super::operations::append;
+use super::state::LOCK;
 use super::topics::LIMITED;
 use super::world::World;
 use crate::small_store::files;
@@ -288,12 +289,14 @@ fn delete_everything(world: &mut World) -> Checked {
         store.cancel(&parked.topic, &parked.id)?;
     }
     let mut update = StateUpdate::new();
-    for key in STATE_KEYS {
+    for key in STATE_KEYS.into_iter().chain([LOCK]) {
         update = update.set(key, None);
     }
     store.update_state(&update)?;
     for topic in world.model.topics().into_iter().chain([DEAD_LETTERS, LIMITED]) {
         store.delete_topic(topic, true)?;
+        // Limits outlive their topic, and the log would keep a snapshot of them.
+        store.set_topic_limits(topic, None, 0)?;
     }
     // Longer than any id is remembered.
     world.wait(2 * world.options.id_window.as_millis() as i64);

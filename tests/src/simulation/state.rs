@@ -12,7 +12,7 @@ use super::view::read_state;
 use super::world::World;
 
 /// The key of an entry that expires. It is not in the model, because reading it depends on time.
-const LOCK: &str = "lock";
+pub const LOCK: &str = "lock";
 
 /// Makes a random update in a random process.
 pub fn update(world: &mut World) -> Checked {

@@ -31,6 +31,7 @@ macro_rules! offset_type {
 
             /// Returns the plain number.
             #[must_use]
+            #[inline]
             pub const fn get(self) -> u64 {
                 self.0
             }
@@ -45,6 +46,7 @@ macro_rules! offset_type {
         impl Add<u64> for $name {
             type Output = Self;
 
+            #[inline]
             fn add(self, distance: u64) -> Self {
                 Self(self.0.checked_add(distance).expect("an offset fits into 64 bits"))
             }

@@ -30,7 +30,7 @@ use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::ptr;
 use std::slice;
-use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 
 use memmap2::{MmapMut, MmapRaw};
@@ -88,8 +88,8 @@ fn out_of_bounds(len: usize, at: u64, bytes: usize) -> ! {
 /// only writer. Writes become durable through [`File::sync`](super::File::sync), not through this
 /// type.
 pub struct Map {
-    /// Address of the first byte. It is atomic because threads cannot share a plain pointer.
-    base: AtomicPtr<u8>,
+    /// Address of the first byte. It is a number because threads cannot share a plain pointer.
+    base: usize,
     len: usize,
     access: Access,
     writing: AtomicBool,
@@ -125,7 +125,7 @@ impl Map {
 
     fn new(memory: Arc<MmapRaw>, access: Access) -> Self {
         Self {
-            base: AtomicPtr::new(memory.as_mut_ptr()),
+            base: memory.as_mut_ptr().expose_provenance(),
             len: memory.len(),
             access,
             writing: AtomicBool::new(false),
@@ -148,7 +148,7 @@ impl Map {
 
     #[inline]
     fn address(&self, offset: usize) -> *mut u8 {
-        self.base.load(Ordering::Relaxed).wrapping_add(offset)
+        ptr::with_exposed_provenance_mut(self.base.wrapping_add(offset))
     }
 
     /// Returns the length in bytes, which is that of the file when it was mapped.
@@ -159,6 +159,7 @@ impl Map {
 
     /// Returns true if the map may be written to.
     #[must_use]
+    #[inline]
     pub(crate) fn is_writable(&self) -> bool {
         self.access == Access::Write
     }
@@ -240,7 +241,7 @@ impl Map {
     ///
     /// # Panics
     /// If the range is not within the map.
-    #[inline]
+    #[inline(always)]
     #[doc(hidden)]
     pub fn read(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
         // SAFETY: the slice is borrowed exclusively.
@@ -273,7 +274,7 @@ impl Map {
 
     /// # Safety
     /// `target` must be valid for writes of `len` bytes, and not be in a map.
-    #[inline]
+    #[inline(always)]
     unsafe fn load(&self, at: u64, target: *mut u8, len: usize) -> Result<()> {
         let source = self.address(within(self.len, at, len));
         if self.changes.is_some() {
@@ -288,7 +289,7 @@ impl Map {
     }
 
     /// Copies `bytes` to offset `at`, after all earlier stores. Requires: the map is writable.
-    #[inline]
+    #[inline(always)]
     fn store(&self, at: u64, bytes: &[u8]) -> Result<()> {
         let target = self.address(within(self.len, at, bytes.len()));
         fence(Ordering::Release);
@@ -322,7 +323,7 @@ impl Map {
     }
 
     /// Reads the big-endian word at byte `at`, atomically if it is aligned.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn load_word(&self, at: u64) -> Result<u32> {
         let mut bytes = [0; 4];
         self.read(at, &mut bytes)?;
@@ -342,10 +343,14 @@ impl Map {
     ///
     /// # Panics
     /// If they are not within the map, or the map is read-only.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn store_words<const N: usize>(&self, at: u64, words: [u32; N]) -> Result<()> {
         assert!(self.is_writable(), "the map is read-only");
-        self.store(at, words.map(u32::to_be_bytes).as_flattened())
+        let mut bytes = [[0; 4]; N];
+        for number in 0..N {
+            bytes[number] = words[number].to_be_bytes();
+        }
+        self.store(at, bytes.as_flattened())
     }
 
     /// Unmaps all maps that have no other owner, with as few system calls as possible: see

@@ -161,6 +161,7 @@ impl Batch {
         self.status = ReadStatus::Found;
     }
 
+    #[inline]
     pub(super) fn add(&mut self, offset: QueueOffset, span: Span) {
         self.reader.keep();
         self.bytes += u64::from(span.len);

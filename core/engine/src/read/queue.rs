@@ -318,6 +318,7 @@ impl Batch {
     }
 
     /// Returns true if the record contains the queue and the offset at which it was found.
+    #[inline]
     fn has_offset(&self, record: &[u8], offset: QueueOffset) -> bool {
         let Some(queue) = &self.queue else { return true };
         if let Some(id) = bytes::read_i32(record, QUEUE)

@@ -23,12 +23,12 @@ thread_local! {
 /// # Safety
 /// Both ranges must be mapped with the necessary access, and must not overlap. No reference to the
 /// target may be in use.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub unsafe fn guarded_copy(target: *mut u8, source: *const u8, len: usize) -> bool {
-    match COPIES_UNTIL_CHECK.get() {
-        0 => renew_guard(),
-        left => COPIES_UNTIL_CHECK.set(left - 1),
+    let left = COPIES_UNTIL_CHECK.with(|left| left.replace(left.get().wrapping_sub(1)));
+    if left == 0 {
+        renew_guard();
     }
     // SAFETY: the caller guarantees both ranges.
     unsafe { routine::copy(target, source, len) }

@@ -10,6 +10,8 @@ const FAILURE: usize = 224;
 pub(super) unsafe extern "C" fn copy(target: *mut u8, source: *const u8, len: usize) -> bool {
     naked_asm!(
         "2: mov eax, 1",
+        "   cmp rdx, 4",
+        "   je 7f",
         "   cmp rdx, 32",
         "   jbe 5f",
         "   cmp rdx, 2048",
@@ -42,20 +44,16 @@ pub(super) unsafe extern "C" fn copy(target: *mut u8, source: *const u8, len: us
         "   movups [rdi + rdx - 16], xmm1",
         "   ret",
         "6: cmp edx, 8",
-        "   jb 7f",
+        "   jb 4b",
         // 8 to 15 bytes.
         "   mov rcx, [rsi]",
         "   mov rsi, [rsi + rdx - 8]",
         "   mov [rdi], rcx",
         "   mov [rdi + rdx - 8], rsi",
         "   ret",
-        "7: cmp edx, 4",
-        "   jb 4b",
-        // 4 to 7 bytes.
-        "   mov ecx, [rsi]",
-        "   mov esi, [rsi + rdx - 4]",
+        // A word of the key index.
+        "7: mov ecx, [rsi]",
         "   mov [rdi], ecx",
-        "   mov [rdi + rdx - 4], esi",
         "   ret",
         ".org 2b + {failure}, 0xCC",
         "   xor eax, eax",

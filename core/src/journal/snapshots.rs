@@ -44,6 +44,10 @@ impl Snapshots {
         let engine = &self.journal.engine;
         // The last room of a full store is for records that free space.
         engine.log().admit(Purpose::Message)?;
+        // Without the lock of the journal, because this may wait for a disk.
+        if let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) {
+            engine.index_queue(&queue, u64::MAX)?;
+        }
         let is_pending = self.journal.with(|state| {
             let content = &state.content;
             if !content.is_all_unlogged() && !is_due(engine, content, end)? || !self.suits(content)
@@ -83,13 +87,16 @@ impl Snapshots {
 fn is_due(engine: &Engine, content: &Content, end: Position) -> Result<bool> {
     let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(false) };
     let first = number_at(content.values(), SNAPSHOT).unwrap_or(0);
-    engine.index_queue(&queue, first.saturating_add(1))?;
     if first < queue.bounds().min.get() {
         return Ok(true);
     }
     let Some(start) = queue.position_from(QueueOffset::new(first))? else {
         return Ok(first < queue.bounds().max.get());
     };
+    if queue.position_from(QueueOffset::new(first + 1))? == Some(start) {
+        // A rebuilt queue has no entry for a lost record.
+        return Ok(true);
+    }
     let appended = engine.log().appended();
     let mut missing = engine.log().snapshot().gaps_in(start..appended);
     missing.extend(offline_positions(engine));

@@ -35,11 +35,13 @@ fn index_skipped_keys(engine: &Engine) {
     let drives = engine.directories.drives();
     let is_readable = |segment: &Arc<Segment>| {
         let is_skipped = segment.base() < skipped.end && skipped.start < segment.end();
-        !is_skipped || drives.is_ready(segment.directory()) && segment.why_unreachable().is_none()
+        let checked = Arc::clone(segment);
+        let exists = move || checked.exists();
+        !is_skipped || drives.call(segment.directory(), exists).unwrap_or(false)
     };
     if skipped.end.since(skipped.start.max(engine.log.start())) > MAX_SKIPPED_BYTES
         && drives.offline().is_empty()
-        && offline_gaps(engine).is_empty()
+        && engine.log.gaps_are_lost()
         && engine.log.snapshot().segments().iter().all(is_readable)
         && let Err(error) = Checkpointer::new(engine).rebuild_keys()
     {
@@ -102,7 +104,7 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
 /// Puts the result of [`unknown_segments`] into the log, or has the files removed.
 fn add_segments(engine: &Engine, segments: Vec<SegmentLocation>) {
     let log = &engine.log;
-    if engine.options.read_only || segments.is_empty() {
+    if engine.options.read_only || segments.is_empty() && log.gaps_are_lost() {
         return;
     }
     for found in segments {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};
-use spanlog::{Error, ErrorKind, Message, Options, Store};
+use spanlog::{Error, ErrorKind, Message, Options, Position, Store};
 
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking, Offsets};
 use super::damage::repair_and_open;
@@ -75,8 +75,14 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
     }
     let after = world.owner().segments()?;
     let start = world.owner().watermarks()?.start;
-    let mut lost = before;
-    lost.retain(|old| old.base >= start && after.iter().all(|new| new.base != old.base));
+    let mut lost: Vec<_> = before.iter().map(|old| old.base..old.base + old.len_bytes).collect();
+    // A store that was opened without the directory does not list its segments.
+    let len = world.options.segment_size;
+    for gap in &world.owner().recovery().offline {
+        let bases = (gap.start.get()..gap.end.get()).step_by(len as usize).map(Position::new);
+        lost.extend(bases.map(|base| base..base + len));
+    }
+    lost.retain(|old| old.start >= start && after.iter().all(|new| new.base != old.start));
     if lost.is_empty() {
         return Ok(outcome);
     }
@@ -85,8 +91,8 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
         world.check_error_has_cause(error)?;
     }
     world.unsaved = u64::MAX;
-    for segment in lost {
-        world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
+    for range in lost {
+        world.lose(range.start.get()..range.end.get());
     }
     world.end_faults();
     world.close()?;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::Placement;
+use spanlog::config::{Placement, Role};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
-use spanlog::internal::disk::MemDisk;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::repair::{FindingKind, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
@@ -392,4 +392,33 @@ fn the_first_message_of_a_queue_is_reported_as_lost_after_a_rebuild() {
         losses.iter().flat_map(|loss| &loss.queues).map(|row| &row.topic).collect();
     assert!(topics.iter().any(|topic| *topic == "filler"), "{losses:?}");
     known_fault("rebuild-hides-first-losses", topics.iter().any(|topic| *topic == "rare"));
+}
+
+#[test]
+fn the_segments_of_an_interrupted_restore_are_only_offline_without_their_disk() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..100);
+    copy(&store, &open_backup(&disk, "/backup")).unwrap();
+    let active = active_directory(&store);
+    drop(store);
+    let mut others = ["/d0", "/d1", "/d2"].map(Path::new).into_iter().filter(|dir| *dir != active);
+    let store = abandon(&disk, others.next().unwrap());
+    let target = others.next().unwrap();
+    store.set_role(&active, Role::Retiring).unwrap();
+    let path = Path::new("/store/.spanlog/store");
+    let registry = disk.read(path).unwrap().unwrap();
+    store.restore("/backup").unwrap();
+    drop(store);
+    // The registry is saved last.
+    disk.write(path, &registry);
+    let is_only_offline = || {
+        let disk = Arc::new(disk.kill());
+        disk.lose(target);
+        let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+        store.losses().unwrap().iter().all(|loss| loss.is_offline)
+    };
+    known_fault("restored-segment-seems-lost", is_only_offline());
+    open(&disk, bare_options()).unwrap().restore("/backup").unwrap();
+    assert!(is_only_offline());
 }

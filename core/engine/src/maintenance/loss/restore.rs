@@ -48,6 +48,10 @@ pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
     let mut restore = Restore::new(engine)?;
     let backup = Backup::open(engine, path, &restore.ranges)?;
     if restore.slots.is_empty() {
+        // An earlier attempt may have ended after its last segment.
+        if !engine.directories.registry().lost.is_empty() {
+            engine.directories.exclusively(|guard| forget_restored(engine, guard))?;
+        }
         return Ok(Restoration { missing: before, ..Restoration::default() });
     }
     engine.directories.exclusively(|_| {
@@ -59,6 +63,18 @@ pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
     outcome.and(finished)?;
     let missing = report_losses(engine)?;
     Ok(Restoration { missing, ..restore.result })
+}
+
+/// Removes the segments that exist from the lost ranges. They would otherwise count as lost again
+/// while their disk is missing.
+fn forget_restored(engine: &Engine, guard: &ChangeGuard<'_>) -> Result<()> {
+    let snapshot = engine.log.snapshot();
+    let segments = snapshot.segments().iter();
+    let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
+    guard.save_registry(|registry| {
+        let lost = without(&registry.lost_positions(), &present).into_iter();
+        registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
+    })
 }
 
 /// A restore in progress.
@@ -184,13 +200,7 @@ impl<'a> Restore<'a> {
         }
         let mut list = LossList::lock(engine);
         list.save()?;
-        let snapshot = engine.log.snapshot();
-        let segments = snapshot.segments().iter();
-        let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
-        guard.save_registry(|registry| {
-            let lost = without(&registry.lost_positions(), &present).into_iter();
-            registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
-        })?;
+        forget_restored(engine, guard)?;
         Checkpointer::new(engine).write(false)
     }
 

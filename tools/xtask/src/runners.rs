@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::thread;
+use std::{process, thread};
 
 use anyhow::Result;
 use xshell::cmd;
@@ -36,11 +36,18 @@ pub fn pytest(step: &Step, python: &Path, selection: &[&str]) -> Result<()> {
     tools::pip(step, "test")?;
     let report = step.report();
     let arguments = &step.session.arguments;
+    // Runs that share the default directory fail if they tidy it at the same time.
+    let name = report.file_stem().expect("the report is named after its step").display();
+    let files = Path::new(&step.sh.var("TMPDIR")?).join(format!("pytest-{}-{name}", process::id()));
     let runner = cmd!(
         step.sh,
-        "{python} -m pytest --tb=short --junitxml={report} {selection...} {arguments...}"
+        "{python} -m pytest --tb=short --junitxml={report} --basetemp={files}
+         {selection...} {arguments...}"
     );
-    step.run_tests(runner, &report)
+    step.run_tests(runner, &report)?;
+    // Like pytest, leave behind what a test has made impossible to remove.
+    let _ = step.sh.remove_path(files);
+    Ok(())
 }
 
 /// Runs pytest in several processes, for tests that do not import spanlog.

@@ -50,7 +50,10 @@ impl Cleaner {
             && let Err(error) = &outcome
             && lacks_space(error)
         {
+            let was_full = self.engine.directories.is_full();
             can_free = self.clean_once();
+            // A round that has found room deletes nothing, although that room may not last.
+            can_free |= was_full && !self.engine.directories.is_full();
             self.engine.probe();
             outcome = write();
         }

@@ -1,6 +1,6 @@
 //! A machine for direct tests of disk faults. The root and each directory have their own disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fastrand::Rng;
@@ -66,7 +66,12 @@ impl Machine {
 
     /// Shuts a file system down, and evicts its pages from the cache.
     pub fn shut_down(&self, mount: &Path) {
-        let failing = vec![mount.to_owned()];
+        self.shut_down_all(&[mount.to_owned()]);
+    }
+
+    /// Likewise for several. All others work afterwards.
+    pub fn shut_down_all(&self, mounts: &[PathBuf]) {
+        let failing = mounts.to_vec();
         let shut_down = failing.clone();
         let conditions =
             Conditions { failing, shut_down, is_evicted: true, ..Conditions::default() };

@@ -482,7 +482,7 @@ pub fn sum_of_restored(engine: &Engine, queue: &ConsumeQueue, lost: &[Range<u64>
         let from = end_of_lost(&engine.log().reader(), queue, start..end)?;
         queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
             let entry = entry.filter(|entry| !entry.is_filler());
-            if let Some(entry) = entry.filter(|entry| snapshot.find(entry.position).is_some()) {
+            if let Some(entry) = entry.filter(|entry| snapshot.file_at(entry.position).is_some()) {
                 sum = sum.plus(Sum { messages: 1, bytes: entry.size.into() });
             }
         })?;

@@ -92,7 +92,7 @@ fn losses(path: &Path, survey: &Survey, end: Position) -> Result<Vec<Finding>> {
     };
     let start = survey.start(end);
     ranges.retain(|range| {
-        let is_missing = survey.snapshot.find(range.positions.start).is_none();
+        let is_missing = survey.snapshot.file_at(range.positions.start).is_none();
         start < range.positions.end && (is_missing || range.is_partial())
     });
     let deletions = match survey.disk.read(&path.with_file_name(DELETIONS))? {

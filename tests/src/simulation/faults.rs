@@ -215,6 +215,7 @@ fn crash(world: &mut World, fault: Fault) -> Checked {
     }
     world.crash(loses_power);
     super::missing::check_missing_disk(world)?;
+    super::active_disk::check_active_disk(world)?;
     while world.rng.u32(..4) == 0 {
         let disk = world.new_disk();
         disk.fail_from(world.rng.u64(1..150));

@@ -20,6 +20,7 @@
 //! | `guarantees.rs`, `liveness.rs`, `health.rs`, `space.rs` | the checks |
 //! | `coverage.rs` | how often each operation met each fault |
 
+mod active_disk;
 mod administration;
 mod coverage;
 mod damage;

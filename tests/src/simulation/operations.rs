@@ -206,18 +206,14 @@ pub fn append_to(world: &mut World, queue: usize, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let waited_ms = world.scheduler.waited_ms();
-    let active = active_segments(world)?;
     let is_needed = needs_frozen_disk(world)?;
-    let is_active_frozen = active.iter().any(|path| world.scheduler.is_frozen(path));
     let outcome = send(world, queue, count, Kind::Plain, |store, messages| {
         if is_durable { store.append_many_durable(messages) } else { store.append_many(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
     let waited_ms = world.scheduler.waited_ms() - waited_ms;
-    if waited_ms > MAX_STALL_MS && !is_needed {
-        ensure!(FailingDisk, is_active_frozen, "an append waited {waited_ms} ms for a frozen disk");
-        world.excuse("frozen-active-disk-stops-appends");
-    }
+    let is_in_time = waited_ms <= MAX_STALL_MS || is_needed;
+    ensure!(FailingDisk, is_in_time, "an append waited {waited_ms} ms for a frozen disk");
     match outcome {
         Ok(receipt) => check_receipt(world, first, &receipt, flushes),
         Err(Stop::Failed(error)) => {
@@ -331,7 +327,9 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
         || (world.options.durability == Durability::Group && !is_mapped);
     let is_dead =
         |path: &PathBuf| world.conditions.shut_down.iter().any(|dir| path.starts_with(dir));
-    let is_uncached = active.as_ref().is_some_and(is_dead) && may_be_uncached;
+    let watermarks = world.owner().watermarks()?;
+    let has_unflushed = watermarks.flushed < watermarks.appended;
+    let is_uncached = active.as_ref().is_some_and(is_dead) && may_be_uncached && has_unflushed;
     ensure!(FailingDisk, is_uncached, "another directory has space, but: {error}");
     world.excuse("uncached-dead-disk-stops-appends");
     Ok(())

@@ -1,6 +1,7 @@
 //! Tests of whole stores and record queues inside one process: simulations, corrupt and missing
 //! files, failing disks, RocketMQ's stores, and replication. They need neither root nor Java.
 
+mod active_disk;
 mod adversarial;
 mod capacity;
 mod clocks;

@@ -31,7 +31,7 @@ use crate::disk::{
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
 use crate::files::segment::name::parse_segment_name;
-use crate::files::segment::{Budget, Segment, SegmentList, SegmentLocation};
+use crate::files::segment::{Budget, Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
 use crate::options::{DirectoryOptions, Options, Role};
 
 /// RocketMQ's default segment length, and the longest one that is chosen automatically.
@@ -295,7 +295,7 @@ impl Directories {
             if self.drives.state.lock().is_registered { Some(*segment_len) } else { None };
         let mut list = || {
             let disk = self.disk.as_ref();
-            let mut found = Inventory::collect(disk, directories, segment_len, saved)?;
+            let mut found = Inventory::collect(disk, directories, segment_len, saved, lost)?;
             if let Some(saved) = saved {
                 found.remove_stale(disk, &registry, saved, valid_ends)?;
             }
@@ -327,7 +327,24 @@ impl Directories {
     #[must_use]
     pub(crate) fn segments(&self, inventory: &Inventory) -> SegmentList {
         let segments = inventory.segments.iter().map(|found| self.segment(found.clone()));
-        SegmentList::new(segments.collect())
+        let mut list = SegmentList::new(segments.collect());
+        for prefix in self.prefixes(inventory) {
+            list.set_prefix(prefix.range.start, Some(prefix));
+        }
+        list
+    }
+
+    /// Returns the prefixes that the files of these segments lack.
+    pub(crate) fn prefixes(&self, inventory: &Inventory) -> Vec<Prefix> {
+        let mut prefixes = Vec::new();
+        for found in &inventory.prefixes {
+            let mut prefix = found.prefix.clone();
+            if let Some(old) = &found.old_file {
+                prefix.state = PrefixState::InOldFile(self.segment(old.clone()));
+            }
+            prefixes.push(prefix);
+        }
+        prefixes
     }
 
     /// Returns the segment of an existing file. It is read-only if the store or its directory is.

@@ -217,9 +217,14 @@ impl Drives {
             if !drive.is_online() || !drive.is_busy() || self.state.lock().is_closed {
                 break;
             }
-            self.machine.pool.pause(SLICE);
+            self.pause();
         }
         drive.is_ready()
+    }
+
+    /// Lets the calls of other threads progress for a moment.
+    pub(crate) fn pause(&self) {
+        self.machine.pool.pause(SLICE);
     }
 
     /// Returns true if directory `id` is offline because a call has not returned.
@@ -270,8 +275,7 @@ impl Drives {
     /// Returns true if the store has another directory, and its root on another disk than directory
     /// `id`.
     pub(crate) fn can_work_without(&self, id: u64) -> bool {
-        let Some(drive) = self.drive(id) else { return false };
-        drive.is_separate() && self.has_several()
+        self.has_several() && self.drive(id).is_some_and(|drive| drive.is_separate())
     }
 
     /// Returns true if the store has several directories, or one on another disk than its root.

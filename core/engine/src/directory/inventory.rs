@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
 use crate::directory::aside::set_aside;
+use crate::directory::prefixes::{FoundPrefix, take_prefixes};
 use crate::directory::registry::LENGTHS;
 use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
@@ -23,6 +24,8 @@ use crate::record::Content;
 pub struct Inventory {
     /// The segments of the log, one for each position, in ascending order.
     pub segments: Vec<SegmentLocation>,
+    /// What their files lack, in order.
+    pub(crate) prefixes: Vec<FoundPrefix>,
     /// Files that are not needed: empty files after the last segment, and duplicates.
     pub redundant: Vec<PathBuf>,
     /// Files that could not be flushed and have a copy in another directory.
@@ -69,6 +72,7 @@ impl Inventory {
         directories: &[Directory],
         segment_len: Option<u64>,
         saved: Option<&SavedWatermarks>,
+        lost: &[Range<u64>],
     ) -> Result<Self> {
         let mut inventory = Self::default();
         for directory in directories.iter().filter(|directory| !directory.is_missing()) {
@@ -88,6 +92,8 @@ impl Inventory {
         if let Some(first) = inventory.segments.first() {
             refuse_dledger_segment(disk, &first.path, first.base)?;
         }
+        let Self { segments, failed_segments, .. } = &mut inventory;
+        inventory.prefixes = take_prefixes(disk, segments, failed_segments, saved, lost)?;
         inventory.resolve_duplicates(disk)?;
         inventory.find_gaps();
         Ok(inventory)
@@ -287,6 +293,8 @@ impl Inventory {
             .map(|pair| pair[0].base + pair[0].len..pair[1].base)
             .filter(|gap| gap.start < gap.end)
             .collect();
+        let missing = self.prefixes.iter().filter(|found| found.old_file.is_none());
+        self.gaps.extend(missing.map(|found| found.prefix.range.clone()));
     }
 
     /// Deletes the files of segments before the start of the log, and deletes or sets aside the

@@ -20,6 +20,7 @@ mod moving;
 mod next_segment;
 mod ownership;
 mod policy;
+mod prefixes;
 mod probe;
 mod registry;
 mod remove;

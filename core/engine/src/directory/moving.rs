@@ -43,6 +43,15 @@ impl Drives {
         })
     }
 
+    /// Makes the name of a segment durable. Gives up if its disk hangs.
+    pub(crate) fn sync_name(&self, segment: &Arc<Segment>) -> Result<()> {
+        if segment.is_name_durable() {
+            return Ok(());
+        }
+        let named = Arc::clone(segment);
+        self.call(segment.directory(), move || named.sync_name())
+    }
+
     /// Completes the move of the segment at `base` to the directory `id`, and returns its final
     /// path. `source` is the only other directory that may have a file of it, if that is known.
     ///
@@ -106,9 +115,18 @@ impl Drives {
     /// Returns the files of the segment at `base`, under either name, in all directories that can
     /// be read.
     pub(crate) fn files_of(&self, base: Position) -> Result<Vec<SegmentLocation>> {
+        self.files_in(base, |_| true)
+    }
+
+    /// Like [`Drives::files_of`], in the directories whose ids are selected.
+    pub(crate) fn files_in(
+        &self,
+        base: Position,
+        is_selected: impl Fn(u64) -> bool,
+    ) -> Result<Vec<SegmentLocation>> {
         let mut files = Vec::new();
         for row in self.registry().directories.iter() {
-            if row.is_missing() || row.is_cut(base) {
+            if row.is_missing() || row.is_cut(base) || !is_selected(row.id) {
                 continue;
             }
             for path in segment_paths(&row.path, base) {

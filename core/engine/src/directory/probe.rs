@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use crate::directory::Directories;
-use crate::directory::drive::{Depth, Drive, SLICE};
+use crate::directory::drive::{Depth, Drive};
 use crate::directory::retention::{
     Directory, Pressure, Usage, describe_early_force, evaluate, probe_delay_ms,
 };
@@ -236,7 +236,7 @@ impl Directories {
             if !was_busy && !self.drives.has_busy_writer() && !self.drives.has_ready_writer() {
                 return Err(self.drives.all_sick_error());
             }
-            self.machine.pool.pause(SLICE);
+            self.drives.pause();
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use crate::directory::registry::parse_label;
 use crate::directory::{Inventory, SavedWatermarks, read_registry};
 use crate::disk::{Access, Disk, File};
 use crate::error::Result;
-use crate::files::segment::FindMoved;
 use crate::files::segment::name::segment_paths;
+use crate::files::segment::{FindMoved, Prefix};
 use crate::files::{WATERMARKS, private_dir};
 
 /// Number of times that a reader looks through the directories while segments move between them.
@@ -68,7 +68,9 @@ impl CurrentDirectories {
                 continue;
             }
             if !saved.has_failed(directory.id, base) && !directory.is_cut(base) {
-                return Ok(Some(file));
+                // The reader learns of a prefix only when it lists the segments.
+                let is_whole = Prefix::read(file.as_ref(), base)?.is_none();
+                return Ok(if is_whole { Some(file) } else { None });
             }
         }
         Ok(None)

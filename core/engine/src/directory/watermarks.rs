@@ -50,6 +50,11 @@ impl SavedWatermarks {
         self.failed_segments.iter().any(|(id, bases)| *id == directory && bases.contains(&base))
     }
 
+    /// Returns true if a file of `base` could not be flushed in any directory.
+    pub(crate) fn has_failed_anywhere(&self, base: Position) -> bool {
+        self.failed_segments.iter().any(|(_, bases)| bases.contains(&base))
+    }
+
     /// Adds a file that could not be flushed. Returns false if there is no room for it.
     ///
     /// `was_failing` means that earlier flushes in the directory failed and that no segments were

@@ -151,9 +151,12 @@ pub(crate) fn lost_gaps(engine: &Engine) -> Vec<Range<Position>> {
         end = Position::new(end.get().next_multiple_of(engine.directories.segment_len()));
     }
     // After the end was read: an older list would lack a segment that was added since.
-    let gaps = engine.log.snapshot().gaps_in(engine.log.start()..end);
+    let snapshot = engine.log.snapshot();
+    let gaps = snapshot.gaps_in(engine.log.start()..end);
     if engine.log.gaps_are_lost() {
-        return gaps;
+        let awaited = snapshot.prefixes().iter().filter(|prefix| !prefix.is_lost());
+        let offline: Vec<_> = awaited.map(|prefix| prefix.range.clone()).collect();
+        return without(&gaps, &offline);
     }
     let lost = engine.directories.registry().lost_positions();
     without(&gaps, &without(&gaps, &lost))

@@ -12,7 +12,7 @@ use crate::directory::{Removal, apply_cuts};
 use crate::disk::{Entry, EntryKind};
 use crate::files::segment::name::{is_moving, parse_segment_file};
 use crate::files::segment::{Segment, SegmentLocation};
-use crate::log::LogState;
+use crate::log::{LogState, Purpose, take_back_prefix};
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
 const MAX_SKIPPED_BYTES: u64 = 64 << 20;
@@ -25,7 +25,25 @@ impl Engine {
             |segments| add_segments(self, segments),
         );
         apply_cuts(&self.directories);
+        take_back_prefixes(self);
         index_skipped_keys(self);
+    }
+}
+
+/// Completes the segments whose first records were on a dead disk, if that is back.
+fn take_back_prefixes(engine: &Engine) {
+    let log = &engine.log;
+    let snapshot = log.snapshot();
+    for prefix in snapshot.prefixes().iter().filter(|prefix| !prefix.is_lost()) {
+        let Some(_change) = engine.directories.try_change() else { return };
+        if engine.is_closed() || log.admit(Purpose::Maintenance).is_err() {
+            return;
+        }
+        match take_back_prefix(log, prefix.range.start) {
+            Ok(true) => announce_return(engine),
+            Ok(false) => {}
+            Err(error) => log::debug!("cannot complete a segment yet: {error}"),
+        }
     }
 }
 
@@ -41,7 +59,7 @@ fn index_skipped_keys(engine: &Engine) {
     };
     if skipped.end.since(skipped.start.max(engine.log.start())) > MAX_SKIPPED_BYTES
         && drives.offline().is_empty()
-        && engine.log.gaps_are_lost()
+        && offline_gaps(engine).is_empty()
         && engine.log.snapshot().segments().iter().all(is_readable)
         && let Err(error) = Checkpointer::new(engine).rebuild_keys()
     {
@@ -71,6 +89,7 @@ fn unknown_segments(
         match snapshot.find(base) {
             _ if directory.is_cut(base) => {}
             Some(segment) if segment.directory() == id => drop(known.insert(base)),
+            Some(_) if snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(id)) => {}
             Some(_) if log.saved.has_failed(id, base) && !is_unlisted => {}
             Some(_) if log.saved.has_failed(id, base) => unknown.push(found),
             None if log.stale_files.contains(&(id, base)) => {}
@@ -114,8 +133,13 @@ fn add_segments(engine: &Engine, segments: Vec<SegmentLocation>) {
             engine.directories.drives().remove_later(found.directory, &found.path, removal);
         }
     }
+    announce_return(engine);
+}
+
+/// Tells readers that a part of the log is back.
+fn announce_return(engine: &Engine) {
     if offline_gaps(engine).is_empty() {
-        log.set_gaps_are_lost(true);
+        engine.log.set_gaps_are_lost(true);
     }
     engine.losses.count_change();
     engine.notify_waiters();

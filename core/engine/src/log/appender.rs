@@ -13,7 +13,7 @@ use crate::log::admission::{Allowance, SpacePressure};
 use crate::log::flush::{limit_unflushed, start_flush};
 use crate::log::tail::{Tail, WritePath, Writer};
 use crate::log::writer::{reserved_writer, writer};
-use crate::log::{Log, Purpose};
+use crate::log::{Log, Purpose, is_replicated};
 use crate::record::PADDING_BYTES;
 
 /// Full segments that may be waiting for their index entries. After a crash, RocketMQ 5.5 reads no
@@ -78,7 +78,7 @@ impl<'a> Appender<'a> {
         while let Err(error) = self.grow_or_roll(size) {
             let is_usable = self.tail.open.as_ref().is_some_and(|open| open.0.is_name_durable());
             let is_failure = matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline);
-            if was_checked || is_usable || !is_failure {
+            if was_checked || is_usable || !is_failure || self.tail.stall.is_stalled() {
                 self = self.leave_disk(error)?;
                 continue;
             }
@@ -101,7 +101,7 @@ impl<'a> Appender<'a> {
         if will_flush || self.log.write_path() == WritePath::Staged {
             self.prepare_flush()?;
         }
-        self.tail.put(records, &self.log.gauge)?;
+        self.tail.put(records, &self.log.gauge, self.log.directories.drives())?;
         self.tail.end += size;
         Ok(())
     }
@@ -126,18 +126,19 @@ impl<'a> Appender<'a> {
     /// flush. Only a lack of process resources is an error here; other failures are left to the
     /// flush.
     fn prepare_flush(&mut self) -> Result<()> {
+        let drives = self.log.directories.drives();
         let tail = &mut *self.tail;
         let (last, _) = tail.open.as_ref().expect("`make_room` opened the tail");
         if self.log.write_path() == WritePath::Mapped {
             // After a crash, older segments may be neither open nor flushed.
             for segment in self.log.unflushed_segments(tail.end).iter().chain([last]) {
                 if ok_unless_exhausted(segment.file())?.is_some() {
-                    ok_unless_exhausted(segment.sync_name())?;
+                    ok_unless_exhausted(drives.sync_name(segment))?;
                 }
             }
             return Ok(());
         }
-        ok_unless_exhausted(last.sync_name())?;
+        ok_unless_exhausted(drives.sync_name(last))?;
         if !tail.is_size_checked {
             if let Some(file) = ok_unless_exhausted(last.file())? {
                 ok_unless_exhausted(file.check_size_limit())?;
@@ -202,7 +203,14 @@ impl<'a> Appender<'a> {
             let least = segment.base() + MAPPED_BYTES.min(self.log.directories.segment_limit());
             segment.increment_end(least.max(tail.end + size + PADDING_BYTES))
         };
-        let is_reserved = match segment.grow(tail.end, end) {
+        let grown = if segment.has_grown_to(end) {
+            segment.grow(tail.end, end)
+        } else {
+            let growing = Arc::clone(segment);
+            let from = tail.end;
+            tail.stall.ask(self.log.directories.drives(), segment, move || growing.grow(from, end))
+        };
+        let is_reserved = match grown {
             Ok(is_reserved) => is_reserved,
             Err(error) => {
                 tail.refused = Some(end);
@@ -231,6 +239,10 @@ impl<'a> Appender<'a> {
         if let Some(last) = self.log.snapshot().last()
             && end < last.end()
         {
+            // The file remembers this answer, which a frozen disk does not give.
+            let file = last.file()?;
+            let drives = self.log.directories.drives();
+            self.tail.stall.ask(drives, last, move || Ok(file.is_reserved()))?;
             self.tail.open = Some((Arc::clone(last), writer(self.log, last)?));
             return Ok(Arc::clone(last));
         }
@@ -248,7 +260,8 @@ impl<'a> Appender<'a> {
     pub(super) fn end_segment(&mut self) -> Result<Position> {
         let last = self.open_segment()?;
         // If only the name of the later file were durable, a crash would leave a gap.
-        last.sync_name()?;
+        let named = Arc::clone(&last);
+        self.tail.stall.call(self.log.directories.drives(), &last, move || named.sync_name())?;
         self.roll(last.end())?;
         Ok(self.end())
     }
@@ -282,7 +295,7 @@ impl<'a> Appender<'a> {
         if let Some((ended, _)) = &full
             && !is_filled
             && log.directories.drives().is_ready(ended.directory())
-            && let Err(error) = ended.release_after(records_end + PADDING_BYTES)
+            && let Err(error) = release_after(log, ended, records_end + PADDING_BYTES)
         {
             log::warn!("cannot free the unused space of a segment: {error}");
         }
@@ -324,9 +337,19 @@ impl<'a> Appender<'a> {
         if self.log.saved.has_failed_anywhere(next.base()) {
             next.sync_name()?;
         }
-        self.tail.pad(&self.log.gauge)?;
+        self.tail.pad(&self.log.gauge, self.log.directories.drives())?;
         Ok(writer)
     }
+}
+
+/// Frees the space after the padding of a segment, which ends at `end`.
+fn release_after(log: &Log, segment: &Arc<Segment>, end: Position) -> Result<()> {
+    // After a truncation, a call that was given up would erase the next records.
+    if is_replicated(log) {
+        return segment.release_after(end);
+    }
+    let ended = Arc::clone(segment);
+    log.directories.drives().call(segment.directory(), move || ended.release_after(end))
 }
 
 impl Log {
@@ -363,7 +386,9 @@ impl Log {
         if !is_oversized() {
             return Ok(false);
         }
-        appender.end_segment()?;
+        while let Err(error) = appender.end_segment() {
+            appender = appender.leave_disk(error)?;
+        }
         Ok(true)
     }
 

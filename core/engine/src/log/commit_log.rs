@@ -6,11 +6,13 @@ use std::sync::{Arc, OnceLock};
 use crate::base::counters::Counters;
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
-use crate::base::sync::{Mutex, RwLock};
+use crate::base::sync::{Mutex, MutexGuard, RwLock};
 use crate::base::watermark::{Published, Watermark};
 use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
+use crate::files::segment::name::segment_name;
 use crate::files::segment::{Segment, SegmentList};
+use crate::log::stall::Stall;
 use crate::log::tail::Tail;
 use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
 
@@ -65,11 +67,13 @@ pub struct Log {
 }
 
 /// A segment that could not be moved off its sick directory. It is not tried again until the number
-/// of disks that take segments changes.
+/// of disks that take segments changes, or its own disk works again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stranded {
     pub base: Position,
     pub writing_disks: usize,
+    /// False if its directory is only draining.
+    pub has_failed: bool,
 }
 
 /// What recovery has found out about a log.
@@ -246,6 +250,7 @@ impl Log {
     /// Like [`Log::remove_before`], but may remove all segments.
     pub(super) fn advance_start(&self, start: Position) -> Vec<Arc<Segment>> {
         self.start.publish(start);
+        self.expire_old_files(start);
         let removed = self.segments.write().remove_before(start);
         for segment in &removed {
             segment.set_deleted();
@@ -261,6 +266,21 @@ impl Log {
         removed
     }
 
+    /// Has the old files removed that are kept for the prefixes before `start`.
+    fn expire_old_files(&self, start: Position) {
+        if self.status.is(LogState::ReadOnly) {
+            return;
+        }
+        for prefix in self.snapshot().prefixes().iter().filter(|one| one.range.end <= start) {
+            for row in self.directories.registry().directories {
+                if self.saved.has_failed(row.id, prefix.range.start) {
+                    let path = row.path.join(segment_name(prefix.range.start));
+                    self.directories.drives().remove_later(row.id, &path, Removal::Expired);
+                }
+            }
+        }
+    }
+
     /// Advances a read-only log to `end`, which another process has written, and to `flushed`,
     /// which that process has made durable.
     pub(crate) fn advance_to(&self, end: Position, flushed: Position) {
@@ -270,9 +290,9 @@ impl Log {
 
     /// Ends appending. No append is accepted once this returns.
     pub(crate) fn stop_appends(&self) {
-        let mut tail = self.tail.lock();
+        let mut tail = lock_between_appends(self);
         self.status.enter(LogState::Closed);
-        tail.try_erase_torn_write();
+        tail.try_erase_torn_write(self.directories.drives());
     }
 
     /// Returns true if bytes of a failed write may remain after the end.
@@ -317,7 +337,7 @@ impl Log {
 
     /// Blocks until all appends that began before the call have ended.
     pub fn wait_for_appends(&self) {
-        drop(self.tail.lock());
+        drop(lock_between_appends(self));
     }
 
     /// Calls `work` with the append lock held.
@@ -329,5 +349,18 @@ impl Log {
     /// Blocks until a flush that began before the call has ended.
     pub fn wait_for_running_flush(&self) {
         drop(self.flushing.lock());
+    }
+}
+
+/// Takes the append lock once no appender is leaving a disk that hangs. Requires: the flush lock is
+/// not held.
+pub(super) fn lock_between_appends(log: &Log) -> MutexGuard<'_, Tail> {
+    loop {
+        let tail = log.tail.lock();
+        if !matches!(tail.stall, Stall::Leaving) {
+            return tail;
+        }
+        drop(tail);
+        log.directories.drives().pause();
     }
 }

@@ -15,9 +15,9 @@ use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList};
+use crate::files::segment::{Prefix, Segment, SegmentList};
 use crate::log::recover::CHUNK_BYTES;
-use crate::log::{Log, Scan};
+use crate::log::{Log, Scan, write_placeholder};
 
 /// The side of a copy that has failed.
 #[derive(Debug)]
@@ -56,6 +56,15 @@ impl SegmentCopy {
         let copied = source.base();
         let scan = Scan::new(SegmentList::new(vec![Arc::clone(&target)]), copied);
         Self { source, target, copied, scan }
+    }
+
+    /// Leaves out the first records of the source. Requires: nothing was copied yet.
+    pub(super) fn omit(&mut self, prefix: &Prefix, store_ms: i64) -> CopyResult<()> {
+        let file = self.target.file().map_err(CopyError::Target)?;
+        write_placeholder(file.as_ref(), prefix, store_ms).map_err(CopyError::Target)?;
+        self.copied = prefix.range.end;
+        self.scan.continue_at(self.copied);
+        Ok(())
     }
 
     /// Copies the bytes up to `end` from `file`, which is that of the source. What cannot be read
@@ -143,6 +152,16 @@ impl Log {
     /// Puts `new` in the place of `old`, or into a gap. Returns false if the log has changed there,
     /// for example because retention has deleted the segment.
     pub(crate) fn install(&self, new: &Arc<Segment>, old: Option<&Arc<Segment>>) -> bool {
+        self.install_without(new, old, None)
+    }
+
+    /// Like [`Log::install`], for a copy that may lack a `prefix` which `old` has.
+    pub(crate) fn install_without(
+        &self,
+        new: &Arc<Segment>,
+        old: Option<&Arc<Segment>>,
+        prefix: Option<Prefix>,
+    ) -> bool {
         let mut segments = self.segments.write();
         let listed = segments.find(new.base()).map(Arc::as_ptr);
         // Retention moves the start before it takes this lock.
@@ -155,7 +174,10 @@ impl Log {
         };
         assert!(segments.replace(new), "the old segment is listed");
         // Before retention can delete the new file, which readers of the old one must notice.
-        old.forward_to(new);
+        old.forward_to(new, prefix.is_some());
+        if prefix.is_some() {
+            segments.set_prefix(new.base(), prefix);
+        }
         drop(segments);
         old.release_file();
         true

@@ -92,6 +92,16 @@ impl Log {
     }
 }
 
+/// Ends the last segment if it lacks a prefix. That causes a checkpoint, after which recovery does
+/// not need those records, and the next disk that dies can leave a prefix of its own.
+pub(crate) fn end_incomplete_segment(log: &Log) -> Result<()> {
+    let snapshot = log.snapshot();
+    if snapshot.last().is_some_and(|last| snapshot.prefix_at(last.base()).is_some()) {
+        log.flush_to(log.end_segment(Purpose::Padding)?)?;
+    }
+    Ok(())
+}
+
 /// Has the next append end the open segment if its disk is slow. Filling it could take hours.
 pub(crate) fn leave_slow_disk(log: &Log) {
     let Some(id) = log.snapshot().last().map(|last| last.directory()) else { return };

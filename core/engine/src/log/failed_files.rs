@@ -6,11 +6,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::base::offsets::Position;
 use crate::directory::{Removal, SavedWatermarks};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
 use crate::files::segment::name::segment_name;
-use crate::log::Log;
+use crate::files::segment::{PrefixState, Segment};
+use crate::log::{Log, complete_from_old_file};
 
 /// What has kept [`clear`] from removing a mark.
 #[derive(Debug)]
@@ -49,6 +50,10 @@ pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearE
         }
         return Ok(());
     }
+    if has_prefix(log, id, base) {
+        let text = "the old file of the segment may have records that no other one has";
+        return Err(ClearError::Directory(Error::new(ErrorKind::Io, text).at(copy.path())));
+    }
     // A disk that has failed may show a deleted file again.
     let path = copy.path().with_file_name(segment_name(base));
     log.directories.drives().remove_path(id, &path).map_err(ClearError::Directory)?;
@@ -61,6 +66,11 @@ pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearE
         return Err(ClearError::Watermarks(error));
     }
     Ok(())
+}
+
+/// Returns true if the failed file of `base` in the directory `id` may have a prefix of the log.
+pub(super) fn has_prefix(log: &Log, id: u64, base: Position) -> bool {
+    log.snapshot().prefix_at(base).is_some_and(|prefix| prefix.awaits(id))
 }
 
 /// Deletes the file of `failed`, which a durable copy has replaced, if its disk allows that.
@@ -85,6 +95,32 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
     );
 }
 
+/// Copies the prefix of the segment at `base` from its failed file, and deletes that. Returns false
+/// if no directory has it. Requires: the directories do not change meanwhile.
+pub(crate) fn take_back_prefix(log: &Log, base: Position) -> Result<bool> {
+    // A failover can move a segment that is not finished.
+    let is_finished = base + log.directories.segment_len() <= log.flushed();
+    let _flusher = if is_finished { None } else { Some(log.flusher()) };
+    let snapshot = log.snapshot();
+    let Some((segment, prefix)) = snapshot.find(base).zip(snapshot.prefix_at(base)) else {
+        return Ok(false);
+    };
+    let Some(old) = complete_from_old_file(&log.directories, segment, prefix)? else {
+        return Ok(false);
+    };
+    log.segments.write().set_prefix(base, None);
+    if let PrefixState::InOldFile(read) = &prefix.state {
+        read.forward_to(segment, false);
+    }
+    if is_finished {
+        segment.close_file();
+    }
+    if old.is_writable() {
+        remove(log, &old);
+    }
+    Ok(true)
+}
+
 impl Log {
     /// Forgets the marks of the files that were deleted in the meantime, so that a disk that fails
     /// again and again does not fill the list.
@@ -93,9 +129,12 @@ impl Log {
         if removed.is_empty() {
             return;
         }
+        let snapshot = self.snapshot();
         let mut content = self.saved.content.lock();
         content.failed_segments.retain(|(id, bases)| {
-            !removed.contains(&(*id, *bases.start())) || !removed.contains(&(*id, *bases.end()))
+            snapshot.prefixes().iter().any(|prefix| bases.contains(&prefix.range.start))
+                || !removed.contains(&(*id, *bases.start()))
+                || !removed.contains(&(*id, *bases.end()))
         });
         self.saved.has_forgotten_failed.store(true, Ordering::Release);
     }

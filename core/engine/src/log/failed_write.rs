@@ -1,15 +1,17 @@
-//! Moves the end of the log away from a disk that fails a write, or has no space for it.
+//! Moves the end of the log away from a disk that fails a write, hangs, or has no space.
 
 use std::io;
 use std::sync::Arc;
 
-use crate::directory::SegmentReserve;
+use crate::directory::{CALL_LIMIT, SegmentReserve};
 use crate::disk::{is_device_error, lacks_space};
 use crate::error::{Error, Result};
 use crate::files::segment::Segment;
+use crate::log::admission::SpacePressure;
 use crate::log::appender::Appender;
 use crate::log::failover::{Extent, MoveReason};
 use crate::log::flush::Flusher;
+use crate::log::stall::Stall;
 use crate::log::tail::SpaceSearch;
 use crate::log::{Log, LogState, Purpose};
 
@@ -39,6 +41,9 @@ impl Appender<'_> {
     /// `error`, unless the segment has moved, or the reserve was released for the write.
     #[cold]
     pub(crate) fn leave_disk(self, error: Error) -> Result<Self> {
+        if self.tail.stall.is_stalled() {
+            return self.leave_hanging_disk(error);
+        }
         let Self { log, purpose, .. } = self;
         let Some((segment, _)) = &self.tail.open else { return Err(error) };
         let segment = Arc::clone(segment);
@@ -69,6 +74,30 @@ impl Appender<'_> {
         // The blocks may be on another disk, which then has to get the segment at once.
         appender.tail.search.resume_ms = None;
         Ok(appender)
+    }
+
+    /// Ends the stall that has caused `error`.
+    fn leave_hanging_disk(self, error: Error) -> Result<Self> {
+        let Self { log, mut tail, purpose } = self;
+        let hanging = tail.stall.begin_leaving();
+        drop(tail);
+        let Some((segment, call)) = hanging else {
+            log.wait_for_appends();
+            return Self::new(log, purpose);
+        };
+        let mut flusher = log.flusher();
+        if is_last(log, &segment) && !log.status.is(LogState::Poisoned) {
+            flusher.try_move(&segment, Extent::durable(log, &segment), MoveReason::Failed(error));
+        }
+        let mut tail = log.tail.lock();
+        drop(flusher);
+        if !segment.is_moved() {
+            // The step is repeated, and meets a failure of this call again.
+            drop(call.wait(CALL_LIMIT, || false));
+        }
+        tail.stall = Stall::None;
+        log.allowance(SpacePressure::None, purpose)?;
+        Ok(Self { log, tail, purpose })
     }
 
     /// Moves `segment`, which is the open one, or else returns the `error` of its write.

@@ -6,18 +6,22 @@
 //! used once all of its records have valid checksums and it is durable. Appending continues in the
 //! meantime. It waits only while the last appended bytes are copied and the copy replaces the
 //! segment.
+//!
+//! Durable records that a dead disk no longer returns are left out: see `prefix.rs`.
 
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::disk::{File, is_out_of_resources, lacks_space};
+use crate::disk::{File, is_out_of_resources, lacks_space, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, used_bytes};
-use crate::log::Log;
+use crate::files::segment::{Prefix, PrefixState, Segment, used_bytes};
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::failed_files::{self, ClearError};
+use crate::log::prefix::first_cached_record;
 use crate::log::tail::{Staged, Tail, Writer};
 use crate::log::writer::{reserved_writer, writer};
+use crate::log::{Log, MIN_FILLER_BYTES, is_replicated};
+use crate::record::PADDING_BYTES;
 
 /// Why a segment that is not finished leaves its directory.
 #[derive(Debug)]
@@ -66,8 +70,7 @@ pub(super) fn fail_over(
         MoveReason::Draining => log::info!("moving {path} out of its draining directory"),
         MoveReason::Full(_) => log::warn!("moving {path} to another directory: its disk is full"),
     }
-    let failover = Failover { log, segment, extent };
-    let copy = match failover.relocate(&mut reason) {
+    let copy = match relocate_readable(log, segment, extent, &mut reason) {
         Ok(copy) => copy,
         Err(error) => return Err(explain(segment, reason, error)),
     };
@@ -81,9 +84,56 @@ pub(super) fn fail_over(
     // If the copy has failed too, the segment may be back at this path, in a new file.
     match log.snapshot().find(segment.base()) {
         Some(current) if current.path() == segment.path() => {}
+        _ if failed_files::has_prefix(log, segment.directory(), segment.base()) => {}
         _ => failed_files::remove(log, segment),
     }
     Ok(())
+}
+
+/// Copies all of `segment`, or else as much of its end as its dead disk allows.
+fn relocate_readable(
+    log: &Log,
+    segment: &Arc<Segment>,
+    extent: Extent<'_>,
+    reason: &mut MoveReason,
+) -> CopyResult<Arc<Segment>> {
+    let base = segment.base();
+    let prefix = log.snapshot().prefix_at(base).cloned();
+    let mut failover = Failover { log, segment, extent, prefix };
+    let mut outcome = failover.relocate(reason);
+    let Err(CopyError::Source(error)) = &outcome else { return outcome };
+    let is_dead = error.kind() == ErrorKind::Io && !is_out_of_resources(error);
+    let has_failed = matches!(reason, MoveReason::Failed(_));
+    let flushed = log.flushed();
+    // Other nodes have all records, so one of them had better take over.
+    if !is_dead
+        || !has_failed
+        || is_replicated(log)
+        || failover.prefix.is_some()
+        || !segment.covers(flushed)
+    {
+        return outcome;
+    }
+    // The search may find a record within the body of another one.
+    for end in first_cached_record(segment, flushed).into_iter().chain([flushed]) {
+        if base + MIN_FILLER_BYTES <= end && matches!(outcome, Err(CopyError::Source(_))) {
+            let source = Some(segment.directory());
+            failover.prefix =
+                Some(Prefix { range: base..end, source, state: PrefixState::Offline });
+            outcome = failover.relocate(reason);
+        }
+    }
+    if outcome.is_ok()
+        && let Some(Prefix { range, .. }) = failover.prefix
+    {
+        log::error!(
+            "positions {}..{} are offline with {}",
+            range.start,
+            range.end,
+            segment.path().display()
+        );
+    }
+    outcome
 }
 
 /// Returns the error of a failover whose copy has failed.
@@ -111,19 +161,20 @@ struct Failover<'a> {
     log: &'a Log,
     segment: &'a Arc<Segment>,
     extent: Extent<'a>,
+    /// What the copy lacks.
+    prefix: Option<Prefix>,
 }
 
 impl Failover<'_> {
     /// Copies the segment to the first directory that can take it, and installs the copy.
     fn relocate(&self, reason: &mut MoveReason) -> CopyResult<Arc<Segment>> {
-        let source = self.segment.file_to_read().map_err(CopyError::Source)?;
-        // If the disk no longer answers, the copy gets its blocks as it is written.
-        let used = used_bytes(source.as_ref()).unwrap_or(0);
+        let source = ok_unless_exhausted(self.segment.file_to_read()).map_err(CopyError::Source)?;
+        let used = self.used_bytes(source.as_deref());
         self.log.directories.revive_other_than(self.segment.directory());
         self.log.forget_removed_files();
         let mut target = self.replace(self.segment, used, reason)?;
         loop {
-            match self.copy(source.as_ref(), &target) {
+            match self.copy(source.as_deref(), &target) {
                 Ok(()) => return Ok(target),
                 // A lack of process resources says nothing about the new directory.
                 Err(CopyError::Target(error)) if !is_out_of_resources(&error) => {
@@ -138,6 +189,20 @@ impl Failover<'_> {
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Returns the space to reserve for the copy. If the disk no longer answers, the copy gets its
+    /// blocks as it is written.
+    fn used_bytes(&self, source: Option<&dyn File>) -> u64 {
+        let hangs = self.log.directories.drives().hangs(self.segment.directory());
+        let used = match source {
+            Some(file) if !hangs => used_bytes(file).unwrap_or(0),
+            _ => 0,
+        };
+        match &self.prefix {
+            Some(prefix) => used.max(prefix.range.end - prefix.range.start + PADDING_BYTES),
+            None => used,
         }
     }
 
@@ -171,17 +236,18 @@ impl Failover<'_> {
             MoveReason::Failed(cause) => directories.mark_failed(failed.directory(), cause),
             MoveReason::Draining | MoveReason::Full(_) => false,
         };
-        let avoided = match reason {
-            MoveReason::Full(avoided) => avoided.as_slice(),
-            MoveReason::Failed(_) | MoveReason::Draining => &[],
+        let mut avoided = match reason {
+            MoveReason::Full(avoided) => avoided.clone(),
+            MoveReason::Failed(_) | MoveReason::Draining => Vec::new(),
         };
+        avoided.extend(self.prefix.as_ref().and_then(|prefix| prefix.source));
         // Saved before the copy has a name, so that recovery knows which of two files with the same
         // base to use. Also before anything else can fail: until a copy exists, the next open must
         // not rely on the pages of this file.
         failed_files::mark(self.log, failed, was_failing)?;
         loop {
             // The copy only replaces a file, so a store that is full still needs it.
-            let target = directories.allocator().create_copy(failed.base(), used, avoided)?;
+            let target = directories.allocator().create_copy(failed.base(), used, &avoided)?;
             let error = match self.remove_earlier_file(&target) {
                 Ok(()) => return Ok(target),
                 Err(ClearError::Watermarks(error)) => return Err(error),
@@ -211,15 +277,18 @@ impl Failover<'_> {
     }
 
     /// Copies the segment from its file `source` to `target`, and lets the log continue there.
-    fn copy(&self, source: &dyn File, target: &Arc<Segment>) -> CopyResult<()> {
-        let Self { log, segment, extent } = *self;
+    fn copy(&self, source: Option<&dyn File>, target: &Arc<Segment>) -> CopyResult<()> {
+        let Self { log, segment, extent, .. } = *self;
         let end = extent.end.min(segment.end());
         let file = target.file().map_err(CopyError::Target)?;
         // Kept mapped while the copy is verified, so that the scan does not count against the
         // mappings of readers.
         let _map = target.map_for_writing().map_err(CopyError::Target)?;
         let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(target));
-        copy.copy_to(Some(source), written_end(extent.staged, segment, end))?;
+        if let Some(prefix) = &self.prefix {
+            copy.omit(prefix, log.directories.clock().now_ms())?;
+        }
+        copy.copy_to(source, written_end(extent.staged, segment, end))?;
         for (at, bytes) in extent.staged {
             if segment.covers(*at) {
                 copy.add(*at, bytes)?;
@@ -230,11 +299,11 @@ impl Failover<'_> {
 
         // What was appended in the meantime: most of it without the append lock, the rest with it.
         let end = log.tail.lock().written_end(segment);
-        copy.copy_to(Some(source), end)?;
+        copy.copy_to(source, end)?;
         copy.verify_records(end)?;
         let mut tail = log.tail.lock();
         let end = tail.written_end(segment);
-        copy.copy_to(Some(source), end)?;
+        copy.copy_to(source, end)?;
         copy.verify_records(end)?;
         self.switch_to(target, &mut tail).map_err(CopyError::Target)
     }
@@ -250,7 +319,11 @@ impl Failover<'_> {
         copy.link()?;
         // It may have got its blocks as it was written.
         copy.set_allocated_bytes(copy.allocated_bytes().max(self.segment.allocated_bytes()));
-        assert!(self.log.install(copy, Some(self.segment)), "retention keeps this segment");
+        // A prefix that the segment lacks already may have been abandoned meanwhile.
+        let is_new = self.log.snapshot().prefix_at(copy.base()).is_none();
+        let omitted = self.prefix.clone().filter(|_| is_new);
+        let is_installed = self.log.install_without(copy, Some(self.segment), omitted);
+        assert!(is_installed, "retention keeps this segment");
         if let Some(writer) = writer {
             tail.open = Some((Arc::clone(copy), writer));
         }

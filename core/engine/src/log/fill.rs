@@ -12,15 +12,14 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::disk::{Access, Disk};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{RecordBuffer, Segment, SegmentList, used_bytes};
+use crate::files::segment::{
+    FILLER_TOPIC, RecordBuffer, SHORT_FILLER_TOPIC, Segment, SegmentList, used_bytes,
+};
 use crate::log::salvage::unused_path;
 use crate::record::{
     Content, Encoding, Message, PADDING_BYTES, Stamp, UniqueIds, encode, padding, property, stamp,
     sys_flag,
 };
-
-/// The topic of records that replace corrupt ranges.
-const TOPIC: &str = "SPANLOG_DAMAGED";
 
 /// Length in bytes of the shortest record that [`encode`] builds: topic and id of one byte each.
 pub(crate) const MIN_FILLER_BYTES: u64 = 103;
@@ -82,20 +81,26 @@ fn store_time_at(segment: &Arc<Segment>, from: u64) -> Result<Option<i64>> {
 /// Builds a record of exactly `len` bytes that appears in no queue and no index.
 pub(crate) fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
     let stamped = Stamp { position: position.get(), queue_offset: 0, store_ms };
+    stamped_filler(len, 0, &stamped)
+}
+
+/// Like [`filler`], with any queue number and queue offset.
+pub(super) fn stamped_filler(len: u64, queue: u32, stamped: &Stamp) -> Result<Vec<u8>> {
     let len = usize::try_from(len).expect("a segment is shorter than 2 GiB");
     for has_checksum in [true, false] {
-        let min_len = rolled_back(TOPIC, has_checksum, 0, &stamped)?.len();
+        let min_len = rolled_back(FILLER_TOPIC, queue, has_checksum, 0, stamped)?.len();
         if min_len <= len {
-            return rolled_back(TOPIC, has_checksum, len - min_len, &stamped);
+            return rolled_back(FILLER_TOPIC, queue, has_checksum, len - min_len, stamped);
         }
     }
-    let min_len = rolled_back("D", false, 0, &stamped)?.len();
-    rolled_back("D", false, len.saturating_sub(min_len), &stamped)
+    let min_len = rolled_back(SHORT_FILLER_TOPIC, queue, false, 0, stamped)?.len();
+    rolled_back(SHORT_FILLER_TOPIC, queue, false, len.saturating_sub(min_len), stamped)
 }
 
 /// Builds the record of a rolled-back message whose body is `body_len` zeros.
 fn rolled_back(
     topic: &str,
+    queue: u32,
     record_checksum: bool,
     body_len: usize,
     stamped: &Stamp,
@@ -107,7 +112,7 @@ fn rolled_back(
         store_host: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
     };
     let body = vec![0; body_len];
-    let message = Message::new(topic, 0, &body)
+    let message = Message::new(topic, queue, &body)
         .sys_flag(sys_flag::ROLLBACK)
         .properties(&[(property::UNIQ_KEY, "0")]);
     let mut record = Vec::new();

@@ -211,6 +211,8 @@ impl Flusher<'_> {
         };
         if let Some(cause) = vanished {
             self.try_move(segment, extent, MoveReason::Failed(cause));
+        } else {
+            self.stranded.take_if(|attempt| attempt.has_failed);
         }
         Ok(())
     }
@@ -250,7 +252,11 @@ impl Flusher<'_> {
         reason: MoveReason,
     ) -> bool {
         let directories = &self.log.directories;
-        let attempt = Stranded { base: segment.base(), writing_disks: directories.writing_disks() };
+        let attempt = Stranded {
+            base: segment.base(),
+            writing_disks: directories.writing_disks(),
+            has_failed: matches!(reason, MoveReason::Failed(_)),
+        };
         if *self.stranded == Some(attempt)
             || !directories.drives().has_other_than(segment.directory())
         {

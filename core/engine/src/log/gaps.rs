@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::offsets::Position;
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList};
+use crate::files::segment::{PrefixState, Segment};
 use crate::log::tail::Tail;
 use crate::log::{Appender, Log, Purpose, fill};
 
@@ -16,12 +16,18 @@ impl Log {
         self.gaps_are_lost.store(are_lost, Ordering::Release);
     }
 
-    /// Removes the segments that `is_lost` selects from the log, but keeps their files.
+    /// Removes the segments that `is_lost` selects from the log, but keeps their files. The
+    /// prefixes that the registry has abandoned become lost.
     pub(crate) fn remove_lost(&self, is_lost: impl Fn(&Segment) -> bool) {
+        let abandoned = self.directories.registry().lost_positions();
         let mut segments = self.segments.write();
-        let all = segments.segments().iter().cloned();
-        let (lost, kept): (Vec<_>, Vec<_>) = all.partition(|segment| is_lost(segment));
-        *segments = SegmentList::new(kept);
+        let lost = segments.remove_if(is_lost);
+        for mut prefix in segments.prefixes().to_vec() {
+            if abandoned.iter().any(|range| range.contains(&prefix.range.start)) {
+                prefix.state = PrefixState::Lost;
+                segments.set_prefix(prefix.range.start, Some(prefix));
+            }
+        }
         drop(segments);
         // Their disk can be unmounted once the last reader is done.
         for segment in lost {

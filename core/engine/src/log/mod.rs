@@ -9,12 +9,14 @@
 //! |---|---|
 //! | `state.rs`, `admission.rs` | the [`LogState`] of the log; which writes it admits |
 //! | `appender.rs`, `tail.rs`, `writer.rs` | writing at the end, with the append lock |
+//! | `stall.rs`, `failed_write.rs` | a write that hangs or fails |
 //! | `flush.rs` | flushing, with the flush lock |
 //! | `save.rs`, `watermarks_file.rs` | the saved watermarks |
 //! | `read.rs`, `walk.rs` | reading |
 //! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
 //! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
+//! | `prefix.rs` | a copy that lacks what a dead disk has, and its completion |
 //! | `relocate.rs` | moving a finished one |
 //! | `replica/` | what a log needs that is copied to or from other nodes |
 
@@ -29,12 +31,14 @@ mod failover;
 mod fill;
 mod flush;
 mod gaps;
+mod prefix;
 mod read;
 mod recover;
 mod relocate;
 mod replica;
 mod salvage;
 mod save;
+mod stall;
 mod state;
 mod tail;
 #[cfg(test)]
@@ -58,8 +62,10 @@ pub use watermarks_file::WatermarksFile;
 pub(crate) use appender::Appender;
 pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy};
-pub(crate) use evacuate::leave_slow_disk;
+pub(crate) use evacuate::{end_incomplete_segment, leave_slow_disk};
+pub(crate) use failed_files::take_back_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
+pub(crate) use prefix::{complete_from_old_file, copy_prefix, write_placeholder};
 pub(crate) use relocate::{Relocation, finish_move};
 pub(crate) use replica::is_replicated;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};

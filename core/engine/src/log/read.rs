@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Hint, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources, refresh_guard};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{SHORT_RECORD_BYTES, Segment, SegmentList};
+use crate::files::segment::{Prefix, SHORT_RECORD_BYTES, Segment, SegmentList};
 use crate::log::{Log, LogState, Suspect, Suspects};
 use crate::record::{MessageView, SIZE_PREFIX_BYTES, check_size};
 
@@ -43,6 +43,8 @@ pub struct LogReader {
 #[derive(Debug)]
 struct Mapped {
     segment: Arc<Segment>,
+    /// The positions that are read from its file.
+    range: Range<Position>,
     /// `None` after [`LogReader::detach`].
     map: Option<PinnedMap>,
 }
@@ -86,8 +88,10 @@ impl Log {
     pub(super) fn reader_to(&self, visible: Published) -> LogReader {
         let last_bytes = Position::new(visible.end().get().saturating_sub(FRESH_BYTES));
         let is_poisoned = self.status.is(LogState::Poisoned);
+        // No segment may return in between, or its gap would seem to be lost.
+        let segments = self.segments.read();
         LogReader {
-            snapshot: self.snapshot(),
+            snapshot: segments.clone(),
             start: self.start(),
             visible,
             gaps_are_lost: self.gaps_are_lost(),
@@ -160,10 +164,14 @@ impl LogReader {
     /// Returns the lost range that contains `position`, if there is one.
     #[must_use]
     pub fn lost_range(&self, position: Position) -> Option<Range<Position>> {
-        if !self.gaps_are_lost {
+        if !self.is_gap_lost(position) {
             return None;
         }
         self.snapshot.gap_at(position, self.start..self.end())
+    }
+
+    fn is_gap_lost(&self, position: Position) -> bool {
+        self.snapshot.prefix_at(position).map_or(self.gaps_are_lost, Prefix::is_lost)
     }
 
     #[inline]
@@ -276,7 +284,7 @@ impl LogReader {
         let index = self.map_segment(position)?;
         let mapped = &self.maps[index];
         let at = mapped.within(position, len, self.visible.end())?;
-        let readable = self.visible.end().min(mapped.segment.end());
+        let readable = self.visible.end().min(mapped.range.end);
         let end = if position >= self.fresh && mapped.segment.is_writable() {
             readable
         } else {
@@ -342,8 +350,8 @@ impl LogReader {
     /// # Errors
     /// See [`LogReader::span`].
     pub(crate) fn readable(&mut self, position: Position) -> Result<u64> {
-        let segment = self.segment_at(position)?;
-        Ok(self.visible.end().min(segment.end()).since(position))
+        let (_, range) = self.file_at(position)?;
+        Ok(self.visible.end().min(range.end).since(position))
     }
 
     /// Prefetches `len` bytes at `position` into the processor's cache if they are in the segment
@@ -370,15 +378,15 @@ impl LogReader {
     /// and may come back, or if this process lacks the resources to find out.
     #[must_use]
     pub(crate) fn unreadable(&self, record: Range<Position>) -> Option<Range<Position>> {
-        let segment = self.segment_at(record.start).ok()?;
+        let (segment, range) = self.file_at(record.start).ok()?;
         let map = segment.map().ok()?;
         let mut end = record.end;
         let mut step = PAGE_BYTES;
-        while end < segment.end() {
+        while end < range.end {
             if can_read(&map, end - segment.base())? {
                 return Some(record.start..end);
             }
-            end = segment.end().min(end + step);
+            end = range.end.min(end + step);
             step *= 2;
         }
         if can_read(&map, 0)? { Some(record.start..end) } else { None }
@@ -414,27 +422,32 @@ impl LogReader {
     }
 
     fn map_segment(&mut self, position: Position) -> Result<usize> {
-        if let Some(index) = self.maps.iter().rposition(|mapped| mapped.segment.covers(position)) {
+        if let Some(index) = self.maps.iter().rposition(|mapped| mapped.range.contains(&position)) {
             return Ok(index);
         }
-        let segment = Arc::clone(self.segment_at(position)?);
+        let (segment, range) = self.file_at(position)?;
+        let segment = Arc::clone(segment);
         let map = segment.map()?;
         refresh_guard();
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
-        self.maps.push(Mapped { segment, map: Some(PinnedMap::new(map)) });
+        self.maps.push(Mapped { segment, range, map: Some(PinnedMap::new(map)) });
         Ok(self.maps.len() - 1)
     }
 
     pub(crate) fn segment_at(&self, position: Position) -> Result<&Arc<Segment>> {
+        Ok(self.file_at(position)?.0)
+    }
+
+    fn file_at(&self, position: Position) -> Result<(&Arc<Segment>, Range<Position>)> {
         if position < self.start {
             return Err(Error::new(ErrorKind::Gone, "retention deleted that part of the log")
                 .with_offset(position.get())
                 .with_limit(self.start.get()));
         }
-        if let Some(segment) = self.snapshot.find(position) {
-            return Ok(segment);
+        if let Some(found) = self.snapshot.file_at(position) {
+            return Ok(found);
         }
-        let (kind, text) = if self.gaps_are_lost {
+        let (kind, text) = if self.is_gap_lost(position) {
             (ErrorKind::Gone, "that part of the log was lost with its directory")
         } else {
             (ErrorKind::Offline, "the directory that holds that part of the log is offline")
@@ -468,7 +481,7 @@ impl Mapped {
     /// Returns the offset of `position` in the mapping, if `len` bytes are readable there.
     fn within(&self, position: Position, len: u32, visible: Position) -> Result<u64> {
         let end = position.get().checked_add(u64::from(len)).map(Position::new);
-        let readable = visible.min(self.segment.end());
+        let readable = visible.min(self.range.end);
         if end.is_none_or(|end| end > readable) {
             return Err(Error::new(
                 ErrorKind::Invalid,

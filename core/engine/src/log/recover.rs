@@ -52,6 +52,8 @@ pub struct Scan {
     position: Position,
     limit: Published,
     mapped: Option<(Arc<Segment>, Arc<Map>)>,
+    /// The end of the positions that are read from that file.
+    mapped_end: Position,
     buffer: RecordBuffer,
     /// The position and the store time of the last record.
     last: Option<(Position, i64)>,
@@ -67,6 +69,7 @@ impl Scan {
             position: from,
             limit,
             mapped: None,
+            mapped_end: Position::ZERO,
             buffer: RecordBuffer::default(),
             last: None,
         }
@@ -92,7 +95,8 @@ impl Scan {
     /// Returns the path of the current segment file.
     #[must_use]
     pub fn path(&self) -> PathBuf {
-        let segment = self.snapshot.from(self.position).or(self.snapshot.last());
+        let next = self.snapshot.file_from(self.position).map(|(segment, _)| segment);
+        let segment = next.or(self.snapshot.last());
         segment.map(|segment| segment.path().to_owned()).unwrap_or_default()
     }
 
@@ -143,7 +147,7 @@ impl Scan {
     ) -> Result<Option<StopReason>> {
         let readable = self.limit.relative_to(segment.base());
         let end = segment.len_bytes().min(readable.end().get());
-        while segment.covers(self.position) && self.position < pause {
+        while self.position < self.mapped_end.min(pause) {
             let from = self.position - segment.base();
             if from >= end {
                 return Ok(Some(StopReason::LastSegment));
@@ -176,13 +180,15 @@ impl Scan {
     /// after the current position.
     pub fn next_record(&self) -> Result<Option<Position>> {
         let mut next = self.position + 1;
-        while let Some(segment) = self.snapshot.from(next) {
-            next = next.max(segment.base());
-            if let Some(found) = find_record(segment, next)? {
+        while let Some((segment, range)) = self.snapshot.file_from(next) {
+            next = next.max(range.start);
+            if let Some(found) = find_record(segment, next)?
+                && found < range.end
+            {
                 return Ok(Some(found));
             }
             segment.unmap_if_read_only();
-            next = segment.end();
+            next = range.end;
         }
         Ok(None)
     }
@@ -229,14 +235,16 @@ impl Scan {
     /// Returns the segment at the current position, or the next one if the position is in a gap.
     fn map_segment(&mut self) -> Result<Option<(Arc<Segment>, Arc<Map>)>> {
         if let Some((segment, map)) = &self.mapped
-            && segment.covers(self.position)
+            && self.position < self.mapped_end
         {
             return Ok(Some((Arc::clone(segment), Arc::clone(map))));
         }
-        let Some(segment) = self.snapshot.from(self.position).cloned() else { return Ok(None) };
-        if self.position < segment.base() {
-            self.position = segment.base();
-        }
+        let Some((segment, range)) = self.snapshot.file_from(self.position) else {
+            return Ok(None);
+        };
+        let segment = Arc::clone(segment);
+        self.position = self.position.max(range.start);
+        self.mapped_end = range.end;
         self.leave_segment();
         let map = segment.map()?;
         self.mapped = Some((Arc::clone(&segment), Arc::clone(&map)));

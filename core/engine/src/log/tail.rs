@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge};
+use crate::directory::Drives;
+use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge, reserve_memory};
 use crate::error::Result;
 use crate::files::segment::Segment;
+use crate::log::stall::Stall;
 use crate::record::{PADDING_BYTES, padding};
 
 /// How bytes reach the segment files.
@@ -43,6 +45,7 @@ pub(super) struct Tail {
     pub(super) is_size_checked: bool,
     /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
     pub(super) torn_len: usize,
+    pub(super) stall: Stall,
 }
 
 /// The search for a directory that has space for the next write.
@@ -80,17 +83,20 @@ impl Tail {
             spare: Vec::new(),
             is_size_checked: false,
             torn_len: 0,
+            stall: Stall::None,
         }
     }
 
     /// Writes `bytes` at the end of the log, without moving the end.
     #[inline]
-    pub(super) fn put(&mut self, bytes: &[u8], gauge: &WriteGauge) -> Result<()> {
-        self.erase_torn_write()?;
+    pub(super) fn put(&mut self, bytes: &[u8], gauge: &WriteGauge, drives: &Drives) -> Result<()> {
+        if self.torn_len > 0 {
+            self.erase_torn_write(drives)?;
+        }
         let is_fast = gauge.count_write(bytes.len() as u64);
-        if let Err(error) = self.write(bytes, is_fast) {
+        if let Err(error) = self.write(bytes, is_fast, drives) {
             self.torn_len = bytes.len();
-            self.try_erase_torn_write();
+            self.try_erase_torn_write(drives);
             return Err(error);
         }
         Ok(())
@@ -98,8 +104,8 @@ impl Tail {
 
     /// Calls [`Tail::erase_torn_write`] and logs a failure. The next write tries again.
     #[cold]
-    pub(super) fn try_erase_torn_write(&mut self) {
-        if let Err(error) = self.erase_torn_write() {
+    pub(super) fn try_erase_torn_write(&mut self, drives: &Drives) {
+        if let Err(error) = self.erase_torn_write(drives) {
             log::debug!("cannot erase a torn write yet: {error}");
         }
     }
@@ -107,19 +113,22 @@ impl Tail {
     /// Zeroes what a failed write left after the end. Otherwise a whole record of a failed batch
     /// could follow a later, shorter record, and recovery would accept it. A copy-on-write file
     /// system may need free blocks for this, so it can fail and is repeated before the next write.
-    #[inline]
-    fn erase_torn_write(&mut self) -> Result<()> {
+    #[cold]
+    fn erase_torn_write(&mut self, drives: &Drives) -> Result<()> {
         if self.torn_len > 0
             && let Some((segment, _)) = &self.open
         {
-            erase(segment.file()?.as_ref(), self.end - segment.base(), self.torn_len)?;
+            let file = segment.file()?;
+            let at = self.end - segment.base();
+            let len = self.torn_len;
+            self.stall.call(drives, segment, move || erase(file.as_ref(), at, len))?;
             self.torn_len = 0;
         }
         Ok(())
     }
 
     #[inline]
-    fn write(&mut self, bytes: &[u8], is_fast: bool) -> Result<()> {
+    fn write(&mut self, bytes: &[u8], is_fast: bool, drives: &Drives) -> Result<()> {
         let (segment, writer) = self.open.as_mut().expect("the tail is open");
         let base = segment.base();
         debug_assert!(
@@ -128,11 +137,32 @@ impl Tail {
         );
         match writer {
             Writer::Map(map) if is_fast => map.put(self.end - base, bytes)?,
+            Writer::Stage => self.stage(base, bytes),
+            _ if !is_fast && drives.can_work_without(segment.directory()) => {
+                self.write_by_pool(bytes, drives)?;
+            }
             Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
             Writer::File(file) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
-            Writer::Stage => self.stage(base, bytes),
         }
         Ok(())
+    }
+
+    /// Has another thread write `bytes`, so that the caller can leave a disk that hangs.
+    #[inline(never)]
+    fn write_by_pool(&mut self, bytes: &[u8], drives: &Drives) -> Result<()> {
+        let (segment, writer) = self.open.as_mut().expect("the tail is open");
+        let at = self.end - segment.base();
+        let file = segment.file();
+        let mut copy = Vec::new();
+        reserve_memory(&mut copy, bytes.len())?;
+        copy.extend_from_slice(bytes);
+        let write = move || file?.write_head_last(at, &copy, HEAD_BYTES);
+        match (self.stall.call(drives, segment, write), writer) {
+            (Err(error), Writer::Map(map)) if !self.stall.is_stalled() => {
+                map.put_sparingly(Err(error), at, bytes)
+            }
+            (outcome, _) => outcome,
+        }
     }
 
     /// Keeps bytes of the segment at `base` in memory until the next flush.
@@ -188,13 +218,13 @@ impl Tail {
     }
 
     /// Fills the rest of the open segment with a padding record and moves the end to the next base.
-    pub(super) fn pad(&mut self, gauge: &WriteGauge) -> Result<()> {
+    pub(super) fn pad(&mut self, gauge: &WriteGauge, drives: &Drives) -> Result<()> {
         let Some((segment, _)) = &self.open else { return Ok(()) };
         let next = segment.end();
         assert!(self.end <= next, "the log ends in the open segment");
         if self.end < next {
             let left = u32::try_from(next - self.end).expect("a segment is shorter than 2 GiB");
-            self.put(&padding(left), gauge)?;
+            self.put(&padding(left), gauge, drives)?;
         }
         self.end = next;
         Ok(())

@@ -64,7 +64,7 @@ impl WatermarksFile {
 
     /// Returns true if a file of `base` could not be flushed in any directory.
     pub(super) fn has_failed_anywhere(&self, base: Position) -> bool {
-        self.content.lock().failed_segments.iter().any(|(_, bases)| bases.contains(&base))
+        self.content.lock().has_failed_anywhere(base)
     }
 
     /// Removes a segment from those whose flush failed, without saving that.

@@ -76,6 +76,8 @@ pub struct Mover {
 #[derive(Debug, Default)]
 struct Work {
     relocation: Option<Relocation>,
+    /// Whether its segment lacked a prefix when it began.
+    lacks_prefix: bool,
     /// When the last plan was made, in milliseconds since 1970.
     planned_ms: i64,
     /// When the two following sets were last emptied.
@@ -463,6 +465,14 @@ impl Mover {
             if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
                 continue;
             }
+            let prefix = self.engine.log.snapshot().prefix_at(planned.base).cloned();
+            if prefix.as_ref().is_some_and(|prefix| !prefix.is_lost()) {
+                let text = "the first records of the segment are still on a disk that has failed";
+                let error = Error::new(ErrorKind::Offline, text).at(source.path());
+                work.fail_segment(planned.base, error.with_advice("bring it back, or remove it"));
+                return true;
+            }
+            work.lacks_prefix = prefix.is_some();
             if !self.engine.directories.drives().becomes_ready(id) {
                 let text = "the directory cannot take a segment now";
                 work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
@@ -515,18 +525,22 @@ impl Mover {
         };
         if !relocation.is_complete() {
             work.relocation = Some(relocation);
-        } else if let Err(error) = self.complete_move(relocation, &planned) {
+        } else if let Err(error) = self.complete_move(work, relocation, &planned) {
             work.fail_target(id, error);
             return 0;
         }
         written
     }
 
-    fn complete_move(&self, relocation: Relocation, planned: &Move) -> Result<()> {
+    fn complete_move(&self, work: &Work, relocation: Relocation, planned: &Move) -> Result<()> {
         let engine = &self.engine;
         let copy = &relocation.copy;
         // The target must not be removed from the store between the check and the switch.
         let is_moved = engine.directories.exclusively(|_| match self.resolve(planned) {
+            // A restore has changed the bytes that were copied.
+            _ if work.lacks_prefix && engine.log.snapshot().prefix_at(planned.base).is_none() => {
+                Ok(false)
+            }
             Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
             _ => Ok(false),
         })?;

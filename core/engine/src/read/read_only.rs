@@ -8,6 +8,7 @@
 //! segments, and all that it no longer uses (docs/design/decisions/095-readers-let-go.md).
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::engine::deletions::load_deletions;
 use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{load_losses, losses_path};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList, SegmentLocation};
+use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
 use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
@@ -342,12 +343,15 @@ impl ReadOnlyView {
                 all.insert(segment.base(), Arc::clone(segment));
             }
         }
-        for found in inventory.segments {
-            if range.contains(&found.base) {
-                all.insert(found.base, directories.segment(found));
-            }
+        let mut prefixes = old.prefixes().to_vec();
+        for found in inventory.segments.iter().filter(|found| range.contains(&found.base)) {
+            prefixes.retain(|prefix| prefix.range.start != found.base);
+            all.insert(found.base, directories.segment(found.clone()));
         }
-        let segments = SegmentList::new(all.into_values().collect());
+        let mut segments = SegmentList::new(all.into_values().collect());
+        for prefix in prefixes.into_iter().chain(directories.prefixes(&inventory)) {
+            segments.set_prefix(prefix.range.start, Some(prefix));
+        }
         let gaps = segments.gaps_in(range);
         engine.log.set_gaps_are_lost(gaps.iter().all(|gap| past_lost(&lost, gap.start) >= gap.end));
         *engine.log.segments.write() = segments.clone();
@@ -526,7 +530,16 @@ impl ReadOnlyView {
         let mut end = self.known_end(scan).max(start);
         let mut changed = false;
         let lost = directories.registry().lost_positions();
+        let prefixes = directories.prefixes(&inventory);
         for found in inventory.segments {
+            let base = found.base;
+            let prefix = prefixes.iter().find(|prefix| prefix.range.start == base).cloned();
+            if let Some(Prefix { range, state: PrefixState::Offline, .. }) = &prefix
+                && scan.position().max(start) < range.end
+            {
+                // Like a whole segment that is offline: the queues need its records first.
+                break;
+            }
             // The writer may have grown or ended it.
             if let Some(known) = engine.log.snapshot().find(found.base) {
                 known.set_allocated_bytes(found.allocated.min(known.len_bytes()));
@@ -537,18 +550,32 @@ impl ReadOnlyView {
                 self.moved(&found)
             };
             if let Some(old) = old {
-                engine.log.install(&directories.segment(found), Some(&old));
+                engine.log.install_without(&directories.segment(found), Some(&old), prefix.clone());
                 changed = true;
             } else if found.base <= past_lost(&lost, end) && end < found.base + found.len {
                 end = found.base + found.len;
                 engine.log.segments.write().push(directories.segment(found));
                 changed = true;
             }
+            changed |= self.follow_prefix(base, prefix);
         }
         if changed {
             *scan = Scan::new(engine.log.snapshot(), scan.position());
         }
         Ok(changed)
+    }
+
+    /// Sets what the file of the known segment at `base` lacks. Returns true if that has changed.
+    fn follow_prefix(&self, base: Position, prefix: Option<Prefix>) -> bool {
+        let mut segments = self.engine.log.segments.write();
+        let state = |prefix: &Prefix| discriminant(&prefix.state);
+        let is_same = segments.prefix_at(base).map(state) == prefix.as_ref().map(state);
+        if is_same || segments.find(base).is_none() {
+            return false;
+        }
+        segments.set_prefix(base, prefix);
+        self.engine.losses.count_change();
+        true
     }
 
     /// Returns true if the file of the last segment may have been replaced by another one with the
@@ -614,7 +641,9 @@ impl ReadOnlyView {
                 continue;
             }
             // The error names a file, unless a range of the log is missing.
-            if error.path().is_none() || !self.find_segments(&mut self.seen.lock(), now)? {
+            let may_be_back =
+                error.path().is_some() || !self.engine.log.snapshot().prefixes().is_empty();
+            if !may_be_back || !self.find_segments(&mut self.seen.lock(), now)? {
                 return Err(error);
             }
         }

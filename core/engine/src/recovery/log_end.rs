@@ -86,6 +86,7 @@ impl Survey {
         }
         if let Some(gap) = report.offline.last()
             && gap.end >= report.end
+            && !self.snapshot.prefixes().iter().any(|prefix| prefix.range.end == gap.end)
         {
             return false;
         }

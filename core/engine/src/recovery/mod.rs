@@ -10,6 +10,7 @@ mod keys;
 mod log_end;
 mod offsets;
 mod open;
+mod prefixes;
 mod rewind;
 mod scan;
 mod survey;

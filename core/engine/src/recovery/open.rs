@@ -36,6 +36,7 @@ use crate::log::{
 use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
+use crate::recovery::prefixes::{complete_prefixes, flush_completed, replace_last_segment};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Survey, find_root, read_watermarks};
@@ -185,6 +186,12 @@ fn may_leave_files(survey: &Survey, end: Position) -> bool {
     !is_tidy && survey.acknowledged.is_none() && !survey.options.read_only
 }
 
+/// Completes the segments that have moved. Returns true if files have changed.
+fn finish_copies(survey: &Survey) -> bool {
+    let has_completed = complete_prefixes(survey);
+    survey.directories.drives().finish_moves(&survey.inventory) || has_completed
+}
+
 /// Fails if the store needs all its directories, wherever its log ends.
 fn check_may_be_partial(survey: &Survey) -> Result<()> {
     let why = if survey.watermarks.is_none() {
@@ -211,13 +218,17 @@ impl Survey {
     ) -> Result<Self> {
         let mut survey = Self::new(disk, clock, root, options)?;
         survey.inventory.check_files()?;
-        if !options.read_only && survey.directories.drives().finish_moves(&survey.inventory) {
+        if !options.read_only && finish_copies(&survey) {
             // It has the old names, and the locks of the directories.
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }
         if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;
+            if !options.read_only && survey.partial && replace_last_segment(&survey)? {
+                drop(survey);
+                survey = Self::new(disk, clock, root, options)?;
+            }
         }
         survey.queues.detect_case(disk.as_ref(), root)?;
         Ok(survey)
@@ -468,6 +479,9 @@ impl Survey {
         }
         let file = Slots::open_or_create(self.disk.as_ref(), &self.watermarks_path())?.0;
         let floors = Floors::open(self.disk.as_ref(), private_dir(&self.root).join(FLOORS))?;
+        if !self.clean || !self.inventory.failed_segments.is_empty() {
+            flush_completed(self);
+        }
         saved.failed_segments = self.remove_failed_segments();
         Ok((WatermarksFile::new(Some(file), saved), Some(floors)))
     }
@@ -492,7 +506,9 @@ impl Survey {
         for (id, bases) in entries {
             let mut files = inventory.failed_segments.iter().chain(&inventory.stale);
             let has_file = files.any(|file| file.directory == *id && bases.contains(&file.base));
-            if !is_partial && !has_file {
+            let mut prefixes = self.snapshot.prefixes().iter();
+            let has_prefix = prefixes.any(|prefix| bases.contains(&prefix.range.start));
+            if !is_partial && !has_file && !has_prefix {
                 if surplus > 0 {
                     surplus -= 1;
                     continue;

@@ -105,7 +105,7 @@ impl Survey {
             return Ok(false);
         }
         if let Some(last) = last
-            && self.snapshot.find(last).is_none()
+            && self.snapshot.file_at(last).is_none()
         {
             return Ok(self.partial || self.is_lost(&(last..last + 1)));
         }
@@ -120,7 +120,7 @@ impl Survey {
                 position = Position::new(lost.end).min(offset_table.position);
                 continue;
             }
-            let Some(segment) = self.snapshot.find(position) else { return Ok(false) };
+            let Some((segment, _)) = self.snapshot.file_at(position) else { return Ok(false) };
             let map = segment.map()?;
             let rest = position - segment.base()..segment.len_bytes();
             position = match RecordBuffer::default().classify(&map, rest, position.get())? {

@@ -319,16 +319,17 @@ fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
     known_fault("lost-root-forgets-state", value.is_some());
 }
 
+/// Such a stream writes without the pool.
 #[test]
-fn appends_continue_although_a_dead_disk_is_not_cached() {
+fn a_fast_stream_leaves_a_frozen_disk() {
     let machine = Machine::default();
-    let store = machine.open(options());
-    append(&store, 0..3);
-    store.flush().unwrap();
-    machine.shut_down(&active_directory(&store));
-    let outcomes: Vec<_> =
-        (0..3).map(|_| store.append_durable(&Message::new(TOPIC, 0, b"more"))).collect();
-    known_fault("uncached-dead-disk-stops-appends", outcomes[2].is_ok());
+    machine.disk.set_sparse(true);
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(4 << 20));
+    append(&store, 0..3000);
+    scheduler.set_delay(Some(Delay::Frozen(active_directory(&store))));
+    append(&store, 3000..3001);
+    known_fault("frozen-active-disk-stops-appends", scheduler.waited_ms() < PATIENCE_MS);
 }
 
 /// Seed 24003979. A store with one directory does not map a segment that it writes by calls.

@@ -98,7 +98,6 @@ pub fn unshare_mounts() -> Result<(), String> {
 
 /// The disks of one test. The fields are dropped in this order.
 struct Cell {
-    kind: Kind,
     durability: Durability,
     disk: Mount,
     /// The file system that has the image of `disk`, if that can get a bad sector.
@@ -115,7 +114,7 @@ impl Cell {
         let top = tempfile::tempdir().unwrap();
         let disk = Mount::image(&top.path().join("sick"), kind, smallest_bytes(kind))?;
         let medium = None;
-        Ok(Self { kind, durability, disk, medium, top, appended: 0.into(), trimmed: 0.into() })
+        Ok(Self { durability, disk, medium, top, appended: 0.into(), trimmed: 0.into() })
     }
 
     fn on_medium(kind: Kind, durability: Durability) -> Result<Self, String> {
@@ -123,7 +122,7 @@ impl Cell {
         let medium = Mount::image(&top.path().join("medium"), Kind::Btrfs, 256 * MIB)?;
         let disk = Mount::uncached_image(&medium.dir().join("sick"), kind, smallest_bytes(kind))?;
         let medium = Some(medium);
-        Ok(Self { kind, durability, disk, medium, top, appended: 0.into(), trimmed: 0.into() })
+        Ok(Self { durability, disk, medium, top, appended: 0.into(), trimmed: 0.into() })
     }
 
     fn root(&self) -> PathBuf {
@@ -311,15 +310,9 @@ fn check_frozen(cell: &Cell) {
     let store = cell.open();
     cell.append_into(&store, &cell.sick());
     let frozen = cell.disk.freeze();
-    // Only then does no appender touch the file. The other two can share blocks between files.
-    if cell.kind == Kind::Ext4 && cell.durability == Durability::Group {
-        cell.append(&store, 3);
-        assert!(active(&store).starts_with(cell.healthy()));
-        drop(frozen);
-    } else {
-        let has_returned = returns_before_thaw(frozen, || cell.append(&store, 3));
-        known_fault("frozen-active-disk-stops-appends", has_returned);
-    }
+    cell.append(&store, 3);
+    assert!(active(&store).starts_with(cell.healthy()));
+    drop(frozen);
     cell.finish_segment(&store);
     store.close().unwrap();
 

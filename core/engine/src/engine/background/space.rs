@@ -17,7 +17,7 @@ use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
 };
 use crate::index::consume_queue::{file_bytes_before, release};
-use crate::log::{LogState, Purpose, is_replicated, leave_slow_disk};
+use crate::log::{LogState, Purpose, end_incomplete_segment, is_replicated, leave_slow_disk};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -32,6 +32,9 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             delay_ms = delay_ms.min(REFUSED_PROBE_MS);
         }
         engine.log.evacuate_last();
+        if let Err(error) = end_incomplete_segment(&engine.log) {
+            log::debug!("cannot end a segment without its first records yet: {error}");
+        }
         leave_slow_disk(&engine.log);
         engine.log.forget_removed_files();
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))

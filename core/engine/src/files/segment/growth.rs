@@ -91,6 +91,11 @@ impl Segment {
         Ok(grown >= MAPPED_BYTES || file.is_reserved())
     }
 
+    /// Returns true if [`Segment::grow`] is known to need no disk for `end`.
+    pub(crate) fn has_grown_to(&self, end: Position) -> bool {
+        self.increment_end(end) - self.base() <= self.grown.load(Ordering::Acquire)
+    }
+
     /// Frees the increments after the one that contains `end`. Requires: the segment has ended, and
     /// its padding record ends there.
     pub(crate) fn release_after(&self, end: Position) -> Result<()> {

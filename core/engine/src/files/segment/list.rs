@@ -4,41 +4,85 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::files::segment::Segment;
+use crate::files::segment::{Prefix, PrefixState, Segment};
 
 /// The segments of a log, in order and without overlaps. They may have gaps, for example where a
-/// directory is offline.
+/// directory is offline. The prefix of a segment that cannot be read is a gap too.
 ///
 /// A clone is cheap, and does not change when segments are added to the original or removed from
 /// it. So readers clone the list of a log that is being written, and wait only while it is changed.
 #[derive(Clone, Debug, Default)]
-pub struct SegmentList(Arc<Vec<Arc<Segment>>>);
+pub struct SegmentList(Arc<Parts>);
+
+#[derive(Clone, Debug, Default)]
+struct Parts {
+    segments: Vec<Arc<Segment>>,
+    /// What the files of some of them lack, in order. There is one for each disk that has died.
+    prefixes: Vec<Prefix>,
+}
 
 impl SegmentList {
     /// Creates a list. Requires: `segments` are in order and do not overlap.
     #[must_use]
     pub(crate) fn new(segments: Vec<Arc<Segment>>) -> Self {
         assert_ordered(&segments);
-        Self(Arc::new(segments))
+        Self(Arc::new(Parts { segments, prefixes: Vec::new() }))
+    }
+
+    fn parts_mut(&mut self) -> &mut Parts {
+        Arc::make_mut(&mut self.0)
+    }
+
+    /// Returns the prefixes that the files of the segments lack, in order.
+    pub(crate) fn prefixes(&self) -> &[Prefix] {
+        &self.0.prefixes
+    }
+
+    /// Returns the one that contains `position`.
+    #[inline]
+    pub(crate) fn prefix_at(&self, position: Position) -> Option<&Prefix> {
+        self.prefixes().iter().find(|prefix| prefix.range.contains(&position))
+    }
+
+    /// Sets what the file of the segment at `base` lacks, if there is such a segment.
+    pub(crate) fn set_prefix(&mut self, base: Position, prefix: Option<Prefix>) {
+        if self.find(base).is_none() {
+            return;
+        }
+        let prefixes = &mut self.parts_mut().prefixes;
+        prefixes.retain(|other| other.range.start != base);
+        prefixes.extend(prefix);
+        prefixes.sort_by_key(|prefix| prefix.range.start);
+    }
+
+    /// Removes and returns the segments that are selected.
+    pub(crate) fn remove_if(
+        &mut self,
+        is_selected: impl Fn(&Segment) -> bool,
+    ) -> Vec<Arc<Segment>> {
+        let Parts { segments, prefixes } = self.parts_mut();
+        let removed: Vec<_> = segments.extract_if(.., |segment| is_selected(segment)).collect();
+        prefixes.retain(|prefix| !removed.iter().any(|one| one.covers(prefix.range.start)));
+        removed
     }
 
     /// Appends a segment.
     pub(crate) fn push(&mut self, segment: Arc<Segment>) {
-        let segments = Arc::make_mut(&mut self.0);
+        let segments = &mut self.parts_mut().segments;
         segments.push(segment);
         assert_ordered(segments);
     }
 
     /// Adds a segment in a gap.
     pub(crate) fn insert(&mut self, segment: Arc<Segment>) {
-        let segments = Arc::make_mut(&mut self.0);
+        let segments = &mut self.parts_mut().segments;
         segments.insert(segments.partition_point(|other| other.base() < segment.base()), segment);
         assert_ordered(segments);
     }
 
     /// Replaces the segment that has the same base as `copy`. Returns false if there is none.
     pub(crate) fn replace(&mut self, copy: &Arc<Segment>) -> bool {
-        let segments = Arc::make_mut(&mut self.0);
+        let segments = &mut self.parts_mut().segments;
         let Some(at) = segments.iter().position(|segment| segment.base() == copy.base()) else {
             return false;
         };
@@ -49,47 +93,70 @@ impl SegmentList {
 
     /// Removes and returns the segments that end at or before `start`.
     pub(crate) fn remove_before(&mut self, start: Position) -> Vec<Arc<Segment>> {
-        let count = self.0.partition_point(|segment| segment.end() <= start);
-        Arc::make_mut(&mut self.0).drain(..count).collect()
+        self.remove_if(|segment| segment.end() <= start)
     }
 
     /// Removes and returns the segments that start at or after `end`.
     pub(crate) fn remove_after(&mut self, end: Position) -> Vec<Arc<Segment>> {
-        let count = self.0.partition_point(|segment| segment.base() < end);
-        Arc::make_mut(&mut self.0).split_off(count)
+        self.remove_if(|segment| end <= segment.base())
     }
 
     /// Returns all segments, in order.
     #[must_use]
     pub fn segments(&self) -> &[Arc<Segment>] {
-        &self.0
+        &self.0.segments
     }
 
-    /// Returns the segment that contains `position`.
+    /// Returns the segment that contains `position`. To read it, use [`SegmentList::file_at`].
     #[must_use]
     pub fn find(&self, position: Position) -> Option<&Arc<Segment>> {
-        let after = self.0.partition_point(|segment| segment.base() <= position);
-        self.0.get(after.checked_sub(1)?).filter(|segment| segment.covers(position))
+        let after = self.segments().partition_point(|segment| segment.base() <= position);
+        self.segments().get(after.checked_sub(1)?).filter(|segment| segment.covers(position))
+    }
+
+    /// Returns the file that has the byte at `position`, and the positions for which it is used.
+    #[must_use]
+    pub fn file_at(&self, position: Position) -> Option<(&Arc<Segment>, Range<Position>)> {
+        self.file_from(position).filter(|(_, range)| range.start <= position)
+    }
+
+    /// Like [`SegmentList::file_at`], but in a gap, returns the next file.
+    #[inline]
+    pub(crate) fn file_from(&self, position: Position) -> Option<(&Arc<Segment>, Range<Position>)> {
+        let segment = self.from(position)?;
+        let Some(prefix) = self.prefix_at(segment.base()) else {
+            return Some((segment, segment.base()..segment.end()));
+        };
+        match &prefix.state {
+            PrefixState::InOldFile(old) if position < prefix.range.end => {
+                Some((old, prefix.range.clone()))
+            }
+            _ => Some((segment, prefix.range.end..segment.end())),
+        }
     }
 
     /// Returns the first segment that ends after `position`: the one that contains it or, in a gap,
     /// the next one.
     #[must_use]
     pub fn from(&self, position: Position) -> Option<&Arc<Segment>> {
-        self.0.get(self.0.partition_point(|segment| segment.end() <= position))
+        self.segments().get(self.segments().partition_point(|segment| segment.end() <= position))
     }
 
     /// Returns the last segment.
     #[must_use]
     pub fn last(&self) -> Option<&Arc<Segment>> {
-        self.0.last()
+        self.segments().last()
     }
 
     /// Returns the part of `range` that contains `position` and that no segment covers, if there is
     /// one.
     #[must_use]
     pub fn gap_at(&self, position: Position, range: Range<Position>) -> Option<Range<Position>> {
-        let (before, after) = self.0.split_at(self.0.partition_point(|one| one.end() <= position));
+        if let Some(prefix) = self.prefix_at(position) {
+            return if prefix.is_readable() { None } else { Some(prefix.range.clone()) };
+        }
+        let (before, after) =
+            self.segments().split_at(self.segments().partition_point(|one| one.end() <= position));
         let start = before.last().map_or(range.start, |last| last.end().max(range.start));
         let end = after.first().map_or(range.end, |next| next.base());
         Some(start..end).filter(|gap| gap.contains(&position))
@@ -98,7 +165,7 @@ impl SegmentList {
     /// Returns the ranges between two segments that no segment covers.
     #[must_use]
     pub fn gaps(&self) -> Vec<Range<Position>> {
-        match (self.0.first(), self.0.last()) {
+        match (self.segments().first(), self.segments().last()) {
             (Some(first), Some(last)) => self.gaps_in(first.base()..last.end()),
             _ => Vec::new(),
         }
@@ -110,9 +177,13 @@ impl SegmentList {
     pub fn gaps_in(&self, range: Range<Position>) -> Vec<Range<Position>> {
         let mut gaps = Vec::new();
         let mut at = range.start;
-        for segment in self.0.iter() {
-            if at < segment.base() {
-                gaps.push(at..segment.base());
+        for segment in self.segments().iter() {
+            let start = match self.prefix_at(segment.base()) {
+                Some(prefix) if !prefix.is_readable() => prefix.range.end,
+                _ => segment.base(),
+            };
+            if at < start {
+                gaps.push(at..start);
             }
             at = at.max(segment.end());
         }

@@ -4,6 +4,7 @@ pub mod name;
 
 mod growth;
 mod list;
+mod prefix;
 mod record_buffer;
 #[allow(clippy::module_inception)]
 mod segment;
@@ -16,6 +17,7 @@ pub use list::SegmentList;
 pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
+pub(crate) use prefix::{FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC};
 pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};
 pub(crate) use segment::FindMoved;
 pub(crate) use store_time::{is_dated_by_index, last_store_ms};

@@ -48,6 +48,8 @@ pub struct Segment {
     last_store_ms: AtomicI64,
     /// The segment in another directory that replaced this one.
     moved_to: OnceLock<Arc<Self>>,
+    /// True if that segment lacks a prefix, of which the readers of this one do not know.
+    is_copied_in_part: AtomicBool,
     /// Set if another process may move the file.
     finder: Option<Box<dyn FindMoved>>,
 }
@@ -116,6 +118,7 @@ impl Segment {
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),
             moved_to: OnceLock::new(),
+            is_copied_in_part: AtomicBool::new(false),
             finder: None,
         }
     }
@@ -148,9 +151,20 @@ impl Segment {
     ///
     /// # Panics
     /// If the segment was already replaced, or if `copy` covers a different range.
-    pub(crate) fn forward_to(&self, copy: &Arc<Self>) {
+    pub(crate) fn forward_to(&self, copy: &Arc<Self>, lacks_prefix: bool) {
+        self.is_copied_in_part.store(lacks_prefix, Ordering::Relaxed);
         assert_eq!((self.base, self.len), (copy.base, copy.len), "the copy covers another range");
         assert!(self.moved_to.set(Arc::clone(copy)).is_ok(), "the segment was already replaced");
+    }
+
+    /// Returns the copy to which access is redirected, if there is one.
+    fn copy(&self) -> Result<Option<&Arc<Self>>> {
+        let copy = self.moved_to.get();
+        if copy.is_some() && self.is_copied_in_part.load(Ordering::Relaxed) {
+            let text = "the disk of the segment has failed during the call";
+            return Err(Error::new(ErrorKind::Offline, text).at(&self.path));
+        }
+        Ok(copy)
     }
 
     /// Closes the file and the mapping of a segment that was replaced.
@@ -272,7 +286,7 @@ impl Segment {
     /// # Errors
     /// The same as [`Segment::map`], except for `Full`.
     pub fn map_for_writing(self: &Arc<Self>) -> Result<Arc<Map>> {
-        if let Some(copy) = self.moved_to.get() {
+        if let Some(copy) = self.copy()? {
             return copy.map_for_writing();
         }
         let map = self.map_with(|budget| {
@@ -289,7 +303,7 @@ impl Segment {
     }
 
     fn map_with(self: &Arc<Self>, reserve: impl Fn(&Budget) -> Result<()>) -> Result<Arc<Map>> {
-        if let Some(copy) = self.moved_to.get() {
+        if let Some(copy) = self.copy()? {
             return copy.map_with(reserve);
         }
         self.last_used.store(self.budget.tick(), Ordering::Relaxed);
@@ -336,7 +350,7 @@ impl Segment {
     /// # Errors
     /// The same as [`Segment::map`], except for `Full`.
     pub fn file(&self) -> Result<Arc<dyn File>> {
-        if let Some(copy) = self.moved_to.get() {
+        if let Some(copy) = self.copy()? {
             return copy.file();
         }
         if let Some(file) = &*self.file.lock() {
@@ -379,7 +393,7 @@ impl Segment {
         };
         // The segment may have been replaced in the meantime, and its own file removed.
         if opened.is_err()
-            && let Some(copy) = self.moved_to.get()
+            && let Some(copy) = self.copy()?
         {
             return copy.open_file(access);
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
+use crate::log::commit_log::lock_between_appends;
 use crate::log::tail::Tail;
 use crate::log::{Appender, Log, LogReader, LogState, Purpose, Suspects, truncate_log};
 use crate::record::{MessageView, PADDING_BYTES};
@@ -28,7 +29,7 @@ impl<'a> RawLog<'a> {
     /// Begins or ends [`LogState::Following`]. Appends that were admitted before the call have
     /// ended when it returns.
     pub fn set_fenced(&self, is_fenced: bool) {
-        let _tail = self.log.tail.lock();
+        let _tail = lock_between_appends(self.log);
         if is_fenced {
             self.log.status.enter(LogState::Following);
         } else {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::directory::retention::Directory;
 use crate::directory::{Abandoned, without_segments};
-use crate::disk::is_out_of_resources;
+use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::deletions::recover_deletions;
@@ -26,7 +26,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
-use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy};
+use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy, take_back_prefix};
 use crate::maintenance::loss::report::report_losses;
 use crate::record::PADDING_BYTES;
 
@@ -78,6 +78,7 @@ impl DirectoryRemoval<'_> {
                         reopen the store to use its segments";
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
         }
+        self.take_back_prefixes()?;
         if let Some(text) = why_still_needed(engine, directory) {
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
         }
@@ -91,7 +92,7 @@ impl DirectoryRemoval<'_> {
                 log::warn!("cannot remove the files of deleted segments: {error}");
             }
             let doubtful = engine.directories.registry().doubtful;
-            return Ok(Abandoned { lost: Vec::new(), doubtful });
+            return Ok(Abandoned { lost: lost_prefixes(engine, Some(directory.id)), doubtful });
         }
         self.rescue()?;
         let abandoned = abandoned_with(engine, Some(directory.id), was_clean)?;
@@ -109,6 +110,26 @@ impl DirectoryRemoval<'_> {
             Checkpointer::new(engine).reserve_offsets(&ends)?;
         }
         Ok(abandoned)
+    }
+
+    /// Copies the first records of other segments that only this directory has, if it can be read.
+    fn take_back_prefixes(&self) -> Result<()> {
+        let Self { engine, directory } = *self;
+        for prefix in engine.log.snapshot().prefixes().iter().filter(|one| one.awaits(directory.id))
+        {
+            match take_back_prefix(&engine.log, prefix.range.start) {
+                Ok(_) => engine.losses.count_change(),
+                Err(error)
+                    if is_device_error(&error)
+                        && error.path().is_some_and(|path| path.starts_with(&directory.path))
+                        && !directory.is_online() =>
+                {
+                    log::warn!("cannot save the first records of a segment: {error}");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     fn segments(&self) -> Vec<Arc<Segment>> {
@@ -227,7 +248,7 @@ impl DirectoryRemoval<'_> {
     /// Lets the running store continue without a directory that the registry no longer has.
     fn finish(&self, resume: impl FnOnce() -> Result<()>) -> Result<()> {
         let Self { engine, directory } = *self;
-        if directory.is_online() {
+        if directory.is_online() && lost_prefixes(engine, Some(directory.id)).is_empty() {
             return Ok(());
         }
         // No report is computed from half of the change.
@@ -289,6 +310,7 @@ fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> R
         let bases = kept.map(|segment| segment.base().get()).collect();
         let mut lost = without_segments(&doubtful, &bases, engine.directories.segment_len());
         lost.extend(numbers(&missing));
+        lost.extend(lost_prefixes(engine, directory));
         return Ok(Abandoned { lost, doubtful: Vec::new() });
     }
     let unknown = snapshot.gaps_in(engine.log.start()..Position::MAX_STORED);
@@ -297,7 +319,31 @@ fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> R
         let open = without(&missing, &engine.directories.registry().lost_positions());
         doubtful.extend(numbers(&without(&open, &lost)));
     }
-    Ok(Abandoned { lost: numbers(&lost), doubtful })
+    let mut lost = numbers(&lost);
+    lost.extend(lost_prefixes(engine, directory));
+    Ok(Abandoned { lost, doubtful })
+}
+
+/// Returns the prefixes that no directory can bring back without `directory`. If that is `None`,
+/// these are all that are offline, unless their directory is missing.
+fn lost_prefixes(engine: &Engine, directory: Option<u64>) -> Vec<Range<u64>> {
+    let mut others = engine.directories.registry().directories;
+    match directory {
+        Some(id) => others.retain(|other| other.id != id),
+        None => others.retain(Directory::is_missing),
+    }
+    let mut lost = Vec::new();
+    for prefix in engine.log.snapshot().prefixes() {
+        let may_have_it = |other: &Directory| match prefix.source {
+            Some(id) => other.id == id,
+            None => engine.log.saved.has_failed(other.id, prefix.range.start),
+        };
+        let is_kept = directory.is_none() && prefix.is_readable();
+        if !prefix.is_lost() && !is_kept && !others.iter().any(may_have_it) {
+            lost.push(prefix.range.clone());
+        }
+    }
+    numbers(&lost)
 }
 
 /// Returns the ranges of the log that have no segment outside of `directory`. If the end may be

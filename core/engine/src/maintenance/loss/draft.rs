@@ -18,6 +18,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) segment: Arc<Segment>,
+    /// The end of its prefix, if only that is lost.
+    pub(super) prefix_end: Option<Position>,
     /// The position after the last record.
     pub(super) end: Position,
     /// The position and the store time of the last record.
@@ -28,25 +30,32 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Creates the segment at `base`, in a directory that stays below `force`.
-    pub(super) fn new(directories: &Directories, base: Position) -> Result<Self> {
+    pub(super) fn new(
+        directories: &Directories,
+        base: Position,
+        prefix_end: Option<Position>,
+    ) -> Result<Self> {
         directories.probe();
         Ok(Self {
             segment: directories.allocator().create_below_force(base, 0)?,
+            prefix_end,
             end: base,
             last: None,
             buffer: Vec::new(),
         })
     }
 
-    /// Returns the positions of the segment.
+    /// Returns the positions that it restores.
     pub(super) fn positions(&self) -> Range<Position> {
-        self.segment.base()..self.segment.end()
+        self.segment.base()..self.prefix_end.unwrap_or(self.segment.end())
     }
 
     /// Returns true if a record can be at `position`: the hole before it can be filled.
     pub(super) fn has_room(&self, position: Position, size: u32) -> bool {
-        (position == self.end || position >= self.end + MIN_FILLER_BYTES)
-            && position + u64::from(size) + PADDING_BYTES <= self.segment.end()
+        let end = position + u64::from(size);
+        can_fill(self.end, position)
+            && end + PADDING_BYTES <= self.segment.end()
+            && self.prefix_end.is_none_or(|next| can_fill(end, next))
     }
 
     /// Adds a record at `position`, for which there is room.
@@ -115,4 +124,9 @@ impl Draft {
         }
         Ok(self.segment)
     }
+}
+
+/// Returns true if a record can begin at `next` after one that ends at `end`.
+fn can_fill(end: Position, next: Position) -> bool {
+    next == end || next >= end + MIN_FILLER_BYTES
 }

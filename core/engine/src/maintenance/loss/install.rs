@@ -16,6 +16,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::index::checkpoint::QueueName;
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
+use crate::log::copy_prefix;
 use crate::maintenance::loss::draft::Draft;
 
 /// The offsets of messages that get new index entries, in order, with these entries.
@@ -62,6 +63,11 @@ impl Restored {
     pub(super) fn install(mut self, engine: &Engine, lacks_keys: &mut bool) -> Result<bool> {
         let positions = self.draft.positions();
         self.add_changed(self.draft.end..positions.end);
+        let is_prefix = self.draft.prefix_end.is_some();
+        if is_prefix {
+            let store_ms = self.draft.last.map_or(engine.clock.now_ms(), |(_, store_ms)| store_ms);
+            self.draft.fill_to(positions.end, store_ms)?;
+        }
         let mut changes = Vec::new();
         let queues: Vec<_> = self
             .queues
@@ -75,7 +81,7 @@ impl Restored {
         }
         let old = engine.log.snapshot().find(positions.start).cloned();
         let has_orphans = changes.iter().any(|change| change.has_orphans);
-        if old.is_some() && (has_orphans || self.messages == 0) {
+        if old.is_some() && !is_prefix && (has_orphans || self.messages == 0) {
             return Ok(false);
         }
         let mut keys = self.keys.iter().flatten();
@@ -97,7 +103,11 @@ impl Restored {
                 Checkpointer::new(engine).rebuild_keys()?;
             }
             let _list = LossList::lock(engine);
-            let outcome = switch_to_restored(engine, guard, &segment, old.as_ref(), &changes, last);
+            let outcome = if is_prefix {
+                restore_prefix(engine, &segment, &changes, last)
+            } else {
+                switch_to_restored(engine, guard, &segment, old.as_ref(), &changes, last)
+            };
             engine.losses.count_change();
             outcome
         })
@@ -160,11 +170,47 @@ fn switch_to_restored(
         old.remove_durably()?;
         engine.log.remove_lost(|other| other.base() == old.base());
     }
+    change_queues(engine, &positions, changes, last)?;
+    engine.directories.drives().link_durably(segment)?;
+    let is_inserted = engine.log.install(segment, None);
+    if !is_inserted {
+        // Retention has passed it.
+        segment.remove_durably()?;
+    }
+    Ok(is_inserted)
+}
+
+/// Like [`switch_to_restored`], for a `draft` that has only the lost prefix of its segment.
+fn restore_prefix(
+    engine: &Engine,
+    draft: &Arc<Segment>,
+    changes: &[Change<'_>],
+    last: Option<(Position, i64)>,
+) -> Result<bool> {
+    let base = draft.base();
+    let snapshot = engine.log.snapshot();
+    let Some((segment, prefix)) = snapshot.find(base).zip(snapshot.prefix_at(base)) else {
+        return Ok(false);
+    };
+    change_queues(engine, &prefix.range, changes, last)?;
+    copy_prefix(&engine.directories, draft, segment, prefix.range.end)?;
+    segment.close_file();
+    engine.log.segments.write().set_prefix(base, None);
+    Ok(true)
+}
+
+/// Gives the queues their entries for the restored `positions`.
+fn change_queues(
+    engine: &Engine,
+    positions: &Range<Position>,
+    changes: &[Change<'_>],
+    last: Option<(Position, i64)>,
+) -> Result<()> {
     let mut starts_earlier = false;
     let indexing = engine.indexer.lock();
     for Change { queue, first, entries, is_changed, .. } in changes {
         if *is_changed {
-            queue.replace_entries(*first, entries, &positions)?;
+            queue.replace_entries(*first, entries, positions)?;
         }
         if let Some(at) = entries.iter().position(Option::is_some) {
             starts_earlier |= queue.lower_min(first + at as u64);
@@ -178,11 +224,5 @@ fn switch_to_restored(
     if starts_earlier || has_other_last {
         Checkpointer::new(engine).write(false)?;
     }
-    engine.directories.drives().link_durably(segment)?;
-    let is_inserted = engine.log.install(segment, None);
-    if !is_inserted {
-        // Retention has passed it.
-        segment.remove_durably()?;
-    }
-    Ok(is_inserted)
+    Ok(())
 }

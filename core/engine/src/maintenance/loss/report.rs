@@ -70,11 +70,12 @@ fn offline_ranges(
         let found = offline.iter().find(|directory| directory.id == segment.directory());
         let Some(directory) = found else { continue };
         let path = Some(directory.path.clone());
+        let start = snapshot.prefix_at(segment.base()).map_or(segment.base(), |one| one.range.end);
         match ranges.last_mut() {
-            Some((other, last)) if *other == path && last.end == segment.base() => {
+            Some((other, last)) if *other == path && last.end == start => {
                 last.end = segment.end();
             }
-            _ => ranges.push((path, segment.base()..segment.end())),
+            _ => ranges.push((path, start..segment.end())),
         }
     }
     // The segments of a directory that was offline when the store was opened are not known.
@@ -84,7 +85,12 @@ fn offline_ranges(
     let gaps = without(&snapshot.gaps_in(engine.log.start()..end), lost);
     // A read-only store does not continue after an abandoned range without a later segment.
     let gaps = without(&gaps, &engine.directories.registry().lost_positions());
-    ranges.extend(gaps.into_iter().map(|gap| (path.cloned(), gap)));
+    for gap in gaps {
+        let source = snapshot.prefix_at(gap.start).and_then(|prefix| prefix.source);
+        let known =
+            source.and_then(|id| Some(engine.directories.registry().find(id)?.path.clone()));
+        ranges.push((known.or_else(|| path.cloned()), gap));
+    }
     ranges.sort_by_key(|(_, range)| range.start);
     ranges
 }

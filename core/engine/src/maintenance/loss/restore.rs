@@ -22,7 +22,7 @@ use crate::index::checkpoint::{MissingRange, QueueName};
 use crate::index::consume_queue::IndexEntry;
 use crate::index::key_index::hash_record;
 use crate::index::missing::{Loss, Restoration};
-use crate::log::{MIN_FILLER_BYTES, Scan};
+use crate::log::{MIN_FILLER_BYTES, Scan, end_incomplete_segment};
 use crate::maintenance::loss::abandon::fill_lost_offsets;
 use crate::maintenance::loss::backup::{Backup, Unindexed};
 use crate::maintenance::loss::draft::Draft;
@@ -43,6 +43,7 @@ pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
         let error = Error::new(ErrorKind::Offline, why);
         return Err(error.with_advice("remove the directory before restoring its segments"));
     }
+    end_incomplete_segment(&engine.log)?;
     engine.flush_and_index_to(engine.log.appended())?;
     let before = report_losses(engine)?;
     let mut restore = Restore::new(engine)?;
@@ -71,6 +72,7 @@ fn forget_restored(engine: &Engine, guard: &ChangeGuard<'_>) -> Result<()> {
     let snapshot = engine.log.snapshot();
     let segments = snapshot.segments().iter();
     let present: Vec<_> = segments.map(|segment| segment.base()..segment.end()).collect();
+    let present = without(&present, &snapshot.gaps());
     guard.save_registry(|registry| {
         let lost = without(&registry.lost_positions(), &present).into_iter();
         registry.lost = lost.map(|range| range.start.get()..range.end.get()).collect();
@@ -108,19 +110,20 @@ impl<'a> Restore<'a> {
         let lost = list.ranges(&gaps)?;
         drop(list);
         let registry = engine.directories.registry();
-        let mut complete = snapshot.segments().to_vec();
+        let mut complete = snapshot.clone();
         let partial: Vec<_> = lost.iter().filter(|range| range.is_partial()).collect();
-        complete.retain(|segment| {
+        complete.remove_if(|segment| {
             let lacks_messages = partial.iter().any(|range| {
                 range.positions.start < segment.end() && segment.base() < range.positions.end
             });
             let is_online = registry.find(segment.directory()).is_some_and(|one| one.is_online());
             let is_finished = segment.end() <= engine.log.flushed();
-            !(lacks_messages && is_online && is_finished && segment.is_writable())
+            let is_whole = snapshot.prefix_at(segment.base()).is_none();
+            lacks_messages && is_online && is_finished && is_whole && segment.is_writable()
         });
         let all = engine.log.start()..engine.log.appended();
         let offline = without(&snapshot.gaps_in(all.clone()), &gaps);
-        let slots = without(&SegmentList::new(complete).gaps_in(all), &offline);
+        let slots = without(&complete.gaps_in(all), &offline);
         let mut ranges = describe(engine, &slots)?;
         for range in lost.iter() {
             let at = slots.partition_point(|slot| slot.end <= range.positions.start);
@@ -340,7 +343,7 @@ impl<'a> Restore<'a> {
         current.draft.add(view, position)?;
         self.end = entry.end();
         if view.has_index_entry() {
-            let was_lost = old.is_none() || self.engine.log.snapshot().find(position).is_none();
+            let was_lost = old.is_none() || self.engine.log.snapshot().file_at(position).is_none();
             current.messages += u64::from(was_lost);
         }
         if view.has_index_entry() && old.is_none() {
@@ -362,8 +365,11 @@ impl<'a> Restore<'a> {
         let at = self.slots.partition_point(|slot| slot.end <= position);
         let names = self.ranges[at].runs.iter().map(|(name, _)| (Arc::clone(name), Vec::new()));
         let queues: BTreeMap<QueueName, _> = names.collect();
+        let prefix_end = self.engine.log.snapshot().prefix_at(base).map(|prefix| prefix.range.end);
         let draft =
-            Draft::new(&self.engine.directories, base).map_err(|error| match error.kind() {
+            Draft::new(&self.engine.directories, base, prefix_end).map_err(|error| match error
+                .kind()
+            {
                 ErrorKind::Full => error.with_advice("add a directory, and restore again"),
                 _ => error,
             })?;
@@ -410,7 +416,7 @@ impl<'a> Restore<'a> {
                 let current = self.current.as_mut().expect("begun above");
                 // Retention dates a segment by its records.
                 let time_ms = time_ms.unwrap_or_else(|| engine.clock.now_ms());
-                if len >= MIN_FILLER_BYTES + PADDING_BYTES {
+                if current.draft.has_room(base, MIN_FILLER_BYTES as u32) {
                     current.draft.fill_to(base + MIN_FILLER_BYTES, time_ms)?;
                 }
                 current.add_changed(base..current.draft.end);

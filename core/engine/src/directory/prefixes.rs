@@ -1,0 +1,74 @@
+//! Finds the segments whose files lack a prefix, and the old files that have it.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use crate::base::offsets::Position;
+use crate::directory::registry::is_lost;
+use crate::directory::watermarks::SavedWatermarks;
+use crate::disk::{Access, Disk, ok_unless_exhausted};
+use crate::error::Result;
+use crate::files::segment::{Prefix, PrefixState, SegmentLocation};
+
+/// A prefix, and its old file if a directory has that.
+#[derive(Debug)]
+pub(crate) struct FoundPrefix {
+    pub(crate) prefix: Prefix,
+    pub(crate) old_file: Option<SegmentLocation>,
+}
+
+/// Returns the prefixes that the files of `segments` lack, in order. Removes their old files from
+/// both lists, so that they are neither used nor deleted. Requires: `segments` are in order.
+pub(super) fn take_prefixes(
+    disk: &dyn Disk,
+    segments: &mut Vec<SegmentLocation>,
+    failed: &mut Vec<SegmentLocation>,
+    saved: Option<&SavedWatermarks>,
+    lost: &[Range<u64>],
+) -> Result<Vec<FoundPrefix>> {
+    let mut prefixes: Vec<FoundPrefix> = Vec::new();
+    for copy in candidates(segments, saved, lost) {
+        let Some(marker) = ok_unless_exhausted(read_marker(disk, &copy))? else {
+            // Whoever reads the segment reports the error.
+            failed.retain(|other| other.base != copy.base);
+            continue;
+        };
+        let Some(mut prefix) = marker else { continue };
+        let is_old = |other: &mut SegmentLocation| {
+            let is_same = other.base == copy.base && other.len == copy.len;
+            is_same && other.directory != copy.directory && prefix.awaits(other.directory)
+        };
+        if !segments.contains(&copy) {
+            continue;
+        }
+        let mut old_files: Vec<_> = failed.extract_if(.., is_old).collect();
+        old_files.extend(segments.extract_if(.., is_old));
+        if is_lost(lost, &(copy.base.get()..prefix.range.end.get())) {
+            prefix.state = PrefixState::Lost;
+            old_files.clear();
+        }
+        prefixes.push(FoundPrefix { prefix, old_file: old_files.pop() });
+    }
+    Ok(prefixes)
+}
+
+/// Returns the files that may have a marker. Reading all of them would slow down each opening.
+fn candidates(
+    segments: &[SegmentLocation],
+    saved: Option<&SavedWatermarks>,
+    lost: &[Range<u64>],
+) -> Vec<SegmentLocation> {
+    let pairs = segments.windows(2).filter(|pair| pair[0].base == pair[1].base);
+    let duplicates: BTreeSet<_> = pairs.map(|pair| pair[0].base).collect();
+    let is_candidate = |base: Position| {
+        let at = lost.partition_point(|range| range.end <= base.get());
+        duplicates.contains(&base)
+            || saved.is_some_and(|saved| saved.has_failed_anywhere(base))
+            || lost.get(at).is_some_and(|range| range.contains(&base.get()))
+    };
+    segments.iter().filter(|found| is_candidate(found.base)).cloned().collect()
+}
+
+fn read_marker(disk: &dyn Disk, found: &SegmentLocation) -> Result<Option<Prefix>> {
+    Prefix::read(disk.open(&found.path, Access::Read)?.as_ref(), found.base)
+}

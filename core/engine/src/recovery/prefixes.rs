@@ -1,0 +1,112 @@
+//! The part of an opening that continues a log without its last segment, and that completes the
+//! segments whose disks are back. Each change needs a new survey.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::disk::ok_unless_exhausted;
+use crate::disk::slots::Slots;
+use crate::error::Result;
+use crate::files::segment::{MARKER_BYTES, Prefix, PrefixState};
+use crate::log::{MIN_FILLER_BYTES, complete_from_old_file, write_placeholder};
+use crate::record::PADDING_BYTES;
+use crate::recovery::survey::Survey;
+
+/// Copies the prefixes whose old files were found. Returns true if there were any.
+pub(super) fn complete_prefixes(survey: &Survey) -> bool {
+    let mut is_changed = false;
+    for prefix in survey.snapshot.prefixes().iter().filter(|prefix| prefix.is_readable()) {
+        let segment = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
+        let outcome = match complete_from_old_file(&survey.directories, segment, prefix) {
+            Ok(Some(old)) if old.is_writable() => {
+                is_changed = true;
+                survey.directories.drives().remove_file(&old)
+            }
+            outcome => outcome.map(|old| is_changed |= old.is_some()),
+        };
+        if let Err(error) = outcome {
+            log::warn!("the old file of a segment remains: {error}");
+        }
+    }
+    is_changed
+}
+
+/// Creates a new file for the last segment of a store that was closed cleanly, if its directory is
+/// missing. All its records become a prefix. Returns true if it did.
+pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
+    let Some(end) = proven_end(survey) else { return Ok(false) };
+    let directories = &survey.directories;
+    let registry = directories.registry();
+    let base = Position::new(end.get() / registry.segment_len * registry.segment_len);
+    let mut saved = survey.watermarks.clone().expect("the end is saved");
+    let mut sources = Vec::new();
+    let mut avoided = Vec::new();
+    for row in &registry.directories {
+        if row.is_missing() && !row.is_cut(base) {
+            sources.push(row.id);
+        } else if saved.has_failed(row.id, base) {
+            avoided.push(row.id);
+        }
+    }
+    let source = match sources[..] {
+        [only] => Some(only),
+        // The file of an earlier failure could be taken for the right one.
+        [_, _, ..] if !saved.has_failed_anywhere(base) => None,
+        _ => return Ok(false),
+    };
+    let is_too_short = base < end && end < base + MIN_FILLER_BYTES;
+    if is_too_short || !sources.iter().all(|&id| saved.add_failed(id, base, false)) {
+        return Ok(false);
+    }
+    directories.probe();
+    let created = directories.allocator().create_copy(base, end - base + PADDING_BYTES, &avoided);
+    // The opening then names the missing directories.
+    let Some(segment) = ok_unless_exhausted(created)? else { return Ok(false) };
+    let file = segment.file()?;
+    if base < end {
+        let prefix = Prefix { range: base..end, source, state: PrefixState::Offline };
+        write_placeholder(file.as_ref(), &prefix, survey.rocketmq.log_time_ms)?;
+    }
+    file.sync()?;
+    // The opening may have added the directory of the new file.
+    directories.persist()?;
+    let (mut marks, _) = Slots::open_or_create(survey.disk.as_ref(), &survey.watermarks_path())?;
+    marks.write(&saved.encode())?;
+    directories.drives().link_durably(&segment)?;
+    Ok(true)
+}
+
+/// Returns the end of a log whose last segment is missing, if the root has all its offsets.
+fn proven_end(survey: &Survey) -> Option<Position> {
+    let end = survey.clean_end()?;
+    let table = survey.offset_table.as_ref()?;
+    let (_, last_ms) = table.last?;
+    let registry = survey.directories.registry();
+    let mut abandoned = registry.lost.iter().chain(&registry.doubtful);
+    let is_proven = survey.snapshot.from(end).is_none()
+        && table.position == end
+        // Otherwise a RocketMQ broker has continued the log.
+        && last_ms == survey.rocketmq.log_time_ms
+        && abandoned.all(|range| range.end <= end.get() - end.get() % registry.segment_len);
+    if is_proven { Some(end) } else { None }
+}
+
+/// Flushes the start of each segment that may just have got its prefix back. A process may have
+/// been killed before that, and the old file is about to be deleted.
+pub(super) fn flush_completed(survey: &Survey) {
+    let Some(saved) = &survey.watermarks else { return };
+    for segment in survey.snapshot.segments() {
+        let base = segment.base();
+        let is_copy =
+            saved.has_failed_anywhere(base) && !saved.has_failed(segment.directory(), base);
+        if !is_copy || !segment.is_writable() {
+            continue;
+        }
+        let flushed = Arc::clone(segment);
+        let flush = move || flushed.sync_bytes(base..base + MARKER_BYTES.min(flushed.len_bytes()));
+        if let Err(error) = survey.directories.drives().call(segment.directory(), flush) {
+            log::warn!("cannot flush a segment that has moved: {error}");
+        }
+        segment.close_file();
+    }
+}

@@ -1,0 +1,122 @@
+//! The disk of the active segment goes away with nothing cached, and comes back. The store runs on
+//! copies of the disks here, so that any crash of a run can be followed by this.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use spanlog::config::Role;
+use spanlog::embedding::Task;
+use spanlog::internal::disk::MemDisk;
+use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
+
+use super::guarantees::Guarantee::{FailingDisk, Offsets, Survival};
+use super::guarantees::{Checked, ensure};
+use super::maintenance::verify;
+use super::world::World;
+use crate::fault_disk::{Conditions, FaultDisk};
+
+const TOPIC: &str = "active-disk";
+
+/// Checks that appends continue without that disk, and that nothing is missing after its return.
+/// Requires: the store has crashed.
+pub fn check_active_disk(world: &World) -> Checked {
+    // A clone, so that the rest of the run does not depend on this check.
+    let mut rng = world.rng.clone();
+    if !world.faults.is_empty() || world.has_few_maps() || rng.u32(..3) > 0 {
+        return Ok(());
+    }
+    let mem = Arc::new(world.mem.kill());
+    let disk = FaultDisk::new(mem.clone());
+    // The caller opens the store next, and judges such a failure.
+    let Ok(store) = world.open_on(&disk, options(world)) else { return Ok(()) };
+    let writable = store.disks()?.into_iter().filter(|row| row.role == Role::ReadWrite);
+    if writable.count() < 2 || !verify(&disk, &world.clock, &world.root, None)?.is_sound() {
+        return Ok(());
+    }
+    let mut trial = Trial { world, rng, mem, disk, store, count: 0 };
+    FailingDisk.require("work without the active disk", trial.run())
+}
+
+fn options(world: &World) -> Options {
+    world.options.clone().shared(false).deliver(false)
+}
+
+struct Trial<'a> {
+    world: &'a World,
+    rng: Rng,
+    mem: Arc<MemDisk>,
+    disk: FaultDisk,
+    store: Store,
+    /// The number of messages of [`TOPIC`]. All are durable.
+    count: u64,
+}
+
+impl Trial<'_> {
+    fn run(&mut self) -> Checked {
+        self.append()?;
+        let lost_bytes = self.missing_bytes()?;
+        self.take_disk_away()?;
+        self.append()?;
+        if self.rng.bool() {
+            self.store.run(Task::Probe)?;
+            self.append()?;
+        }
+        self.disk.set_conditions(Conditions::default());
+        self.disk.fail_from(self.rng.u64(1..80));
+        // The process ends during this, or just after it.
+        drop(self.store.run(Task::Probe));
+        self.crash()?;
+        self.crash()?;
+
+        let batch = self.store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new())?;
+        let count = self.count;
+        ensure!(Survival, batch.len() as u64 == count, "{} of {count} are left", batch.len());
+        ensure!(Survival, self.missing_bytes()? == lost_bytes, "{:?}", self.store.losses());
+        let found = verify(&self.disk, &self.world.clock, &self.world.root, None)?;
+        ensure!(Survival, found.is_sound(), "{:?}", found.findings());
+        Ok(())
+    }
+
+    fn missing_bytes(&self) -> Checked<u64> {
+        Ok(self.store.losses()?.iter().map(|loss| loss.bytes).sum())
+    }
+
+    fn append(&mut self) -> Checked {
+        for _ in 0..self.rng.u32(1..5) {
+            let body = vec![1; self.rng.usize(..1000)];
+            let offset = self.store.append_durable(&Message::new(TOPIC, 0, &body))?.queue_offset;
+            ensure!(Offsets, offset.get() == self.count, "{offset}, expected {}", self.count);
+            self.count += 1;
+        }
+        Ok(())
+    }
+
+    /// Kills the disk, or unmounts it while the store is closed.
+    fn take_disk_away(&mut self) -> Checked {
+        let mut conditions = Conditions::default();
+        let mut dir: PathBuf = self.store.segments()?.pop().expect("a message was appended").path;
+        dir.pop();
+        if self.rng.bool() {
+            conditions.failing.push(dir.clone());
+            conditions.shut_down.push(dir);
+            conditions.is_evicted = true;
+            self.disk.set_conditions(conditions);
+            return Ok(());
+        }
+        self.store.close()?;
+        conditions.unmounted = Some(dir);
+        self.disk.set_conditions(conditions);
+        self.store = self.world.open_on(&self.disk, options(self.world))?;
+        Ok(())
+    }
+
+    fn crash(&mut self) -> Checked {
+        let rng = &mut self.rng;
+        let crashed = if rng.bool() { self.mem.kill() } else { self.mem.crash(&mut || rng.bool()) };
+        self.mem = Arc::new(crashed);
+        self.disk = FaultDisk::new(self.mem.clone());
+        self.store = self.world.open_on(&self.disk, options(self.world))?;
+        Ok(())
+    }
+}

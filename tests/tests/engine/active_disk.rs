@@ -1,0 +1,358 @@
+//! The disk of the active segment freezes, dies with nothing cached, or is missing at the start.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::Durability;
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::repair::{StoreCopy, Verification};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::Delay;
+use spanlog_tests::small_store::{
+    QUEUES, ROOT, TOPIC, append, bare_options, check, files, fixed_clock, numbers, open, options,
+    survivors,
+};
+
+/// The messages that are only on the dead disk. They fill more than one page.
+const OLD: u32 = 30;
+const ALL: u32 = 36;
+const OLD_FILE: &str = "/d0/00000000000000000000";
+
+fn one_segment() -> Options {
+    options().segment_size(32 << 10)
+}
+
+fn both_durabilities() -> [Options; 2] {
+    [one_segment(), one_segment().durability(Durability::Group)]
+}
+
+fn active_directory(store: &Store) -> PathBuf {
+    store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
+}
+
+fn running(options: Options) -> (Machine, Store) {
+    let machine = Machine::default();
+    let store = machine.open(options);
+    append(&store, 0..OLD);
+    store.flush().unwrap();
+    (machine, store)
+}
+
+fn die_and_append(machine: &Machine, store: &Store) {
+    machine.shut_down(Path::new("/d0"));
+    append(store, OLD..ALL);
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+}
+
+fn after_death(options: Options) -> (Machine, Store) {
+    let (machine, store) = running(options);
+    die_and_append(&machine, &store);
+    (machine, store)
+}
+
+fn bring_back(machine: &Machine, store: &Store) {
+    machine.end_faults();
+    // The first probe finds that the disk works.
+    machine.probe_after(store, 60_000);
+    machine.probe_after(store, 1000);
+}
+
+fn check_old_are_offline(store: &Store) {
+    assert_eq!(numbers(store, 0).unwrap_err().kind(), ErrorKind::Offline);
+    let first_new = QueueOffset::new((OLD / QUEUES).into());
+    assert_eq!(store.read(TOPIC, 0, first_new, ReadLimits::new()).unwrap().len(), 2);
+    let [loss] = &store.losses().unwrap()[..] else { panic!("{:?}", store.losses()) };
+    assert_eq!((loss.is_offline, loss.messages), (true, OLD.into()));
+    assert_eq!(loss.directory.as_deref(), Some(Path::new("/d0")));
+}
+
+fn check_sound(disk: &Arc<MemDisk>) {
+    let mut verification =
+        Verification::on(disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.is_sound(), "{:?}", verification.findings());
+}
+
+fn check_whole(disk: &Arc<MemDisk>, store: &Store, count: u32) {
+    check(store, 0..count);
+    assert_eq!(store.losses().unwrap(), []);
+    store.close().unwrap();
+    check_sound(disk);
+}
+
+fn has_old_file(disk: &MemDisk) -> bool {
+    disk.stat(Path::new(OLD_FILE)).unwrap().is_some()
+}
+
+#[test]
+fn appends_leave_a_frozen_disk_and_its_late_write_does_no_harm() {
+    for options in both_durabilities() {
+        for is_sparse in [false, true] {
+            let machine = Machine::default();
+            machine.disk.set_sparse(is_sparse);
+            let scheduler = machine.schedule();
+            let store = machine.open(options.clone());
+            append(&store, 0..OLD);
+            let reader = open(&machine.mem, bare_options().read_only(true)).unwrap();
+            scheduler.set_delay(Some(Delay::Frozen("/d0".into())));
+            append(&store, OLD..ALL);
+            store.flush().unwrap();
+            assert!(scheduler.waited_ms() < 1000, "{} ms", scheduler.waited_ms());
+            scheduler.set_delay(None);
+            bring_back(&machine, &store);
+            check_whole(&machine.mem, &store, ALL);
+            assert!(!has_old_file(&machine.mem));
+            check(&reader, 0..ALL);
+        }
+    }
+}
+
+#[test]
+fn an_append_waits_for_a_frozen_disk_if_its_segment_cannot_move() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(one_segment());
+    append(&store, 0..OLD);
+    // The store has not noticed that yet.
+    machine.mem.set_read_only(Path::new("/d1"), true);
+    machine.mem.set_read_only(Path::new("/d2"), true);
+    scheduler.set_delay(Some(Delay::Frozen("/d0".into())));
+    append(&store, OLD..ALL);
+    assert_eq!(active_directory(&store), Path::new("/d0"));
+    check_whole(&machine.mem, &store, ALL);
+}
+
+#[test]
+fn appends_continue_without_uncached_records_which_return_with_their_disk() {
+    for options in both_durabilities() {
+        let (machine, store) = after_death(options);
+        check_old_are_offline(&store);
+        machine.probe_after(&store, 1000);
+        check_old_are_offline(&store);
+        bring_back(&machine, &store);
+        assert!(!has_old_file(&machine.mem));
+        check_whole(&machine.mem, &store, ALL);
+    }
+}
+
+/// They are not durable, so their disk could not bring them back.
+#[test]
+fn the_cached_end_of_the_segment_is_copied() {
+    let (machine, store) = running(one_segment());
+    append(&store, OLD..OLD + 3);
+    machine.shut_down(Path::new("/d0"));
+    machine.probe_after(&store, 1000);
+    append(&store, OLD + 3..ALL);
+    let readable = survivors(&store).numbers;
+    assert!((1..OLD).contains(&readable[0]), "{readable:?}");
+    assert_eq!(readable, Vec::from_iter(readable[0]..ALL));
+}
+
+#[test]
+fn a_prefix_of_many_fillers_returns() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(16 << 20));
+    append(&store, 0..OLD);
+    for _ in 0..70 {
+        store.append_durable(&Message::new("long", 0, &[7; 100_000])).unwrap();
+    }
+    die_and_append(&machine, &store);
+
+    // This is what RocketMQ reads.
+    let path = store.segments().unwrap()[0].path.clone();
+    let alone = Arc::new(MemDisk::new());
+    alone.write(Path::new(OLD_FILE), &machine.mem.read(&path).unwrap().unwrap());
+    check(&open(&alone, options().segment_size(16 << 20)).unwrap(), OLD..ALL);
+
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}
+
+#[test]
+fn a_second_disk_may_die_and_either_one_may_return_first() {
+    for last in [0, 1] {
+        let (machine, store) = after_death(one_segment().directory("/d3"));
+        machine.probe_after(&store, 1000);
+        append(&store, ALL..2 * ALL);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        let dead = [PathBuf::from("/d0"), active_directory(&store)];
+        machine.shut_down_all(&dead);
+        append(&store, 2 * ALL..3 * ALL);
+        machine.shut_down(&dead[last]);
+        machine.probe_after(&store, 60_000);
+        machine.probe_after(&store, 1000);
+        assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline));
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, 3 * ALL);
+    }
+}
+
+#[test]
+fn the_store_opens_after_a_crash_while_the_disk_is_still_dead() {
+    let (machine, store) = after_death(one_segment().checkpoint_bytes(1 << 30));
+    for task in [Task::Probe, Task::Index, Task::Flush, Task::Checkpoint] {
+        store.run(task).unwrap();
+    }
+    let mem = Arc::new(machine.mem.crash(&mut || false));
+    let machine = Machine { disk: Arc::new(FaultDisk::new(mem.clone())), mem, ..machine };
+    machine.set_unmounted(Some(Path::new("/d0")));
+    let store = machine.open(bare_options());
+    check_old_are_offline(&store);
+    append(&store, ALL..ALL + 3);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL + 3);
+}
+
+#[test]
+fn a_crash_at_any_call_of_the_return_loses_nothing() {
+    for nth in 1.. {
+        let (machine, store) = after_death(one_segment());
+        machine.end_faults();
+        machine.disk.fail_from(nth);
+        machine.probe_after(&store, 60_000);
+        machine.probe_after(&store, 1000);
+        for crashed in [machine.mem.kill(), machine.mem.crash(&mut || false)].map(Arc::new) {
+            check(&open(&crashed, bare_options().read_only(true)).unwrap(), 0..ALL);
+            let _reopened = open(&crashed, bare_options()).unwrap();
+            // The old file is gone by now, so the copy has to be durable.
+            let again = Arc::new(crashed.crash(&mut || false));
+            check_whole(&again, &open(&again, bare_options()).unwrap(), ALL);
+        }
+        if !has_old_file(&machine.mem) {
+            break;
+        }
+        assert!(nth < 1000, "the prefix never returns");
+    }
+}
+
+#[test]
+fn the_prefix_returns_although_the_marks_are_lost() {
+    let (machine, store) = after_death(one_segment());
+    store.close().unwrap();
+    machine.mem.lose(&Path::new(ROOT).join(".spanlog/marks"));
+    check_whole(&machine.mem, &open(&machine.mem, bare_options()).unwrap(), ALL);
+}
+
+#[test]
+fn a_reader_in_another_process_follows_the_death_and_the_return() {
+    let (machine, store) = running(one_segment());
+    let reader = machine.open(bare_options().read_only(true));
+    die_and_append(&machine, &store);
+    store.run(Task::Checkpoint).unwrap();
+    reader.wait_indexed().unwrap();
+    check_old_are_offline(&reader);
+    bring_back(&machine, &store);
+    check(&reader, 0..ALL);
+}
+
+#[test]
+fn an_abandoned_prefix_is_reported_and_a_backup_restores_it() {
+    for rebuilds_queues in [false, true] {
+        let (machine, mut store) = running(one_segment());
+        let backup =
+            Store::open_on(machine.mem.clone(), fixed_clock(), "/backup", bare_options()).unwrap();
+        let mut copy = StoreCopy::new(&store, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+        backup.close().unwrap();
+        die_and_append(&machine, &store);
+        store.remove_directory("/d0").unwrap();
+        if rebuilds_queues {
+            store.close().unwrap();
+            check_sound(&machine.mem);
+            machine.mem.lose(&Path::new(ROOT).join("consumequeue"));
+            store = machine.open(bare_options());
+        }
+        let [loss] = &store.losses().unwrap()[..] else { panic!("{:?}", store.losses()) };
+        assert_eq!((loss.is_offline, loss.messages), (false, OLD.into()));
+        let cursor = store.cursor(TOPIC, "audit", CursorOptions::new()).unwrap();
+        let mut delivered = 0;
+        for _ in 0..QUEUES {
+            delivered += cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len() as u32;
+        }
+        assert_eq!(delivered, ALL - OLD);
+
+        assert_eq!(store.restore("/backup").unwrap().messages, u64::from(OLD));
+        check_whole(&machine.mem, &store, ALL);
+    }
+}
+
+#[test]
+fn the_removal_of_another_disk_does_not_abandon_the_prefix() {
+    let (machine, store) = after_death(one_segment());
+    let other = if active_directory(&store) == Path::new("/d1") { "/d2" } else { "/d1" };
+    machine.shut_down_all(&["/d0".into(), other.into()]);
+    store.remove_directory(other).unwrap();
+    check_old_are_offline(&store);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}
+
+#[test]
+fn the_old_file_is_deleted_if_its_records_have_expired() {
+    let (machine, store) = after_death(one_segment());
+    machine.probe_after(&store, 1000);
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert_eq!(store.losses().unwrap(), []);
+    bring_back(&machine, &store);
+    store.run(Task::Clean).unwrap();
+    assert!(!has_old_file(&machine.mem));
+}
+
+#[test]
+fn a_closed_store_opens_without_the_disk_of_its_last_segment() {
+    for options in both_durabilities() {
+        let (machine, store) = running(options);
+        store.close().unwrap();
+        machine.set_unmounted(Some(Path::new("/d0")));
+        let store = machine.open(bare_options());
+        append(&store, OLD..ALL);
+        check_old_are_offline(&store);
+        store.close().unwrap();
+        let store = machine.open(bare_options());
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, ALL);
+    }
+}
+
+#[test]
+fn such_an_opening_may_end_at_any_call() {
+    for nth in 1.. {
+        let (machine, store) = running(one_segment());
+        store.close().unwrap();
+        machine.set_unmounted(Some(Path::new("/d0")));
+        machine.disk.fail_from(nth);
+        let outcome = open(&machine.disk, bare_options());
+        let crashed = Arc::new(machine.mem.crash(&mut || nth % 2 == 0));
+        check_whole(&crashed, &open(&crashed, bare_options()).unwrap(), OLD);
+        if outcome.is_ok() {
+            break;
+        }
+        assert!(nth < 1000, "{outcome:?}");
+    }
+}
+
+/// Nothing on the other disks shows that the root is an older copy.
+#[test]
+fn records_that_an_older_root_does_not_know_are_set_aside() {
+    let (machine, store) = running(one_segment());
+    store.close().unwrap();
+    let later = Arc::new(machine.mem.kill());
+    let store = open(&later, bare_options()).unwrap();
+    store.append_durable(&Message::new(TOPIC, 0, b"unknown")).unwrap();
+    let bytes = later.read(Path::new(OLD_FILE)).unwrap().unwrap();
+    machine.mem.write(Path::new(OLD_FILE), &bytes);
+
+    machine.set_unmounted(Some(Path::new("/d0")));
+    let store = machine.open(bare_options());
+    append(&store, OLD..ALL);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+    let mut paths = files(machine.mem.as_ref(), Path::new("/")).into_iter();
+    assert!(paths.any(|(path, _)| machine.mem.read(&path).unwrap().as_ref() == Some(&bytes)));
+}

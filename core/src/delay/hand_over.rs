@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use spanlog_engine::directory::check_present;
 use spanlog_engine::disk::{Disk, store_dir_exists};
 use spanlog_engine::engine::background::fill_reserved_offsets;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::engine::losses::prepare_for_broker;
+use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::name::parse_segment_name;
 use spanlog_engine::log::LogState;
 
@@ -45,12 +45,7 @@ impl ParkingState {
     /// See [`Store::hand_over`](crate::Store::hand_over).
     pub fn hand_over(&mut self) -> Result<()> {
         self.engine.check_writable()?;
-        let directories = self.engine.directories().all();
-        check_present(&directories, "a broker needs the whole log")?;
-        if let Some(row) = directories.iter().find(|row| row.cut.is_some()) {
-            let text = "the directory has files after the end of the log: make it writable first";
-            return Err(Error::new(ErrorKind::Offline, text).at(&row.path));
-        }
+        prepare_for_broker(&self.engine)?;
         fill_reserved_offsets(&self.engine)?;
         self.write_broker_files()?;
         self.stop_delivering();

@@ -244,11 +244,13 @@ fn status(node: &Node) -> Result<Status> {
     // The end is read first: an older list would lack a segment that was added since.
     let appended = log.appended();
     let gaps = log.snapshot().gaps_in(log.start()..appended);
+    let segment_len = node.engine.options().segment_size;
+    // A gap may end within a segment.
     let start = gaps.last().map_or(log.start(), |gap| gap.end);
+    let start = Position::new(start.get().next_multiple_of(segment_len));
     let state = node.state.lock();
     check_leads(&state)?;
     let member = state.member();
-    let segment_len = node.engine.options().segment_size;
     let has_followers = state.options.min_followers > 0 && !log.acks().lacks_followers();
     let Membership { group_id, epochs, .. } = member;
     Ok(Status { group_id, epochs, segment_len, start, has_followers })

@@ -16,7 +16,7 @@ use spanlog_engine::directory::{
 };
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::segment::{Segment, SegmentList, create_segment_file, used_bytes};
+use spanlog_engine::files::segment::{create_segment_file, used_bytes};
 use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
@@ -252,7 +252,7 @@ impl RepairPlan {
     }
 
     fn can_pad(&self, range: &Range<Position>) -> bool {
-        let mut parts = parts(&self.survey.snapshot, range);
+        let mut parts = self.survey.snapshot.files_in(range).into_iter();
         parts.all(|(segment, part)| can_fill(&segment, &part))
     }
 
@@ -373,7 +373,7 @@ impl RepairPlan {
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
             RepairAction::Pad { range, .. } => {
                 saved.push(self.save(range)?);
-                for (segment, part) in parts(&self.survey.snapshot, range) {
+                for (segment, part) in self.survey.snapshot.files_in(range) {
                     fill(disk, &segment, part, self.last_ms)?;
                 }
             }
@@ -442,21 +442,6 @@ fn fault_action(finding: &Finding, survey: &Survey) -> Option<RepairAction> {
         (Some(len_bytes), _) => Some(RepairAction::Resize { path, len_bytes }),
         (None, _) => Some(RepairAction::SetAside { path }),
     }
-}
-
-/// Splits a range of the log into the ranges within its segments.
-fn parts<'a>(
-    snapshot: &'a SegmentList,
-    range: &'a Range<Position>,
-) -> impl Iterator<Item = (Arc<Segment>, Range<u64>)> + 'a {
-    snapshot.segments().iter().filter_map(move |segment| {
-        let base = segment.base();
-        let part = range.start.max(base)..range.end.min(segment.end());
-        if part.is_empty() {
-            return None;
-        }
-        Some((Arc::clone(segment), part.start - base..part.end - base))
-    })
 }
 
 /// Bytes that are copied at a time.

@@ -1,5 +1,6 @@
 //! Copies a store to another one, record by record.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
@@ -105,7 +106,10 @@ impl<'a> StoreCopy<'a> {
         let queues = source.local()?.engine.queues();
         let queue_ends = source.local()?.queue_ends()?;
         let limit = log.visible();
+        // Both before and after the snapshot, because a disk may die or return meanwhile.
+        let mut offline = offline_positions(&source.local()?.engine);
         let snapshot = log.snapshot();
+        offline.extend(offline_positions(&source.local()?.engine));
         let losses = source.losses()?;
         check_needs_no_restore(source, target)?;
         let exported_ms = journal.as_ref().ok().and_then(|journal| forgotten_ms(journal.values()));
@@ -116,7 +120,7 @@ impl<'a> StoreCopy<'a> {
         let (start, has_common) = copied_end(source, target, &queue_ends, &losses, &forgotten)?;
         let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
         check_is_copy(source, origin, target, has_common)?;
-        check_not_offline(source, target, start)?;
+        check_not_offline(source, target, offline, start)?;
         if !forgotten.is_empty() {
             target.local()?.journal.delete_messages(forgotten)?;
         }
@@ -316,8 +320,12 @@ fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
 
 /// Fails if an update would skip messages from `start` on that are only offline. No later update
 /// could add them. A first copy may leave them out with the option `allow_offline`.
-fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<()> {
-    let offline = offline_positions(&source.local()?.engine);
+fn check_not_offline(
+    source: &Store,
+    target: &Store,
+    offline: Vec<Range<Position>>,
+    start: Position,
+) -> Result<()> {
     let Some(range) = offline.into_iter().find(|range| start < range.end) else { return Ok(()) };
     let Ok(copied) = target.queues() else { return Ok(()) };
     if copied.is_empty() && source.local()?.engine.options().allow_offline {

@@ -107,6 +107,7 @@ fn appends_leave_a_frozen_disk_and_its_late_write_does_no_harm() {
             bring_back(&machine, &store);
             check_whole(&machine.mem, &store, ALL);
             assert!(!has_old_file(&machine.mem));
+            reader.refresh().unwrap();
             check(&reader, 0..ALL);
         }
     }
@@ -245,7 +246,7 @@ fn a_reader_in_another_process_follows_the_death_and_the_return() {
     let reader = machine.open(bare_options().read_only(true));
     die_and_append(&machine, &store);
     store.run(Task::Checkpoint).unwrap();
-    reader.wait_indexed().unwrap();
+    reader.refresh().unwrap();
     check_old_are_offline(&reader);
     bring_back(&machine, &store);
     check(&reader, 0..ALL);

@@ -327,11 +327,7 @@ impl Directories {
     #[must_use]
     pub(crate) fn segments(&self, inventory: &Inventory) -> SegmentList {
         let segments = inventory.segments.iter().map(|found| self.segment(found.clone()));
-        let mut list = SegmentList::new(segments.collect());
-        for prefix in self.prefixes(inventory) {
-            list.set_prefix(prefix.range.start, Some(prefix));
-        }
-        list
+        SegmentList::new(segments.collect()).with_prefixes(self.prefixes(inventory))
     }
 
     /// Returns the prefixes that the files of these segments lack.

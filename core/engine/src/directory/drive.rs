@@ -652,6 +652,11 @@ impl<T> Pending<T> {
         }
     }
 
+    /// Returns true once the call can no longer change anything.
+    pub(crate) fn has_returned(&self) -> bool {
+        self.running.strong_count() == 0
+    }
+
     /// Returns the error for a call that was given up.
     pub(crate) fn offline_error(&self) -> Error {
         self.drive.offline_error()

@@ -93,7 +93,8 @@ impl Inventory {
             refuse_dledger_segment(disk, &first.path, first.base)?;
         }
         let Self { segments, failed_segments, .. } = &mut inventory;
-        inventory.prefixes = take_prefixes(disk, segments, failed_segments, saved, lost)?;
+        inventory.prefixes =
+            take_prefixes(disk, directories, segments, failed_segments, saved, lost)?;
         inventory.resolve_duplicates(disk)?;
         inventory.find_gaps();
         Ok(inventory)

@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use crate::base::offsets::Position;
 use crate::directory::registry::is_lost;
+use crate::directory::retention::Directory;
 use crate::directory::watermarks::SavedWatermarks;
-use crate::disk::{Access, Disk, ok_unless_exhausted};
+use crate::disk::{Access, Disk, is_out_of_resources};
 use crate::error::Result;
 use crate::files::segment::{Prefix, PrefixState, SegmentLocation};
 
@@ -21,6 +22,7 @@ pub(crate) struct FoundPrefix {
 /// both lists, so that they are neither used nor deleted. Requires: `segments` are in order.
 pub(super) fn take_prefixes(
     disk: &dyn Disk,
+    directories: &[Directory],
     segments: &mut Vec<SegmentLocation>,
     failed: &mut Vec<SegmentLocation>,
     saved: Option<&SavedWatermarks>,
@@ -28,10 +30,14 @@ pub(super) fn take_prefixes(
 ) -> Result<Vec<FoundPrefix>> {
     let mut prefixes: Vec<FoundPrefix> = Vec::new();
     for copy in candidates(segments, saved, lost) {
-        let Some(marker) = ok_unless_exhausted(read_marker(disk, &copy))? else {
-            // Whoever reads the segment reports the error.
-            failed.retain(|other| other.base != copy.base);
-            continue;
+        let mut files = failed.iter().chain(&*segments);
+        let mut missing = directories.iter().filter(|row| row.is_missing());
+        let may_have_old_file = files.any(|other| other.base == copy.base && *other != copy)
+            || saved.is_some_and(|saved| missing.any(|row| saved.has_failed(row.id, copy.base)));
+        let marker = match read_marker(disk, &copy) {
+            // No file depends on the answer, and whoever reads the segment reports the error.
+            Err(error) if !may_have_old_file && !is_out_of_resources(&error) => None,
+            outcome => outcome.map_err(|error| error.at(&copy.path))?,
         };
         let Some(mut prefix) = marker else { continue };
         let is_old = |other: &mut SegmentLocation| {

@@ -68,9 +68,10 @@ impl CurrentDirectories {
                 continue;
             }
             if !saved.has_failed(directory.id, base) && !directory.is_cut(base) {
-                // The reader learns of a prefix only when it lists the segments.
-                let is_whole = Prefix::read(file.as_ref(), base)?.is_none();
-                return Ok(if is_whole { Some(file) } else { None });
+                // The reader may not know of a prefix yet, and would skip its records.
+                let is_lost = registry.lost.iter().any(|range| range.contains(&base.get()));
+                let is_usable = is_lost || Prefix::read(file.as_ref(), base)?.is_none();
+                return Ok(if is_usable { Some(file) } else { None });
             }
         }
         Ok(None)

@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::sync::MutexGuard;
+use crate::directory::check_present;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, write_metadata};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
 use crate::index::consume_queue::ConsumeQueue;
 use crate::index::missing::KnownLosses;
-use crate::log::LogState;
+use crate::log::{LogState, renew_placeholder};
 
 /// A set of offsets of several queues: the end of each run, by queue and start.
 #[derive(Debug, Default)]
@@ -274,4 +275,31 @@ pub(crate) fn read_losses(engine: &Engine) -> Result<Vec<MissingRange>> {
 
 pub(crate) fn losses_path(engine: &Engine) -> PathBuf {
     private_dir(&engine.root).join(LOSSES)
+}
+
+/// Makes the files of the log usable by a RocketMQ broker, which knows neither cuts nor prefixes.
+///
+/// # Errors
+/// `Offline` if a part of the log may still return.
+pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
+    let directories = engine.directories.all();
+    check_present(&directories, "a broker needs the whole log")?;
+    if let Some(row) = directories.iter().find(|row| row.cut.is_some()) {
+        let text = "the directory has files after the end of the log: make it writable first";
+        return Err(Error::new(ErrorKind::Offline, text).at(&row.path));
+    }
+    let snapshot = engine.log.snapshot();
+    for prefix in snapshot.prefixes() {
+        let segment = snapshot.find(prefix.range.start).expect("a prefix has a segment");
+        let idle = engine.losses.restoring.try_lock();
+        if !prefix.is_lost()
+            || idle.is_none()
+            || engine.log.snapshot().prefix_at(segment.base()).is_none()
+        {
+            let text = "the first records of the segment have yet to be copied back";
+            return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
+        }
+        renew_placeholder(&engine.directories, segment, prefix)?;
+    }
+    Ok(())
 }

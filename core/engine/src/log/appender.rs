@@ -177,7 +177,7 @@ impl<'a> Appender<'a> {
                 Err(error) => log::debug!("cannot leave the slow disk yet: {error}"),
             }
         }
-        if fits {
+        if fits && !self.tail.owes_padding {
             match self.grow(size) {
                 // Another directory may have space.
                 Err(error) if !is_empty && !is_out_of_resources(&error) => {
@@ -203,7 +203,7 @@ impl<'a> Appender<'a> {
             let least = segment.base() + MAPPED_BYTES.min(self.log.directories.segment_limit());
             segment.increment_end(least.max(tail.end + size + PADDING_BYTES))
         };
-        let grown = if segment.has_grown_to(end) {
+        let grown = if segment.has_grown_to(end) && !tail.stall.is_stalled() {
             segment.grow(tail.end, end)
         } else {
             let growing = Arc::clone(segment);
@@ -295,7 +295,7 @@ impl<'a> Appender<'a> {
         if let Some((ended, _)) = &full
             && !is_filled
             && log.directories.drives().is_ready(ended.directory())
-            && let Err(error) = release_after(log, ended, records_end + PADDING_BYTES)
+            && let Err(error) = self.release_after(ended, records_end + PADDING_BYTES)
         {
             log::warn!("cannot free the unused space of a segment: {error}");
         }
@@ -303,6 +303,18 @@ impl<'a> Appender<'a> {
             start_flush(log, full);
         }
         Ok(segment)
+    }
+
+    /// Frees the space after the padding of a segment, which ends at `end`.
+    fn release_after(&mut self, segment: &Arc<Segment>, end: Position) -> Result<()> {
+        let drives = self.log.directories.drives();
+        let ended = Arc::clone(segment);
+        let release = move || ended.release_after(end);
+        if is_replicated(self.log) {
+            // After a truncation, a call that was forgotten would erase the next records.
+            return self.tail.stall.call(drives, segment, release);
+        }
+        drives.call(segment.directory(), release)
     }
 
     /// Creates the segment at `base`, with space for `used` bytes, wherever the purpose may.
@@ -340,16 +352,6 @@ impl<'a> Appender<'a> {
         self.tail.pad(&self.log.gauge, self.log.directories.drives())?;
         Ok(writer)
     }
-}
-
-/// Frees the space after the padding of a segment, which ends at `end`.
-fn release_after(log: &Log, segment: &Arc<Segment>, end: Position) -> Result<()> {
-    // After a truncation, a call that was given up would erase the next records.
-    if is_replicated(log) {
-        return segment.release_after(end);
-    }
-    let ended = Arc::clone(segment);
-    log.directories.drives().call(segment.directory(), move || ended.release_after(end))
 }
 
 impl Log {
@@ -398,7 +400,9 @@ impl Log {
         let tail = self.tail.lock();
         let Some((segment, _)) = &tail.open else { return false };
         let Some(end) = tail.refused else { return false };
-        segment.grow(tail.end, end).is_ok()
+        let growing = Arc::clone(segment);
+        let from = tail.end;
+        self.directories.drives().call(segment.directory(), move || growing.grow(from, end)).is_ok()
     }
 
     /// Creates the segment in which the log continues, if the last one ends before that position:

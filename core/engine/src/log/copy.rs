@@ -59,7 +59,7 @@ impl SegmentCopy {
     }
 
     /// Leaves out the first records of the source. Requires: nothing was copied yet.
-    pub(super) fn omit(&mut self, prefix: &Prefix, store_ms: i64) -> CopyResult<()> {
+    pub(crate) fn omit(&mut self, prefix: &Prefix, store_ms: i64) -> CopyResult<()> {
         let file = self.target.file().map_err(CopyError::Target)?;
         write_placeholder(file.as_ref(), prefix, store_ms).map_err(CopyError::Target)?;
         self.copied = prefix.range.end;

@@ -69,14 +69,14 @@ impl Log {
     pub(crate) fn leave_directory(&self, id: u64) -> Result<()> {
         // The lock keeps the fence as it is.
         let mut appender = Appender::new(self, Purpose::Maintenance)?;
-        if !self.status.is(LogState::Following) {
+        while !self.status.is(LogState::Following) {
             self.admit(Purpose::Message)?;
-            while appender.open_segment()?.directory() == id
-                && let Err(error) = appender.end_segment()
-            {
-                appender = appender.leave_disk(error)?;
-            }
-            return Ok(());
+            let outcome = match appender.open_segment() {
+                Ok(open) if open.directory() == id => appender.end_segment().map(drop),
+                opened => opened.map(drop),
+            };
+            let Err(error) = outcome else { return Ok(()) };
+            appender = appender.leave_disk(error)?;
         }
         drop(appender);
         let mut flusher = self.flusher();
@@ -98,6 +98,10 @@ pub(crate) fn end_incomplete_segment(log: &Log) -> Result<()> {
     let snapshot = log.snapshot();
     if snapshot.last().is_some_and(|last| snapshot.prefix_at(last.base()).is_some()) {
         log.flush_to(log.end_segment(Purpose::Padding)?)?;
+        // After a power failure, only this file shows that the log does not end on the dead disk.
+        if let Some(next) = log.snapshot().last() {
+            log.directories.drives().sync_name(next)?;
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::directory::{CALL_LIMIT, SegmentReserve};
+use crate::directory::SegmentReserve;
 use crate::disk::{is_device_error, lacks_space};
 use crate::error::{Error, Result};
 use crate::files::segment::Segment;
@@ -80,21 +80,18 @@ impl Appender<'_> {
     fn leave_hanging_disk(self, error: Error) -> Result<Self> {
         let Self { log, mut tail, purpose } = self;
         let hanging = tail.stall.begin_leaving();
+        // So that each other append has to grow the segment, and meets the stall.
+        tail.limit = tail.end;
         drop(tail);
         let Some((segment, call)) = hanging else {
             log.wait_for_appends();
             return Self::new(log, purpose);
         };
-        let mut flusher = log.flusher();
-        if is_last(log, &segment) && !log.status.is(LogState::Poisoned) {
-            flusher.try_move(&segment, Extent::durable(log, &segment), MoveReason::Failed(error));
+        while !call.has_returned() && !try_leave(log, &segment, &error) {
+            log.directories.drives().pause();
         }
+        // If the call has failed, the repeated step meets that again.
         let mut tail = log.tail.lock();
-        drop(flusher);
-        if !segment.is_moved() {
-            // The step is repeated, and meets a failure of this call again.
-            drop(call.wait(CALL_LIMIT, || false));
-        }
         tail.stall = Stall::None;
         log.allowance(SpacePressure::None, purpose)?;
         Ok(Self { log, tail, purpose })
@@ -175,6 +172,16 @@ fn move_segment(
         Ok(()) => Attempt::Moved,
         Err(_) => Attempt::Failed,
     }
+}
+
+/// Moves `segment`, whose disk hangs. Returns true if the log no longer uses its file.
+fn try_leave(log: &Log, segment: &Arc<Segment>, cause: &Error) -> bool {
+    let mut flusher = log.flusher();
+    if is_last(log, segment) && !log.status.is(LogState::Poisoned) {
+        let reason = MoveReason::Failed(cause.duplicate());
+        flusher.try_move(segment, Extent::durable(log, segment), reason);
+    }
+    segment.is_moved()
 }
 
 fn is_last(log: &Log, segment: &Arc<Segment>) -> bool {

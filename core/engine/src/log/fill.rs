@@ -134,16 +134,13 @@ pub fn save_bytes(
     disk.make_dir(dir)?;
     let path = unused_path(disk, dir, range.start, "bytes")?;
     let file = disk.create(dir, range.end - range.start)?;
-    for segment in snapshot.segments() {
-        if segment.end() <= range.start || range.end <= segment.base() {
-            continue;
-        }
+    for (segment, bytes) in snapshot.files_in(&range) {
         let map = segment.map()?;
         let base = segment.base();
         let used = used_bytes(segment.file_to_read()?.as_ref())?;
         segment.close_file();
-        let end = range.end.min(base + used);
-        let mut from = range.start.max(base);
+        let end = base + bytes.end.min(used);
+        let mut from = base + bytes.start;
         while from < end {
             let to = end.min(from + CHUNK_BYTES);
             file.write_at(from - range.start, &map.read_chunk(from - base..to - base)?)?;

@@ -65,7 +65,9 @@ pub(crate) use copy::{CopyError, SegmentCopy};
 pub(crate) use evacuate::{end_incomplete_segment, leave_slow_disk};
 pub(crate) use failed_files::take_back_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
-pub(crate) use prefix::{complete_from_old_file, copy_prefix, write_placeholder};
+pub(crate) use prefix::{
+    complete_from_old_file, copy_prefix, renew_placeholder, write_placeholder,
+};
 pub(crate) use relocate::{Relocation, finish_move};
 pub(crate) use replica::is_replicated;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};

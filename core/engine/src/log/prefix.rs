@@ -59,6 +59,22 @@ pub(crate) fn write_placeholder(file: &dyn File, prefix: &Prefix, store_ms: i64)
     Ok(())
 }
 
+/// Writes the fillers of a lost `prefix` again if an attempt to replace them was interrupted.
+pub(crate) fn renew_placeholder(
+    directories: &Directories,
+    segment: &Arc<Segment>,
+    prefix: &Prefix,
+) -> Result<()> {
+    let len = prefix.range.end - prefix.range.start;
+    if has_records_up_to(directories, segment, prefix.range.end)? {
+        return Ok(());
+    }
+    let file = segment.file()?;
+    file.zero(MARKER_BYTES.min(len), len)?;
+    write_placeholder(file.as_ref(), prefix, directories.clock().now_ms())?;
+    segment.sync_bytes(prefix.range.clone())
+}
+
 /// Copies the `prefix` of `segment` from its old file, and returns that file, which is no longer
 /// needed. Returns `None` if no directory has it. Requires: the segment does not move meanwhile.
 pub(crate) fn complete_from_old_file(
@@ -72,16 +88,17 @@ pub(crate) fn complete_from_old_file(
     let old = directories.segment(found);
     let end = prefix.range.end;
     // First, so that the fillers stay valid while the old disk fails.
-    check_records(directories, &old, end)?;
+    let is_intact = has_records_up_to(directories, &old, end)?;
     let following = record_at(directories, &old, end)?;
     let has_diverged = following.is_some() && following != record_at(directories, segment, end)?;
     copy_prefix(directories, &old, segment, end)?;
     log::info!("the first records of {} are back", segment.path().display());
-    if has_diverged {
+    // A corrupt record is repaired like any other one, and must not hide the rest.
+    if has_diverged || !is_intact {
         let disk = drives.disk_of(old.directory());
         let path = old.path().to_owned();
         let saved = drives.call(old.directory(), move || set_aside(disk.as_ref(), &path))?;
-        log::warn!("saved records that the log has replaced: {}", saved.display());
+        log::warn!("saved an old file that has corrupt or replaced records: {}", saved.display());
     }
     Ok(Some(old))
 }
@@ -114,8 +131,12 @@ pub(crate) fn copy_prefix(
     Ok(())
 }
 
-/// Fails unless `segment` has valid records that reach exactly to `end`.
-fn check_records(directories: &Directories, segment: &Arc<Segment>, end: Position) -> Result<()> {
+/// Returns true if the file of `segment` has valid records that reach exactly to `end`.
+fn has_records_up_to(
+    directories: &Directories,
+    segment: &Arc<Segment>,
+    end: Position,
+) -> Result<bool> {
     let mut position = segment.base();
     while position < end {
         let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), position);
@@ -125,12 +146,11 @@ fn check_records(directories: &Directories, segment: &Arc<Segment>, end: Positio
             Ok(scan.position())
         })?;
         if reached == position || reached > end {
-            let error = Error::new(ErrorKind::Corrupt, "the old file lacks records of its segment");
-            return Err(error.at(segment.path()).with_offset(reached.get()).with_limit(end.get()));
+            return Ok(false);
         }
         position = reached;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Returns the record at `position` in the file of `segment`, if there is a valid one.

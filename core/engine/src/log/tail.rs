@@ -46,6 +46,9 @@ pub(super) struct Tail {
     /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
     pub(super) torn_len: usize,
     pub(super) stall: Stall,
+    /// The write of a padding was given up. No record may take its place, because another process
+    /// may yet read it in the old file.
+    pub(super) owes_padding: bool,
 }
 
 /// The search for a directory that has space for the next write.
@@ -84,6 +87,7 @@ impl Tail {
             is_size_checked: false,
             torn_len: 0,
             stall: Stall::None,
+            owes_padding: false,
         }
     }
 
@@ -224,8 +228,11 @@ impl Tail {
         assert!(self.end <= next, "the log ends in the open segment");
         if self.end < next {
             let left = u32::try_from(next - self.end).expect("a segment is shorter than 2 GiB");
-            self.put(&padding(left), gauge, drives)?;
+            let outcome = self.put(&padding(left), gauge, drives);
+            self.owes_padding |= self.stall.is_stalled();
+            outcome?;
         }
+        self.owes_padding = false;
         self.end = next;
         Ok(())
     }

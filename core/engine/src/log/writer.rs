@@ -36,7 +36,7 @@ pub(super) fn reserved_writer(log: &Log, segment: &Arc<Segment>) -> Result<Write
 /// Maps a segment that is written by system calls. Once its disk has died, the file can neither be
 /// read nor mapped for a failover.
 fn map_for_failover(log: &Log, segment: &Arc<Segment>) {
-    if log.directories.drives().can_work_without(segment.directory())
+    if log.directories.drives().drive(segment.directory()).is_some_and(|drive| drive.is_separate())
         && let Err(error) = segment.map_for_writing()
     {
         log::debug!("cannot map the active segment: {error}");

@@ -348,10 +348,8 @@ impl ReadOnlyView {
             prefixes.retain(|prefix| prefix.range.start != found.base);
             all.insert(found.base, directories.segment(found.clone()));
         }
-        let mut segments = SegmentList::new(all.into_values().collect());
-        for prefix in prefixes.into_iter().chain(directories.prefixes(&inventory)) {
-            segments.set_prefix(prefix.range.start, Some(prefix));
-        }
+        prefixes.extend(directories.prefixes(&inventory));
+        let segments = SegmentList::new(all.into_values().collect()).with_prefixes(prefixes);
         let gaps = segments.gaps_in(range);
         engine.log.set_gaps_are_lost(gaps.iter().all(|gap| past_lost(&lost, gap.start) >= gap.end));
         *engine.log.segments.write() = segments.clone();

@@ -1,6 +1,7 @@
 //! The part of an opening that continues a log without its last segment, and that completes the
 //! segments whose disks are back. Each change needs a new survey.
 
+use std::slice;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -8,7 +9,9 @@ use crate::disk::ok_unless_exhausted;
 use crate::disk::slots::Slots;
 use crate::error::Result;
 use crate::files::segment::{MARKER_BYTES, Prefix, PrefixState};
-use crate::log::{MIN_FILLER_BYTES, complete_from_old_file, write_placeholder};
+use crate::log::{
+    MIN_FILLER_BYTES, as_precaution, complete_from_old_file, rewrite, write_placeholder,
+};
 use crate::record::PADDING_BYTES;
 use crate::recovery::survey::Survey;
 
@@ -40,12 +43,12 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
     let base = Position::new(end.get() / registry.segment_len * registry.segment_len);
     let mut saved = survey.watermarks.clone().expect("the end is saved");
     let mut sources = Vec::new();
-    let mut avoided = Vec::new();
     for row in &registry.directories {
         if row.is_missing() && !row.is_cut(base) {
             sources.push(row.id);
         } else if saved.has_failed(row.id, base) {
-            avoided.push(row.id);
+            // The missing file may lack a prefix itself.
+            return Ok(false);
         }
     }
     let source = match sources[..] {
@@ -59,7 +62,7 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
         return Ok(false);
     }
     directories.probe();
-    let created = directories.allocator().create_copy(base, end - base + PADDING_BYTES, &avoided);
+    let created = directories.allocator().create_copy(base, end - base + PADDING_BYTES, &[]);
     // The opening then names the missing directories.
     let Some(segment) = ok_unless_exhausted(created)? else { return Ok(false) };
     let file = segment.file()?;
@@ -91,9 +94,9 @@ fn proven_end(survey: &Survey) -> Option<Position> {
     if is_proven { Some(end) } else { None }
 }
 
-/// Flushes the start of each segment that may just have got its prefix back. A process may have
-/// been killed before that, and the old file is about to be deleted.
-pub(super) fn flush_completed(survey: &Survey) {
+/// Makes the start of each segment durable that may just have got its prefix back. Its process may
+/// have failed to, and the old file is about to be deleted. After an error, that file stays.
+pub(super) fn flush_completed(survey: &mut Survey) {
     let Some(saved) = &survey.watermarks else { return };
     for segment in survey.snapshot.segments() {
         let base = segment.base();
@@ -102,11 +105,16 @@ pub(super) fn flush_completed(survey: &Survey) {
         if !is_copy || !segment.is_writable() {
             continue;
         }
-        let flushed = Arc::clone(segment);
-        let flush = move || flushed.sync_bytes(base..base + MARKER_BYTES.min(flushed.len_bytes()));
-        if let Err(error) = survey.directories.drives().call(segment.directory(), flush) {
-            log::warn!("cannot flush a segment that has moved: {error}");
-        }
+        let copy = Arc::clone(segment);
+        let marker = base..segment.end().min(base + MARKER_BYTES);
+        let outcome = survey.directories.drives().call(segment.directory(), move || {
+            as_precaution(rewrite(slice::from_ref(&copy), marker.clone()))?;
+            copy.sync_bytes(marker)
+        });
         segment.close_file();
+        if let Err(error) = outcome {
+            log::warn!("cannot flush a segment that has moved: {error}");
+            survey.inventory.failed_segments.retain(|old| old.base != base);
+        }
     }
 }

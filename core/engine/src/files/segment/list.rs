@@ -29,6 +29,14 @@ impl SegmentList {
         Self(Arc::new(Parts { segments, prefixes: Vec::new() }))
     }
 
+    /// Calls [`SegmentList::set_prefix`] for each of `prefixes`.
+    pub(crate) fn with_prefixes(mut self, prefixes: Vec<Prefix>) -> Self {
+        for prefix in prefixes {
+            self.set_prefix(prefix.range.start, Some(prefix));
+        }
+        self
+    }
+
     fn parts_mut(&mut self) -> &mut Parts {
         Arc::make_mut(&mut self.0)
     }
@@ -133,6 +141,23 @@ impl SegmentList {
             }
             _ => Some((segment, prefix.range.end..segment.end())),
         }
+    }
+
+    /// Returns the files that have the bytes of `range`, each with their offsets in it.
+    #[must_use]
+    pub fn files_in(&self, range: &Range<Position>) -> Vec<(Arc<Segment>, Range<u64>)> {
+        let mut files = Vec::new();
+        let mut position = range.start;
+        while let Some((segment, used)) = self.file_from(position) {
+            let part = position.max(used.start)..range.end.min(used.end);
+            if part.is_empty() {
+                break;
+            }
+            let base = segment.base();
+            files.push((Arc::clone(segment), part.start - base..part.end - base));
+            position = part.end;
+        }
+        files
     }
 
     /// Returns the first segment that ends after `position`: the one that contains it or, in a gap,

@@ -145,7 +145,11 @@ impl<'a> RawLog<'a> {
 
     /// Creates the next segment if the log ends where that begins.
     pub(crate) fn open_segment(&self) -> Result<()> {
-        Appender::new(self.log, Purpose::DrainingCopy)?.open_segment().map(drop)
+        let mut appender = Appender::new(self.log, Purpose::DrainingCopy)?;
+        while let Err(error) = appender.open_segment() {
+            appender = appender.leave_disk(error)?;
+        }
+        Ok(())
     }
 
     /// Makes the log continue at `base`, a later segment, without any of its records. The files

@@ -46,6 +46,7 @@ impl Cleaner {
         // has refused a write although space is not short, as for a quota, nothing can help.
         let mut can_free = error.raw_os_error().is_none() || shortage.is_short();
         let mut outcome = if can_free && lacks_space(&error) { write() } else { Err(error) };
+        let mut was_room_found = false;
         while can_free
             && let Err(error) = &outcome
             && lacks_space(error)
@@ -53,7 +54,9 @@ impl Cleaner {
             let was_full = self.engine.directories.is_full();
             can_free = self.clean_once();
             // A round that has found room deletes nothing, although that room may not last.
-            can_free |= was_full && !self.engine.directories.is_full();
+            let has_found_room = !can_free && was_full && !self.engine.directories.is_full();
+            let had_found_room = std::mem::replace(&mut was_room_found, has_found_room);
+            can_free |= has_found_room && !had_found_room;
             self.engine.probe();
             outcome = write();
         }

@@ -208,12 +208,17 @@ impl DirectoryRemoval<'_> {
         if segment.end() > engine.log.flushed() {
             return Ok(None);
         }
+        let from = engine
+            .log
+            .snapshot()
+            .prefix_at(segment.base())
+            .map_or(segment.base(), |prefix| prefix.range.end);
         let outcome = if directory.is_missing() {
             // A disk that has failed may also hang.
             let segment = Arc::clone(segment);
-            engine.directories.drives().call(directory.id, move || scan_to_padding(&segment))
+            engine.directories.drives().call(directory.id, move || scan_to_padding(&segment, from))
         } else {
-            scan_to_padding(segment)
+            scan_to_padding(segment, from)
         };
         match outcome {
             // This says nothing about the segment.
@@ -231,6 +236,9 @@ impl DirectoryRemoval<'_> {
         let used = used_end - segment.base();
         let target = engine.directories.allocator().create_below_force(segment.base(), used)?;
         let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
+        if let Some(prefix) = engine.log.snapshot().prefix_at(segment.base()) {
+            copy.omit(prefix, engine.clock.now_ms()).map_err(CopyError::into_error)?;
+        }
         copy.copy_to(None, used_end).map_err(CopyError::into_error)?;
         let file = target.file()?;
         file.sync()?;
@@ -465,10 +473,10 @@ fn log_losses(engine: &Engine) {
 }
 
 /// Returns the end of the head of the padding of a finished segment, or `None` if the records
-/// before it are not all valid.
-fn scan_to_padding(segment: &Arc<Segment>) -> Result<Option<Position>> {
-    let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
-    let mut end = segment.base() + PADDING_BYTES;
+/// between `from` and it are not all valid.
+fn scan_to_padding(segment: &Arc<Segment>, from: Position) -> Result<Option<Position>> {
+    let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), from);
+    let mut end = from + PADDING_BYTES;
     scan.run(&mut |view| {
         end += u64::from(view.size());
         Ok(())

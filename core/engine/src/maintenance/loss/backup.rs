@@ -12,7 +12,9 @@ use crate::disk::{Access, Entry, EntryKind, is_inaccessible};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::parse_segment_name;
-use crate::files::segment::{Budget, RecordBuffer, Segment, SegmentList, SegmentLocation};
+use crate::files::segment::{
+    Budget, Prefix, PrefixState, RecordBuffer, Segment, SegmentList, SegmentLocation,
+};
 use crate::files::{KEYS, QUEUES, private_dir};
 use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::{ConsumeQueue, QueueRef};
@@ -119,7 +121,7 @@ impl Backup {
                     let Entry { len, allocated, .. } = entry;
                     let location = SegmentLocation { base, len, allocated, path, directory: 0 };
                     let segment = Segment::existing(&engine.disk, &budget, location, Access::Read);
-                    found.entry(base).or_insert_with(|| Arc::new(segment));
+                    found.entry(base).or_insert_with(Vec::new).push(Arc::new(segment));
                 } else if entry.kind == EntryKind::Directory
                     && depth > 0
                     && !is_derived
@@ -129,7 +131,7 @@ impl Backup {
                 }
             }
         }
-        let segments = SegmentList::new(found.into_values().collect());
+        let segments = select_files(found.into_values());
         let mut backup = Self { path, segments, store: None, is_proven: false };
         backup.is_proven = backup.compare_files(engine)?;
         Ok(backup)
@@ -196,7 +198,7 @@ impl Backup {
     }
 
     fn first_record(&self, base: Position) -> Option<Identity> {
-        let map = self.segments.find(base).filter(|found| found.base() == base)?.map().ok()?;
+        let map = self.segments.file_at(base)?.0.map().ok()?;
         RecordBuffer::default().first(&map).ok()?.map(|view| identity(&view))
     }
 
@@ -210,7 +212,7 @@ impl Backup {
         let original = identity_at(engine, range.positions.end);
         let fits = store.options.segment_size == engine.options.segment_size
             && original.is_some()
-            && original == self.first_record(range.positions.end);
+            && original == identity_at(store, range.positions.end);
         Ok(fits && entries_agree(engine, store, range)?)
     }
 
@@ -247,6 +249,28 @@ fn entries_agree(engine: &Engine, copy: &Engine, range: &MissingRange) -> Result
         }
     }
     Ok(true)
+}
+
+/// Returns a log with one of the files of each segment. One that lacks a prefix is the latest, and
+/// another one has that prefix.
+fn select_files(segments: impl Iterator<Item = Vec<Arc<Segment>>>) -> SegmentList {
+    // Whoever reads the file reports an error.
+    let prefix_of = |one: &Segment| Prefix::read(one.file().ok()?.as_ref(), one.base()).ok()?;
+    let mut selected = Vec::new();
+    let mut prefixes = Vec::new();
+    for files in segments {
+        let Some((copy, mut prefix)) = files.iter().find_map(|one| Some((one, prefix_of(one)?)))
+        else {
+            selected.push(Arc::clone(&files[0]));
+            continue;
+        };
+        if let Some(old) = files.iter().find(|one| prefix_of(one).is_none()) {
+            prefix.state = PrefixState::InOldFile(Arc::clone(old));
+        }
+        selected.push(Arc::clone(copy));
+        prefixes.push(prefix);
+    }
+    SegmentList::new(selected).with_prefixes(prefixes)
 }
 
 fn identity(view: &MessageView<'_>) -> Identity {

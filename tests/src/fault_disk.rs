@@ -32,9 +32,9 @@ pub enum Operation {
     SyncDir,
     /// [`Disk::space`].
     Space,
-    /// [`Disk::label`].
+    /// [`Disk::label`] and [`Disk::manifest`].
     Label,
-    /// [`Disk::set_label`].
+    /// [`Disk::set_label`] and [`Disk::set_manifest`].
     SetLabel,
     /// [`Disk::lock`].
     Lock,
@@ -634,6 +634,16 @@ impl Disk for FaultDisk {
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
         self.enter_path(Operation::SetLabel, dir)?;
         self.inner().set_label(dir, label)
+    }
+
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
+        self.enter(Operation::Label, dir)?;
+        if self.is_unmounted(dir) { Ok(None) } else { self.inner().manifest(dir) }
+    }
+
+    fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
+        self.enter_path(Operation::SetLabel, dir)?;
+        self.inner().set_manifest(dir, bytes)
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {

@@ -75,6 +75,32 @@ impl Trial<'_> {
         ensure!(Survival, self.missing_bytes()? == lost_bytes, "{:?}", self.store.losses());
         let found = verify(&self.disk, &self.world.clock, &self.world.root, None)?;
         ensure!(Survival, found.is_sound(), "{:?}", found.findings());
+        self.replace_root()
+    }
+
+    /// Checks that a new root has the options, the roles and the queue ends of the old one.
+    fn replace_root(&mut self) -> Checked {
+        let roles = |store: &Store| -> Checked<Vec<_>> {
+            Ok(store.disks()?.into_iter().map(|row| (row.path, row.role)).collect())
+        };
+        let expected = (roles(&self.store)?, self.store.options().retention);
+        let queues = self.store.queues()?;
+        self.store.close()?;
+        self.mem.lose(&self.world.root);
+        let paths = expected.0.iter().map(|(path, _)| path);
+        let options = paths.fold(options(self.world).adopt(true), Options::directory);
+        let store = match self.world.open_on(&self.disk, options) {
+            // A read-only directory keeps expired segments: `expired-segment-stops-an-opening`.
+            Err(_) if expected.0.iter().any(|(_, role)| *role == Role::ReadOnly) => return Ok(()),
+            opened => opened?,
+        };
+        let found = (roles(&store)?, store.options().retention);
+        ensure!(Survival, found == expected, "a new root has {found:?}, expected {expected:?}");
+        for queue in queues {
+            let receipt = store.append(&Message::new(&queue.topic, queue.queue, b""));
+            let is_reused = receipt.is_ok_and(|next| next.queue_offset < queue.bounds.max);
+            ensure!(Offsets, !is_reused, "a new root reuses an offset of {queue:?}");
+        }
         Ok(())
     }
 

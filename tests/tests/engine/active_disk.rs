@@ -357,3 +357,46 @@ fn records_that_an_older_root_does_not_know_are_set_aside() {
     let mut paths = files(machine.mem.as_ref(), Path::new("/")).into_iter();
     assert!(paths.any(|(path, _)| machine.mem.read(&path).unwrap().as_ref() == Some(&bytes)));
 }
+
+/// Seed 24003979. Such a segment is written by system calls, but a dead disk can only be read
+/// through a mapping.
+#[test]
+fn appends_continue_in_a_directory_that_is_added_after_the_only_one_has_died() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let store = machine.open(bare_options().directory("/d0"));
+    append(&store, 0..3);
+    machine.shut_down(Path::new("/d0"));
+    store.add_directory(&"/d1".into()).unwrap();
+    append(&store, 3..6);
+    check(&store, 0..6);
+}
+
+#[test]
+fn one_corrupt_record_does_not_keep_the_others_offline() {
+    let (machine, store) = after_death(one_segment());
+    machine.mem.flip(Path::new(OLD_FILE), 95, 1).unwrap();
+    bring_back(&machine, &store);
+    assert_eq!(survivors(&store).numbers, Vec::from_iter(1..ALL));
+}
+
+/// The new file would stand for a copy that lacks a prefix itself.
+#[test]
+fn an_opening_without_the_copy_keeps_the_old_file() {
+    let (machine, store) = after_death(one_segment());
+    let holder = active_directory(&store);
+    store.close().unwrap();
+    machine.set_unmounted(Some(&holder));
+    assert_eq!(open(&machine.disk, bare_options()).unwrap_err().kind(), ErrorKind::Offline);
+    check_whole(&machine.mem, &open(&machine.mem, bare_options()).unwrap(), ALL);
+}
+
+#[test]
+fn a_broker_gets_no_log_whose_prefix_has_yet_to_be_copied() {
+    let (machine, store) = after_death(one_segment());
+    machine.end_faults();
+    machine.probe_after(&store, 60_000);
+    assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Offline);
+    machine.probe_after(&store, 1000);
+    store.hand_over().unwrap();
+}

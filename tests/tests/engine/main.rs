@@ -27,6 +27,7 @@ mod moments;
 mod moved_jobs;
 mod moves;
 mod new_queues;
+mod new_root;
 mod offsets;
 mod parked;
 mod policy;

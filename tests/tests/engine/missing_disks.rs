@@ -227,12 +227,14 @@ fn a_directory_returns_although_a_move_was_interrupted() {
 
 #[test]
 fn a_reader_opens_beside_a_writer_that_lacks_a_disk() {
-    let (mem, store, _) = running();
+    let (mem, store, next) = running();
     drop(store);
     let disk = without(&mem, "/d1");
     let _writer = open(&disk, bare_options()).unwrap();
-    let reader = open(&disk, bare_options().read_only(true));
-    known_fault("missing-disk-stops-readers", reader.is_ok());
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    assert_eq!(numbers(&reader, 0).unwrap_err().kind(), ErrorKind::Offline);
+    disk.set_conditions(Conditions::default());
+    check(&reader, 0..next);
 }
 
 #[test]

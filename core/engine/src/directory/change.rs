@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::directory::configure::directory_change;
 use crate::directory::drive::{Depth, Drive};
 use crate::directory::drives::HeldLocks;
+use crate::directory::manifest::save_manifests_with;
 use crate::directory::ownership::check_ownership;
 use crate::directory::policy::OptionChange;
 use crate::directory::retention::{Directory, Usage};
@@ -324,7 +325,13 @@ impl ChangeGuard<'_> {
             .write_with_reserve(|| directories.save(&changed, |id| known.find(id).is_none()))?;
         // Probes may have changed the state of the directories in the meantime.
         change(&mut directories.drives.state.lock().registry);
+        self.save_manifests();
         Ok(())
+    }
+
+    /// Brings the manifests of the directories up to date, as far as their disks allow.
+    pub(crate) fn save_manifests(&self) {
+        save_manifests_with(self.directories, &self.locks);
     }
 
     /// Applies a role at once, without saving it.

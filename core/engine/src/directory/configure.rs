@@ -237,6 +237,11 @@ impl SavedOptions {
         Ok(Joined { changes, warnings })
     }
 
+    /// Returns the contents of the file.
+    pub(super) fn encode(&self) -> String {
+        self.file.lock().current.encode()
+    }
+
     /// Returns who has given which values for the saved options.
     #[must_use]
     pub fn history(&self) -> History {

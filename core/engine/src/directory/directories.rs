@@ -10,7 +10,7 @@ use crate::base::sync::Mutex;
 use crate::directory::allocate::Allocator;
 use crate::directory::configure::SavedOptions;
 use crate::directory::drive::{Drive, Machine};
-use crate::directory::drives::{Drives, State};
+use crate::directory::drives::{Drives, Manifests, State};
 use crate::directory::health::RootHealth;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
@@ -87,7 +87,7 @@ impl Directories {
     /// them unless the options are read-only.
     ///
     /// # Errors
-    /// See [`resolve`]; `Offline` if a record queue or a reader lacks a directory that it needs;
+    /// See [`resolve`]; `Offline` if a record queue lacks a directory;
     /// `Locked` if another process uses one.
     pub fn find(
         disk: &Arc<dyn Disk>,
@@ -163,6 +163,7 @@ impl Directories {
             drives,
             root,
             root_health: RootHealth { checked_ms: clock.steady_ms(), ..RootHealth::default() },
+            manifests: Manifests::default(),
             early_force: None,
             removed: Vec::new(),
             is_closed: false,
@@ -508,9 +509,9 @@ fn lock(
     found: &[Directory],
     requested_count: usize,
 ) -> Result<BTreeMap<u64, Lock>> {
-    // For a store that is opened for writing, recovery decides.
+    // For a store, recovery decides.
     let is_queue = options.queue_file_size == NO_QUEUE_FILES;
-    if !options.allow_offline && (options.read_only || is_queue) {
+    if !options.allow_offline && is_queue {
         check_present(found, "")?;
     }
     if options.read_only {

@@ -40,10 +40,20 @@ pub(super) struct State {
     /// The root directory, which takes no segments, but its disk usage counts.
     pub(super) root: Directory,
     pub(super) root_health: RootHealth,
+    pub(super) manifests: Manifests,
     /// The result of `describe_early_force` at the last probe.
     pub(super) early_force: Option<String>,
     /// The directories cannot be changed any more.
     pub(super) is_closed: bool,
+}
+
+/// What is known about the manifests of the directories.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Manifests {
+    /// The queue ends of the last checkpoint. `None` before the first one.
+    pub(super) ends: Option<Vec<u8>>,
+    /// What each directory has, by id, without its number.
+    pub(super) written: BTreeMap<u64, Vec<u8>>,
 }
 
 impl State {

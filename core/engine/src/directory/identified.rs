@@ -46,6 +46,14 @@ impl Disk for Drive {
         self.exclusive()?.set_label(dir, label)
     }
 
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
+        self.identified()?.manifest(dir)
+    }
+
+    fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
+        self.exclusive()?.set_manifest(dir, bytes)
+    }
+
     fn lock(&self, path: &Path) -> Result<Lock> {
         self.identified()?.lock(path)
     }

@@ -98,6 +98,11 @@ impl Drives {
             Err(error) if is_device_error(&error) => {
                 return Some(format!("its disk fails: {error}"));
             }
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                let text = "its registry is corrupt: reopen the store with all its directories \
+                            and the option adopt";
+                return Some(text.into());
+            }
             // This says nothing about the root.
             Err(error) if is_out_of_resources(&error) => return self.root_failure(),
             Ok(None) | Err(_) => {}

@@ -168,6 +168,17 @@ impl Disk for MemDisk {
         outcome.map_err(failed("set directory label", dir))
     }
 
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
+        let state = self.state.lock();
+        let inode = state.directory(&canonical(dir));
+        inode.map(|inode| inode.manifest()).map_err(failed("read manifest", dir))
+    }
+
+    fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
+        let outcome = self.state.lock().set_manifest(&canonical(dir), bytes);
+        outcome.map_err(failed("write manifest", dir))
+    }
+
     fn lock(&self, path: &Path) -> Result<Lock> {
         let inode = self.state.lock().lock_file(&canonical(path));
         let inode = inode.map_err(failed("lock file", path))?;

@@ -265,6 +265,13 @@ pub trait Disk: Send + Sync + Debug {
     /// Durably sets the label of a directory, a text that RocketMQ does not see. `None` removes it.
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()>;
 
+    /// Returns the bytes that were set by [`Disk::set_manifest`].
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>>;
+
+    /// Durably attaches a few kilobytes to a directory, until its label is removed. Fails on a file
+    /// system without extended attributes.
+    fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()>;
+
     /// Locks a store without blocking. Fails with
     /// [`ErrorKind::Locked`] if the lock is held, and names the
     /// holder if the operating system reports it.

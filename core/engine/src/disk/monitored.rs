@@ -106,6 +106,14 @@ impl Disk for MonitoredDisk {
         self.observe(dir, Access::Write, self.monitor.disk.set_label(dir, label))
     }
 
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
+        self.observe(dir, Access::Read, self.monitor.disk.manifest(dir))
+    }
+
+    fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
+        self.observe(dir, Access::Write, self.monitor.disk.set_manifest(dir, bytes))
+    }
+
     fn lock(&self, path: &Path) -> Result<Lock> {
         self.observe(path, Access::Write, self.monitor.disk.lock(path))
     }

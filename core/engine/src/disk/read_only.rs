@@ -107,6 +107,14 @@ impl Disk for ReadOnlyDisk {
         refuse(dir)
     }
 
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
+        self.disk.manifest(dir)
+    }
+
+    fn set_manifest(&self, dir: &Path, _: &[u8]) -> Result<()> {
+        refuse(dir)
+    }
+
     fn lock(&self, path: &Path) -> Result<Lock> {
         refuse(path)
     }

@@ -4,6 +4,7 @@
 //! [`Engine::shut_down`] makes everything durable and closes the files.
 
 use crate::base::offsets::Position;
+use crate::directory::save_manifests;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, sync_last_name};
 use crate::error::{ErrorKind, Result};
@@ -74,6 +75,7 @@ fn finish_log(engine: &Engine) -> Result<()> {
 fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
     debug_assert_eq!(engine.log.flushed(), engine.log.appended(), "a finished log is durable");
     Checkpointer::new(engine).write(true)?;
+    save_manifests(&engine.directories);
     if engine.log.status.is(LogState::EndMissing) && !was_clean {
         // The log must be recovered once its end is back online.
         return Ok(());

@@ -34,6 +34,9 @@ impl Engine {
             }
             self.notify_appended();
         }
+        if let Ok(change) = directories.begin_change() {
+            change.save_manifests();
+        }
         outcome
     }
 }

@@ -49,6 +49,8 @@ pub enum Kind {
     Replication = 6,
     /// The position up to which a replicated log is acknowledged.
     Acknowledged = 7,
+    /// The manifest of a directory.
+    Manifest = 8,
 }
 
 /// Returns the envelope of a value.

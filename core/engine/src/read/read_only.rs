@@ -24,7 +24,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
 use crate::engine::deletions::load_deletions;
 use crate::engine::expirations::load_expirations;
-use crate::engine::losses::{load_losses, losses_path};
+use crate::engine::losses::{load_losses, losses_path, offline_gaps};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
@@ -550,6 +550,9 @@ impl ReadOnlyView {
             if let Some(old) = old {
                 engine.log.install_without(&directories.segment(found), Some(&old), prefix.clone());
                 changed = true;
+            } else if is_back(engine, &found, scan.position()) {
+                changed |= engine.log.install(&directories.segment(found), None);
+                engine.losses.count_change();
             } else if found.base <= past_lost(&lost, end) && end < found.base + found.len {
                 end = found.base + found.len;
                 engine.log.segments.write().push(directories.segment(found));
@@ -639,13 +642,21 @@ impl ReadOnlyView {
                 continue;
             }
             // The error names a file, unless a range of the log is missing.
-            let may_be_back =
-                error.path().is_some() || !self.engine.log.snapshot().prefixes().is_empty();
+            let may_be_back = error.path().is_some() || !offline_gaps(&self.engine).is_empty();
             if !may_be_back || !self.find_segments(&mut self.seen.lock(), now)? {
                 return Err(error);
             }
         }
     }
+}
+
+/// Returns true if a file fills a gap before `end` whose messages the queues have.
+fn is_back(engine: &Engine, found: &SegmentLocation, end: Position) -> bool {
+    found.base + found.len <= end
+        && !engine.log.gaps_are_lost()
+        && !engine.checkpoints.built_with_gaps()
+        && engine.log.snapshot().find(found.base).is_none()
+        && engine.log.start() <= found.base
 }
 
 /// Returns true if `error` may mean that another file has taken the place of a known one.

@@ -8,6 +8,7 @@
 mod first_use;
 mod keys;
 mod log_end;
+mod new_root;
 mod offsets;
 mod open;
 mod prefixes;

@@ -36,6 +36,7 @@ use crate::log::{
 use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
+use crate::recovery::new_root::restore_root;
 use crate::recovery::prefixes::{complete_prefixes, flush_completed, replace_last_segment};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
@@ -75,6 +76,9 @@ pub fn open<T>(
     // Lock first: a second process must not change anything.
     let lock = with_reserve(disk.as_ref(), &root, || disk.lock(&root.join(LOCK)));
     let lock = lock.map_err(|error| add_opener(disk.as_ref(), &root, error))?;
+    if options.adopt {
+        with_reserve(disk.as_ref(), &root, || restore_root(disk.as_ref(), &root, options))?;
+    }
     if let Some(rewind) = rewind {
         Survey::checked(disk, clock, &root, &options.clone().allow_offline(false))?
             .rewind(rewind)?;

@@ -148,7 +148,7 @@ pub(super) fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<Sav
 }
 
 /// Returns the abandoned ranges according to the list of lost messages.
-fn saved_losses(disk: &dyn Disk, root: &Path) -> Result<Vec<Range<u64>>> {
+pub(super) fn saved_losses(disk: &dyn Disk, root: &Path) -> Result<Vec<Range<u64>>> {
     let mut lost = Vec::new();
     let Some(bytes) = disk.read(&private_dir(root).join(LOSSES))? else { return Ok(lost) };
     for range in decode_losses(&bytes).unwrap_or_default() {

@@ -276,17 +276,6 @@ fn a_bad_sector_is_reported_as_long_as_it_is_bad() {
     known_fault("bad-sector-is-forgotten", has_alarm(&store));
 }
 
-#[test]
-fn a_corrupt_registry_is_reported_or_written_again() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    append(&store, 0..3);
-    machine.mem.flip(&Path::new(ROOT).join(".spanlog/store"), 0, 1).unwrap();
-    let is_reported = has_alarm(&store);
-    let opens = open(&Arc::new(machine.mem.kill()), bare_options()).is_ok();
-    known_fault("corrupt-registry-seems-healthy", is_reported || opens);
-}
-
 /// Returns the disk of a closed store with one message that has a key and an id, and the file of
 /// its key index.
 fn indexed_store() -> (Arc<MemDisk>, PathBuf) {

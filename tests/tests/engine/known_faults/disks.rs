@@ -332,20 +332,6 @@ fn a_fast_stream_leaves_a_frozen_disk() {
     known_fault("frozen-active-disk-stops-appends", scheduler.waited_ms() < PATIENCE_MS);
 }
 
-/// Seed 24003979. A store with one directory does not map a segment that it writes by calls.
-#[test]
-fn appends_continue_in_a_directory_that_is_added_after_the_only_one_has_died() {
-    let machine = Machine::default();
-    machine.disk.set_sparse(true);
-    let store = machine.open(bare_options().directory("/d0"));
-    append(&store, 0..3);
-    let failing = vec!["/d0".into()];
-    let shut_down = failing.clone();
-    machine.disk.set_conditions(Conditions { failing, shut_down, ..Conditions::default() });
-    store.add_directory(&DirectoryOptions::new("/d1")).unwrap();
-    known_fault("uncached-dead-disk-stops-appends", try_append(&store, 3).is_ok());
-}
-
 #[test]
 fn the_messages_of_a_failed_file_outlive_its_copy() {
     let (disk, copy_dir) = with_stale_file(45, true);
@@ -402,15 +388,58 @@ fn a_duplicate_stays_in_a_read_only_directory() {
 }
 
 #[test]
-fn a_new_root_knows_the_end_of_an_expired_queue() {
+fn a_new_root_knows_the_ends_of_many_expired_queues() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
-    let rare = Message::new("rare", 0, b"");
-    store.append(&rare).unwrap();
+    for queue in 0..400 {
+        store.append(&Message::new("rare", queue, b"")).unwrap();
+    }
     append(&store, 0..60);
     trim_all(&store);
     store.close().unwrap();
     disk.lose(Path::new(ROOT));
-    let receipt = open(&disk, options().adopt(true)).unwrap().append(&rare).unwrap();
+    let store = open(&disk, options().adopt(true)).unwrap();
+    let receipt = store.append(&Message::new("rare", 0, b"")).unwrap();
     known_fault("lost-root-forgets-offsets", receipt.queue_offset.get() == 1);
+}
+
+#[test]
+fn a_record_queue_opens_without_a_disk() {
+    let machine = Machine::default();
+    let options = QueueOptions::new().segment_size(4096).directory("/d0").directory("/d1");
+    machine.open_queue(options.clone()).close().unwrap();
+    machine.set_unmounted(Some(Path::new("/d1")));
+    let opened = spanlog::Queue::open_on(machine.disk, machine.clock, ROOT, options);
+    known_fault("missing-disk-stops-a-record-queue", opened.is_ok());
+}
+
+/// No probe has ended the segment in between.
+#[test]
+fn appends_continue_although_two_disks_die_under_one_segment() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let message = Message::new(TOPIC, 0, b"paid");
+    let mut dead = Vec::new();
+    for _ in 0..2 {
+        store.append_durable(&message).unwrap();
+        dead.push(active_directory(&store));
+        machine.shut_down_all(&dead);
+    }
+    known_fault("uncached-dead-disk-stops-appends", store.append_durable(&message).is_ok());
+}
+
+#[test]
+fn the_records_of_a_returned_disk_are_readable_beside_a_bad_sector() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(32 << 10));
+    append(&store, 0..60);
+    store.flush().unwrap();
+    let path = store.segments().unwrap().remove(0).path;
+    machine.shut_down(path.parent().unwrap());
+    append(&store, 60..61);
+    let bad_sector = Some((path, 8192));
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    machine.probe_after(&store, 60_000);
+    machine.probe_after(&store, 1000);
+    known_fault("bad-sector-keeps-a-prefix-offline", survivors(&store).numbers.contains(&0));
 }

@@ -38,6 +38,7 @@ struct Durable {
     bytes: Arc<Vec<u8>>,
     /// The label of a directory.
     label: Option<String>,
+    manifest: Option<Vec<u8>>,
 }
 
 impl Inode {
@@ -74,7 +75,7 @@ impl Inode {
             device,
             kind: EntryKind::File,
             memory,
-            durable: Mutex::new(Durable { bytes: durable, label: None }),
+            durable: Mutex::new(Durable { bytes: durable, label: None, manifest: None }),
             reserved: AtomicU64::new(0),
             named: AtomicBool::new(false),
             locked: AtomicBool::new(false),
@@ -92,7 +93,20 @@ impl Inode {
 
     /// Sets the label of a directory, durably.
     pub fn set_label(&self, label: Option<String>) {
+        if label.is_none() {
+            self.set_manifest(None);
+        }
         self.durable.lock().label = label;
+    }
+
+    /// Returns the manifest of a directory.
+    pub fn manifest(&self) -> Option<Vec<u8>> {
+        self.durable.lock().manifest.clone()
+    }
+
+    /// Sets the manifest of a directory, durably.
+    pub fn set_manifest(&self, manifest: Option<Vec<u8>>) {
+        self.durable.lock().manifest = manifest;
     }
 
     /// Returns the offset of the first data at or after `from`.
@@ -204,6 +218,7 @@ impl Inode {
 
     fn with_contents_of(&self, contents: Self) -> Self {
         contents.set_label(self.label());
+        contents.set_manifest(self.manifest());
         Self {
             kind: self.kind,
             reserved: AtomicU64::new(self.reserved.load(Ordering::Relaxed)),

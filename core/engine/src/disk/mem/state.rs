@@ -202,6 +202,14 @@ impl DiskState {
         Ok(())
     }
 
+    /// Sets the manifest of a directory.
+    pub fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> io::Result<()> {
+        let inode = self.directory(dir)?;
+        self.writable(dir)?;
+        inode.set_manifest(Some(bytes.to_vec()));
+        Ok(())
+    }
+
     /// Returns the file or directory to lock. Creates the lock file if it does not exist.
     pub fn lock_file(&mut self, path: &Path) -> io::Result<Arc<Inode>> {
         if let Ok(dir) = self.directory(path) {

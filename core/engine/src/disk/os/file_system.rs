@@ -335,6 +335,14 @@ impl Disk for OsDisk {
         })
     }
 
+    fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
+        self.access("read manifest", dir, label::manifest)
+    }
+
+    fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
+        self.access("write manifest", dir, |dir| label::set_manifest(dir, bytes))
+    }
+
     fn lock(&self, path: &Path) -> Result<Lock> {
         if path.is_dir() { self.lock_directory(path) } else { self.lock_file(path) }
     }

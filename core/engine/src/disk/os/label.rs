@@ -17,6 +17,9 @@ use crate::disk::access::none_if_missing;
 /// The extended attribute that contains the label.
 pub const ATTRIBUTE: &CStr = c"user.spanlog";
 
+/// The one that contains the manifest.
+const MANIFEST: &CStr = c"user.spanlog.manifest";
+
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")
 }
@@ -47,11 +50,27 @@ pub fn set_in_file(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
     replace(&path, label, mode)
 }
 
-/// Removes the label from both places, and with it the lock file of the directory.
+/// Returns the manifest, or `None` if there is none.
+pub fn manifest(dir: &Path) -> io::Result<Option<Vec<u8>>> {
+    match calls::attribute(&*open_dir(dir)?, MANIFEST) {
+        Err(error) if calls::is_unsupported(&error) => Ok(None),
+        outcome => outcome,
+    }
+}
+
+/// Sets the manifest durably.
+pub fn set_manifest(dir: &Path, bytes: &[u8]) -> io::Result<()> {
+    calls::set_attribute(&*open_dir(dir)?, MANIFEST, bytes)?;
+    sync_dir(dir)
+}
+
+/// Removes the label from both places, and with it the manifest and the lock file of the directory.
 pub fn remove(dir: &Path) -> io::Result<()> {
-    match calls::remove_attribute(&*open_dir(dir)?, ATTRIBUTE) {
-        Err(error) if !calls::is_unsupported(&error) => return Err(error),
-        _ => {}
+    for name in [MANIFEST, ATTRIBUTE] {
+        match calls::remove_attribute(&*open_dir(dir)?, name) {
+            Err(error) if !calls::is_unsupported(&error) => return Err(error),
+            _ => {}
+        }
     }
     for file in [file_of(dir), lock_file_of(dir)] {
         none_if_missing(fs::remove_file(file))?;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::base::sync::MutexGuard;
-use crate::directory::ChangeGuard;
+use crate::directory::{ChangeGuard, set_manifest_ends};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
@@ -158,6 +158,10 @@ impl<'a> Checkpointer<'a> {
             && let Err(error) = file.keep(disk, durable, &reservations, table.max_bounds_len())
         {
             log::debug!("cannot update the offset floors: {error}");
+        }
+        if engine.directories.drives().may_outlive_root() {
+            let ends = OffsetTable::of_ends(Position::ZERO, &reservations);
+            set_manifest_ends(&engine.directories, ends.encode());
         }
         let mut index_ms = None;
         if let Some(catalogue) = keys {

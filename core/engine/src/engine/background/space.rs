@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::counters::count;
 use crate::base::offsets::Position;
 use crate::directory::retention::Pressure;
-use crate::directory::{Meter, SavedFiles, SegmentReserve};
+use crate::directory::{Meter, SavedFiles, SegmentReserve, save_manifests};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::error::{Error, ErrorKind};
@@ -37,6 +37,9 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
         }
         leave_slow_disk(&engine.log);
         engine.log.forget_removed_files();
+        if !engine.is_closed() {
+            save_manifests(&engine.directories);
+        }
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))
     })
 }

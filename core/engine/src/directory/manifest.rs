@@ -1,0 +1,168 @@
+//! The manifest: what a new root cannot learn from the log. Each directory has a numbered copy, in
+//! an extended attribute, because RocketMQ 4.9 refuses other files among its segments.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::directory::directories::Directories;
+use crate::directory::drive::{CALL_LIMIT, Drive};
+use crate::directory::drives::HeldLocks;
+use crate::directory::registry::{NO_QUEUE_FILES, Registry};
+use crate::disk::Disk;
+use crate::error::{ErrorKind, Result};
+use crate::files::envelope::{self, Kind};
+
+/// On ext4, all attributes of a directory share one block of 4 KiB.
+const MAX_BYTES: usize = 3500;
+
+/// Copies of files of the root.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    /// Without cuts: an outdated one would hide segments.
+    registry: String,
+    pub(crate) policy: String,
+    /// An offset table with the queue ends that the log does not show, or nothing.
+    pub(crate) ends: Vec<u8>,
+}
+
+impl Manifest {
+    /// Returns the manifest of `dir` with its number, if it has a valid one of the store `store`.
+    pub(crate) fn read(disk: &dyn Disk, dir: &Path, store: u64) -> Result<Option<(u64, Self)>> {
+        let Some(bytes) = disk.manifest(dir)? else { return Ok(None) };
+        let (number, manifest): (u64, Self) = match envelope::decode(Kind::Manifest, &bytes) {
+            Err(error) if error.kind() == ErrorKind::Corrupt => return Ok(None),
+            outcome => outcome.map_err(|error| error.at(dir))?,
+        };
+        let is_own = manifest.registry(dir).is_ok_and(|registry| registry.store == store);
+        Ok(if is_own { Some((number, manifest)) } else { None })
+    }
+
+    /// Decodes the registry. Errors name `path`.
+    pub(crate) fn registry(&self, path: &Path) -> Result<Registry> {
+        Registry::decode(&self.registry, path)
+    }
+
+    /// Returns the current manifest, and whether all its parts fit.
+    fn of(directories: &Directories, ends: Vec<u8>) -> (Self, bool) {
+        let mut registry = directories.registry();
+        for row in &mut registry.directories {
+            row.cut = None;
+        }
+        let policy = directories.options.encode();
+        let mut manifest = Self { registry: registry.encode(), policy, ends };
+        if manifest.len_bytes() <= MAX_BYTES {
+            return (manifest, true);
+        }
+        // A new root notices that these ranges are missing, but not that offsets are.
+        registry.lost.clear();
+        registry.doubtful.clear();
+        manifest.registry = registry.encode();
+        if manifest.len_bytes() > MAX_BYTES {
+            manifest.ends.clear();
+        }
+        (manifest, false)
+    }
+
+    fn len_bytes(&self) -> usize {
+        self.registry.len() + self.policy.len() + self.ends.len()
+    }
+
+    fn encode(&self, number: u64) -> Vec<u8> {
+        envelope::encode(Kind::Manifest, &(number, self))
+    }
+}
+
+/// Sets the queue ends of the next manifest.
+pub(crate) fn set_manifest_ends(directories: &Directories, mut ends: Vec<u8>) {
+    // More would be left out anyway.
+    ends.truncate(MAX_BYTES);
+    ends.shrink_to_fit();
+    directories.drives.state.lock().manifests.ends = Some(ends);
+}
+
+/// Brings the manifests up to date, unless the directories are being changed. Those that cannot be
+/// written are left to the next call. Requires: the store still has the locks of its directories.
+pub(crate) fn save_manifests(directories: &Directories) {
+    if !outdated_drives(directories).is_empty()
+        && let Some(locks) = directories.drives.try_lock()
+    {
+        save_manifests_with(directories, &locks);
+    }
+}
+
+/// Like [`save_manifests`], during a change of the directories.
+pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<'_>) {
+    let drives = outdated_drives(directories);
+    // Another store may have taken the place of this one.
+    if drives.is_empty() || directories.drives.check_root().is_err() {
+        return;
+    }
+    let found = read_all(directories);
+    let latest = found.values().max_by_key(|(number, _)| *number);
+    let ends = directories.drives.state.lock().manifests.ends.clone();
+    let ends = ends.or_else(|| Some(latest?.1.ends.clone())).unwrap_or_default();
+    let (manifest, is_complete) = Manifest::of(directories, ends);
+    let number = match latest {
+        Some((number, known)) if *known == manifest => *number,
+        // A missing directory may have a higher number than the others.
+        _ => latest
+            .map_or(0, |(number, _)| number.saturating_add(1))
+            .max(directories.clock().now_ms().unsigned_abs()),
+    };
+    let mut calls = Vec::new();
+    for (id, drive) in drives {
+        let is_current = found.get(&id).is_some_and(|one| one.0 == number && one.1 == manifest);
+        let bytes = manifest.encode(number);
+        let disk = Arc::clone(&drive);
+        let write = move || if is_current { Ok(()) } else { disk.set_manifest(&disk.path, &bytes) };
+        calls.push((id, drive.start(write)));
+    }
+    if !is_complete && latest.is_none_or(|(known, _)| *known != number) {
+        log::info!("only the root has all lost ranges and the ends of all empty queues");
+    }
+    for (id, call) in calls {
+        let outcome = call.wait(CALL_LIMIT, || true).unwrap_or_else(|| Err(call.offline_error()));
+        if let Err(error) = &outcome {
+            log::debug!("cannot write a manifest yet: {error}");
+        }
+        let written = &mut directories.drives.state.lock().manifests.written;
+        written.remove(&id);
+        if outcome.is_ok() {
+            written.insert(id, manifest.encode(0));
+        }
+    }
+}
+
+/// Returns the directories that can take a manifest, and are not known to have the current one.
+fn outdated_drives(directories: &Directories) -> BTreeMap<u64, Arc<Drive>> {
+    let drives = &directories.drives;
+    let is_queue = drives.state.lock().registry.queue_file_len == NO_QUEUE_FILES;
+    if directories.is_read_only || is_queue || !drives.may_outlive_root() {
+        return BTreeMap::new();
+    }
+    let known = drives.state.lock().manifests.clone();
+    let current = Manifest::of(directories, known.ends.unwrap_or_default()).0.encode(0);
+    let mut outdated = drives.by_id();
+    outdated.retain(|id, drive| {
+        known.written.get(id) != Some(&current) && drives.is_writable(*id) && drive.is_ready()
+    });
+    outdated
+}
+
+/// Returns the manifests that can be read, by the ids of their directories.
+fn read_all(directories: &Directories) -> BTreeMap<u64, (u64, Manifest)> {
+    let store = directories.machine.store;
+    let mut found = BTreeMap::new();
+    for (id, drive) in directories.drives.by_id() {
+        let disk = Arc::clone(&drive);
+        if drive.is_ready()
+            && let Ok(Some(one)) = drive.call(move || Manifest::read(&*disk, &disk.path, store))
+        {
+            found.insert(id, one);
+        }
+    }
+    found
+}

@@ -1,0 +1,100 @@
+//! Gives a new root the registry, the options and the queue ends of the one that it replaces.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::directory::{
+    Manifest, Policy, Registry, is_given, parse_label, read_registry, split_lists, write_registry,
+};
+use crate::disk::{Disk, ok_unless_exhausted};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::{FLOORS, POLICY, private_dir};
+use crate::index::checkpoint::{Floors, OffsetTable};
+use crate::options::{DirectoryOptions, Options};
+use crate::recovery::survey::saved_losses;
+
+/// Restores the files of the latest manifest in the directories of `options`, if `root` has no
+/// valid registry. Keeps the others that it has. Requires: the root is locked.
+///
+/// # Errors
+/// `Offline` if a directory of the store is not given, unless the options allow that.
+pub(super) fn restore_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
+    match read_registry(disk, root) {
+        Ok(None) => {}
+        Err(error) if error.kind() == ErrorKind::Corrupt => {}
+        outcome => return outcome.map(drop),
+    }
+    let given = split_lists(disk, &options.directories, None)?;
+    let Some((store, paths)) = labeled_paths(disk, &given)? else { return Ok(()) };
+    let mut manifests = Vec::new();
+    for path in paths.values() {
+        manifests.extend(Manifest::read(disk, path, store)?);
+    }
+    let Some((_, manifest)) = manifests.into_iter().max_by_key(|(number, _)| *number) else {
+        return Ok(());
+    };
+    let mut registry = manifest.registry(root)?;
+    registry.add_lost(&saved_losses(disk, root)?);
+    for row in &mut registry.directories {
+        row.path = paths.get(&row.id).unwrap_or(&row.path).clone();
+    }
+    keep_given(disk, &mut registry, &given, options.allow_offline)?;
+
+    let private = private_dir(root);
+    disk.prepare_dir(root)?;
+    disk.make_dir(&private)?;
+    let policy = manifest.policy.as_bytes();
+    if disk.stat(&private.join(POLICY))?.is_none() && Policy::is_intact(policy) {
+        disk.replace(&private.join(POLICY), policy)?;
+    }
+    if let Some(ends) = OffsetTable::decode(&manifest.ends)
+        && Floors::read(disk, &private.join(FLOORS))?.iter().all(|table| table.queues.is_empty())
+    {
+        Floors::open(disk, private.join(FLOORS))?.write(disk, &ends)?;
+    }
+    // Last, so that an attempt that is interrupted is repeated.
+    write_registry(disk, root, &registry)?;
+    log::warn!("restored the registry of {} from its directories", root.display());
+    Ok(())
+}
+
+/// Returns the store that the labels of the `given` directories name, and their paths by id.
+/// Returns `None` unless they agree: the opening then says what is wrong.
+fn labeled_paths(
+    disk: &dyn Disk,
+    given: &[DirectoryOptions],
+) -> Result<Option<(u64, BTreeMap<u64, PathBuf>)>> {
+    let mut first_store = None;
+    let mut paths = BTreeMap::new();
+    for DirectoryOptions { path, .. } in given {
+        let Some(stat) = ok_unless_exhausted(disk.stat(path))?.flatten() else { continue };
+        let label = ok_unless_exhausted(disk.label(path))?.flatten();
+        let Some((store, id)) = label.as_deref().and_then(parse_label) else { continue };
+        if *first_store.get_or_insert(store) != store || paths.insert(id, stat.canonical).is_some()
+        {
+            return Ok(None);
+        }
+    }
+    Ok(first_store.map(|store| (store, paths)))
+}
+
+/// Removes the directories that the caller has not named, if `may_omit`. A manifest can name any
+/// path, and that of a copy names the directories of its original.
+fn keep_given(
+    disk: &dyn Disk,
+    registry: &mut Registry,
+    given: &[DirectoryOptions],
+    may_omit: bool,
+) -> Result<()> {
+    let others = registry.directories.extract_if(.., |row| !is_given(disk, given, &row.path));
+    let others: Vec<_> = others.collect();
+    let Some(first) = others.first() else { return Ok(()) };
+    let names: Vec<_> = others.iter().map(|row| row.path.display().to_string()).collect();
+    let text = format!("directories of the store are not given: {}", names.join(", "));
+    if !may_omit {
+        let advice = "give all of them, or leave these out with the option allow_offline";
+        return Err(Error::new(ErrorKind::Offline, text).at(&first.path).with_advice(advice));
+    }
+    log::error!("{text}");
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! A new root gets the registry, the options and the queue ends from the other disks.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::config::Role;
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::{ErrorKind, Message, Options, Store};
+use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::simulation::alarm;
+use spanlog_tests::small_store::{ROOT, append, bare_options, check, open, options, survivors};
+
+const MONTH: Duration = Duration::from_secs(30 * 86_400);
+
+fn running() -> (Machine, Store) {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    store.append(&Message::new("rare", 0, b"")).unwrap();
+    append(&store, 0..60);
+    store.flush().unwrap();
+    store.run(Task::Probe).unwrap();
+    (machine, store)
+}
+
+/// Returns the disks after a power failure that has destroyed the root.
+fn without_root(machine: &Machine) -> Arc<MemDisk> {
+    let disk = Arc::new(machine.mem.crash(&mut || false));
+    disk.lose(Path::new(ROOT));
+    disk
+}
+
+#[test]
+fn options_roles_and_expired_queues_return_although_the_first_attempt_is_interrupted() {
+    let (machine, store) = running();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    store.configure(&Options::new().retention(MONTH)).unwrap();
+    store.set_role("/d2", Role::Retiring).unwrap();
+    for nth in 1..150 {
+        let mem = without_root(&machine);
+        let failing = Arc::new(FaultDisk::new(mem.clone()));
+        failing.fail_from(nth);
+        drop(open(&failing, options().adopt(true)));
+        let store = open(&Arc::new(mem.crash(&mut || false)), options().adopt(true)).unwrap();
+        assert_eq!(store.options().retention, MONTH);
+        assert_eq!(store.disks().unwrap()[2].role, Role::Retiring);
+        assert_eq!(store.append(&Message::new("rare", 0, b"")).unwrap().queue_offset.get(), 1);
+    }
+}
+
+#[test]
+fn a_disk_that_has_missed_a_change_does_not_undo_it() {
+    let (machine, store) = running();
+    machine.set_unmounted(Some(Path::new("/d0")));
+    machine.clock.advance(-60_000);
+    store.configure(&Options::new().retention(MONTH)).unwrap();
+    let store = open(&without_root(&machine), options().adopt(true)).unwrap();
+    assert_eq!(store.options().retention, MONTH);
+}
+
+/// The log would end early, and its offsets would be assigned again.
+#[test]
+fn a_directory_that_is_left_out_is_named() {
+    let (machine, _store) = running();
+    let disk = without_root(&machine);
+    let error =
+        open(&disk, bare_options().directory("/d0").directory("/d1").adopt(true)).unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Offline, Some(Path::new("/d2"))));
+    check(&open(&disk, options().adopt(true)).unwrap(), 0..60);
+}
+
+#[test]
+fn abandoned_segments_stay_abandoned() {
+    let (machine, store) = running();
+    store.wait_indexed().unwrap();
+    machine.shut_down(Path::new("/d1"));
+    store.remove_directory("/d1").unwrap();
+    let left = survivors(&store).numbers;
+    let rest = bare_options().directory("/d0").directory("/d2");
+    let store = open(&without_root(&machine), rest.adopt(true)).unwrap();
+    assert_eq!(survivors(&store).numbers, left);
+    assert!(!store.losses().unwrap()[0].is_offline);
+}
+
+#[test]
+fn a_corrupt_registry_is_reported_and_restored() {
+    let (machine, store) = running();
+    store.set_role("/d2", Role::Retiring).unwrap();
+    machine.mem.flip(&Path::new(ROOT).join(".spanlog/store"), 0, 1).unwrap();
+    assert!(alarm(&store.inspect().unwrap()).is_some());
+    let store = open(&Arc::new(machine.mem.kill()), options().adopt(true)).unwrap();
+    assert_eq!(store.disks().unwrap()[2].role, Role::Retiring);
+}
+
+#[test]
+fn manifests_are_only_written_if_they_change() {
+    let (machine, store) = running();
+    store.close().unwrap();
+    let writes = machine.disk.count(Operation::SetLabel);
+    let store = machine.open(options());
+    append(&store, 60..120);
+    store.run(Task::Probe).unwrap();
+    store.close().unwrap();
+    assert_eq!(machine.disk.count(Operation::SetLabel), writes);
+}
+
+#[test]
+fn a_store_on_one_disk_has_no_manifest() {
+    let disk = Arc::new(MemDisk::new());
+    open(&disk, bare_options()).unwrap().close().unwrap();
+    assert_eq!(disk.manifest(&Path::new(ROOT).join("commitlog")).unwrap(), None);
+}

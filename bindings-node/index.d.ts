@@ -1920,14 +1920,14 @@ export interface Options {
   onDamage?: 'refuse' | 'skip' | 'truncate';
   /**
    * Whether the store opens whatever directories or segments are missing, even if it cannot append
-   * then. Without it, a store that writes opens if it can continue without the missing directories.
-   * Reads of their messages fail with the error `offline`. Default: `false`.
+   * then. Without it, a store opens if it can continue without the missing directories. Reads of
+   * their messages fail with the error `offline`. Default: `false`.
    */
   allowOffline?: boolean;
   /**
    * Whether to take over the segment directories if the store's registry is missing or corrupt, or
    * if the store is a copy whose original still uses them. The given directories are added, and get
-   * the given roles. Default: `false`.
+   * the given roles. A new root gets the options of the old one from them. Default: `false`.
    */
   adopt?: boolean;
   /**

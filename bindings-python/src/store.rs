@@ -85,12 +85,12 @@ use crate::{arguments, reports};
 ///     on_damage: How to handle corrupt records before the end of the log: `refuse` (fail), `skip`
 ///         (continue after them) or `truncate` (delete everything after them). Default: "refuse".
 ///     allow_offline: Whether the store opens whatever directories or segments are missing, even if
-///         it cannot append then. Without it, a store that writes opens if it can continue without
-///         the missing directories. Reads of their messages fail with the error `offline`. Default:
-///         False.
+///         it cannot append then. Without it, a store opens if it can continue without the missing
+///         directories. Reads of their messages fail with the error `offline`. Default: False.
 ///     adopt: Whether to take over the segment directories if the store's registry is missing or
 ///         corrupt, or if the store is a copy whose original still uses them. The given directories
-///         are added, and get the given roles. Default: False.
+///         are added, and get the given roles. A new root gets the options of the old one from
+///         them. Default: False.
 ///     read_only: Whether to open the store read-only, even while another process writes to it;
 ///         nothing on disk changes, and `create` is ignored. Default: False.
 ///     create: Whether to create the store if it does not exist. Default: True.

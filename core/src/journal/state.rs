@@ -260,6 +260,7 @@ impl State {
         // A node gets them from its leader.
         if missing.is_empty()
             || log.acks().are_required()
+            || engine.options().read_only && engine.options().allow_offline
             || !self.incoming.may_be_offline(engine)?
         {
             return Ok(());

@@ -334,7 +334,9 @@ fn check_not_offline(
     let text = "cannot copy the store while new messages are offline: bring their directory \
                 back, or remove it";
     let range = range.start.get()..range.end.get();
-    Err(Error::new(ErrorKind::Offline, text).at(source.root()).with_range(range))
+    let missing = source.local()?.engine.directories().drives().offline();
+    let path = missing.first().map_or(source.root(), |(path, _)| path);
+    Err(Error::new(ErrorKind::Offline, text).at(path).with_range(range))
 }
 
 fn id_of(store: &Store) -> Result<u64> {

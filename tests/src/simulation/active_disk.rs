@@ -89,9 +89,10 @@ impl Trial<'_> {
         self.mem.lose(&self.world.root);
         let paths = expected.0.iter().map(|(path, _)| path);
         let options = paths.fold(options(self.world).adopt(true), Options::directory);
+        let keeps_files = expected.0.iter().any(|(_, role)| *role == Role::ReadOnly);
         let store = match self.world.open_on(&self.disk, options) {
             // A read-only directory keeps expired segments: `expired-segment-stops-an-opening`.
-            Err(_) if expected.0.iter().any(|(_, role)| *role == Role::ReadOnly) => return Ok(()),
+            Err(error) if error.range().is_some() && keeps_files => return Ok(()),
             opened => opened?,
         };
         let found = (roles(&store)?, store.options().retention);

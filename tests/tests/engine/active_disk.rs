@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::Durability;
+use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{StoreCopy, Verification};
@@ -395,7 +396,8 @@ fn an_opening_without_the_copy_keeps_the_old_file() {
 fn a_broker_gets_no_log_whose_prefix_has_yet_to_be_copied() {
     let (machine, store) = after_death(one_segment());
     machine.end_faults();
-    machine.probe_after(&store, 60_000);
+    // This finds that the disk works, and copies nothing.
+    store.set_role("/d0", Role::ReadWrite).unwrap();
     assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Offline);
     machine.probe_after(&store, 1000);
     store.hand_over().unwrap();

@@ -325,13 +325,8 @@ impl ChangeGuard<'_> {
             .write_with_reserve(|| directories.save(&changed, |id| known.find(id).is_none()))?;
         // Probes may have changed the state of the directories in the meantime.
         change(&mut directories.drives.state.lock().registry);
-        self.save_manifests();
+        save_manifests_with(directories, &self.locks);
         Ok(())
-    }
-
-    /// Brings the manifests of the directories up to date, as far as their disks allow.
-    pub(crate) fn save_manifests(&self) {
-        save_manifests_with(self.directories, &self.locks);
     }
 
     /// Applies a role at once, without saving it.

@@ -37,7 +37,7 @@ impl Manifest {
             outcome => outcome.map_err(|error| error.at(dir))?,
         };
         let is_own = manifest.registry(dir).is_ok_and(|registry| registry.store == store);
-        Ok(if is_own { Some((number, manifest)) } else { None })
+        Ok(if is_own && i64::try_from(number).is_ok() { Some((number, manifest)) } else { None })
     }
 
     /// Decodes the registry. Errors name `path`.
@@ -62,6 +62,13 @@ impl Manifest {
         manifest.registry = registry.encode();
         if manifest.len_bytes() > MAX_BYTES {
             manifest.ends.clear();
+        }
+        // Even an invalid manifest is better than an outdated one, whose retention may be shorter.
+        if manifest.len_bytes() > MAX_BYTES {
+            manifest.policy.clear();
+        }
+        if manifest.len_bytes() > MAX_BYTES {
+            manifest.registry.clear();
         }
         (manifest, false)
     }
@@ -109,7 +116,7 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
         Some((number, known)) if *known == manifest => *number,
         // A missing directory may have a higher number than the others.
         _ => latest
-            .map_or(0, |(number, _)| number.saturating_add(1))
+            .map_or(0, |(number, _)| number + 1)
             .max(directories.clock().now_ms().unsigned_abs()),
     };
     let mut calls = Vec::new();
@@ -139,8 +146,10 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
 /// Returns the directories that can take a manifest, and are not known to have the current one.
 fn outdated_drives(directories: &Directories) -> BTreeMap<u64, Arc<Drive>> {
     let drives = &directories.drives;
-    let is_queue = drives.state.lock().registry.queue_file_len == NO_QUEUE_FILES;
-    if directories.is_read_only || is_queue || !drives.may_outlive_root() {
+    let Registry { queue_file_len, min_id, .. } = drives.state.lock().registry;
+    // A store from which directories were removed must not keep an outdated one.
+    let has_manifests = drives.may_outlive_root() || min_id > 0;
+    if directories.is_read_only || queue_file_len == NO_QUEUE_FILES || !has_manifests {
         return BTreeMap::new();
     }
     let known = drives.state.lock().manifests.clone();

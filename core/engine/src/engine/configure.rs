@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::directory::OptionChange;
+use crate::directory::{OptionChange, save_manifests};
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::options::{Durability, Options, Origin};
@@ -34,8 +34,8 @@ impl Engine {
             }
             self.notify_appended();
         }
-        if let Ok(change) = directories.begin_change() {
-            change.save_manifests();
+        if !self.is_closed() {
+            save_manifests(directories);
         }
         outcome
     }

@@ -241,6 +241,7 @@ fn remainder(engine: &Engine, range: MissingRange) -> Result<Option<MissingRange
 }
 
 /// Lets the queues start at their first lost messages, as they do unless they are rebuilt.
+/// Reserves the offsets of those that end with one, which a new root would not find in the log.
 fn extend_queues(engine: &Engine, ranges: &[MissingRange]) -> Result<()> {
     let mut firsts = BTreeMap::new();
     for range in ranges {
@@ -248,6 +249,12 @@ fn extend_queues(engine: &Engine, ranges: &[MissingRange]) -> Result<()> {
             let first = (offsets.start, range.positions.end);
             let known = firsts.entry((name.0.as_str(), name.1)).or_insert(first);
             *known = first.min(*known);
+            let end = QueueOffset::new(offsets.end);
+            if let Some(queue) = engine.queues.find(&name.0, name.1)
+                && queue.bounds().max == end
+            {
+                queue.reserve_in_place(end);
+            }
         }
     }
     for queue in engine.queues.all() {

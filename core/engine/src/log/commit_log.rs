@@ -8,7 +8,7 @@ use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard, RwLock};
 use crate::base::watermark::{Published, Watermark};
-use crate::directory::{CALL_LIMIT, Directories, Pending, Removal};
+use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{Segment, SegmentList};
@@ -293,10 +293,7 @@ impl Log {
         let mut tail = lock_between_appends(self);
         self.status.enter(LogState::Closed);
         tail.try_erase_torn_write(self.directories.drives());
-        if let Stall::Hanging(_, call) = &tail.stall {
-            // It must not overwrite the records of the next opening.
-            drop(call.wait(CALL_LIMIT, || false));
-        }
+        tail.stall.wait();
     }
 
     /// Returns true if bytes of a failed write may remain after the end.

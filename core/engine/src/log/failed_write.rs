@@ -87,8 +87,14 @@ impl Appender<'_> {
             log.wait_for_appends();
             return Self::new(log, purpose);
         };
+        let mut pauses = 0_u64;
         while !call.has_returned() && !try_leave(log, &segment, &error) {
             log.directories.drives().pause();
+            pauses += 1;
+            // A copy that has failed is tried again, less and less often.
+            if pauses.is_power_of_two() {
+                *log.flusher().stranded = None;
+            }
         }
         // If the call has failed, the repeated step meets that again.
         let mut tail = log.tail.lock();

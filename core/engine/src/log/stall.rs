@@ -61,6 +61,13 @@ impl Stall {
         Err(stall_error(segment))
     }
 
+    /// Waits for the call that hangs, if there is one, so that it cannot change later records.
+    pub(super) fn wait(&self) {
+        if let Self::Hanging(_, call) = self {
+            drop(call.wait(CALL_LIMIT, || false));
+        }
+    }
+
     pub(super) fn is_stalled(&self) -> bool {
         !matches!(self, Self::None)
     }

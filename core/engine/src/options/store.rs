@@ -96,12 +96,12 @@ macro_rules! store_options {
     /// after them) or `truncate` (delete everything after them).
     on_damage: OnDamage = "refuse" in Opening;
     /// Whether the store opens whatever directories or segments are missing, even if it cannot
-    /// append then. Without it, a store that writes opens if it can continue without the missing
-    /// directories. Reads of their messages fail with the error `offline`.
+    /// append then. Without it, a store opens if it can continue without the missing directories.
+    /// Reads of their messages fail with the error `offline`.
     allow_offline: bool = "false" in Opening;
     /// Whether to take over the segment directories if the store's registry is missing or corrupt,
     /// or if the store is a copy whose original still uses them. The given directories are added,
-    /// and get the given roles.
+    /// and get the given roles. A new root gets the options of the old one from them.
     adopt: bool = "false" in Opening;
     /// Whether to open the store read-only, even while another process writes to it; nothing on
     /// disk changes, and `create` is ignored.

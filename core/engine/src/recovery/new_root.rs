@@ -40,6 +40,10 @@ pub(super) fn restore_root(disk: &dyn Disk, root: &Path, options: &Options) -> R
     }
     keep_given(disk, &mut registry, &given, options.allow_offline)?;
 
+    // The old root may still be in use, and these files would soon be outdated.
+    for path in paths.values() {
+        drop(disk.lock(path)?);
+    }
     let private = private_dir(root);
     disk.prepare_dir(root)?;
     disk.make_dir(&private)?;
@@ -54,7 +58,7 @@ pub(super) fn restore_root(disk: &dyn Disk, root: &Path, options: &Options) -> R
     }
     // Last, so that an attempt that is interrupted is repeated.
     write_registry(disk, root, &registry)?;
-    log::warn!("restored the registry of {} from its directories", root.display());
+    log::warn!("restored the registry and the options of {} from its directories", root.display());
     Ok(())
 }
 
@@ -86,15 +90,18 @@ fn keep_given(
     given: &[DirectoryOptions],
     may_omit: bool,
 ) -> Result<()> {
+    let next_id = registry.next_id();
     let others = registry.directories.extract_if(.., |row| !is_given(disk, given, &row.path));
     let others: Vec<_> = others.collect();
     let Some(first) = others.first() else { return Ok(()) };
     let names: Vec<_> = others.iter().map(|row| row.path.display().to_string()).collect();
     let text = format!("directories of the store are not given: {}", names.join(", "));
     if !may_omit {
-        let advice = "give all of them, or leave these out with the option allow_offline";
+        let advice = "give all of them; the option allow_offline gives these up, and their offsets \
+                      may then be used again";
         return Err(Error::new(ErrorKind::Offline, text).at(&first.path).with_advice(advice));
     }
     log::error!("{text}");
+    registry.min_id = next_id;
     Ok(())
 }

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use spanlog::embedding::Task;
 use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 
@@ -72,4 +73,26 @@ fn the_active_disk_may_die_as_long_as_another_one_is_left() {
     append_round(&store, &mut appended);
     let cursor = store.cursor("t", "workers", CursorOptions::new()).unwrap();
     finish_jobs(&cursor, &mut finished, appended);
+}
+
+/// Nothing of a file system that has shut down can be read unless it was mapped before.
+#[test]
+fn the_active_disk_may_die_between_two_runs() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
+    let options = Options::new().segment_size(16 << 20).background(false);
+    let options = disks.iter().map(|disk| disk.dir().join("log")).fold(options, Options::directory);
+    let mut appended = 0;
+    let mut finished = 0;
+    for _ in 0..disks.len() {
+        let store = Store::open(top.path().join("root"), options.clone()).unwrap();
+        store.run(Task::Probe).unwrap();
+        let cursor = store.cursor("t", "workers", CursorOptions::new()).unwrap();
+        append_round(&store, &mut appended);
+        finish_jobs(&cursor, &mut finished, appended);
+        assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline));
+        let active = store.segments().unwrap().pop().unwrap().path;
+        store.close().unwrap();
+        disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
+    }
 }

@@ -184,6 +184,7 @@ impl<'a> RawLog<'a> {
             "no reader has seen the records"
         );
         self.log.acks.set_replicated(Position::ZERO);
+        tail.stall.wait();
         *tail = Tail::at(end);
         self.log.started.lock().clear();
         self.log.flushed.reset(end);

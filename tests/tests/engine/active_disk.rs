@@ -402,3 +402,22 @@ fn a_broker_gets_no_log_whose_prefix_has_yet_to_be_copied() {
     machine.probe_after(&store, 1000);
     store.hand_over().unwrap();
 }
+
+#[test]
+fn a_broker_gets_valid_fillers_and_no_entry_that_points_into_them() {
+    let (machine, store) = after_death(one_segment());
+    store.remove_directory("/d0").unwrap();
+    let segment = store.segments().unwrap().remove(0).path;
+    let valid = machine.mem.read(&segment).unwrap().unwrap();
+    // As after an interrupted restore.
+    machine.mem.flip(&segment, 2000, 1).unwrap();
+    let queue = Path::new("/store/consumequeue/orders/1/00000000000000000000");
+    let first_entry = || machine.mem.read(queue).unwrap().unwrap()[..20].to_vec();
+    let before = first_entry();
+    store.hand_over().unwrap();
+    assert_ne!(first_entry(), before);
+    assert!(machine.mem.read(&segment).unwrap().unwrap()[..4096] == valid[..4096]);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+    assert_eq!(machine.open(bare_options()).losses().unwrap()[0].messages, u64::from(OLD));
+}

@@ -307,6 +307,21 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
             return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
         }
         renew_placeholder(&engine.directories, segment, prefix)?;
+        remove_entries(engine, &prefix.range)?;
+    }
+    Ok(())
+}
+
+/// Replaces the index entries of a lost prefix by fillers. A broker would send its consumers the
+/// bytes to which they point.
+fn remove_entries(engine: &Engine, lost: &Range<Position>) -> Result<()> {
+    engine.write_entries_to(engine.log.appended())?;
+    let _indexing = engine.indexer.lock();
+    for queue in engine.queues.all() {
+        let (first, entries) = queue.entries_for(lost, None)?;
+        if entries.iter().any(Option::is_some) {
+            queue.replace_entries(first, &vec![None; entries.len()], lost)?;
+        }
     }
     Ok(())
 }

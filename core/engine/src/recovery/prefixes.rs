@@ -5,6 +5,7 @@ use std::slice;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::cut_missing;
 use crate::disk::ok_unless_exhausted;
 use crate::disk::slots::Slots;
 use crate::error::Result;
@@ -71,7 +72,8 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
         write_placeholder(file.as_ref(), &prefix, survey.rocketmq.log_time_ms)?;
     }
     file.sync()?;
-    // The opening may have added the directory of the new file.
+    // So that the next disk that is missing is known to have the last segment.
+    cut_missing(directories, end);
     directories.persist()?;
     let (mut marks, _) = Slots::open_or_create(survey.disk.as_ref(), &survey.watermarks_path())?;
     marks.write(&saved.encode())?;

@@ -355,7 +355,7 @@ impl Health {
         self.advise("keep messages for a shorter time", "config --retention DURATION");
     }
 
-    /// A restart fails while a directory is missing, so the order of the steps matters.
+    /// A restart may fail while a directory is missing, so the order of the steps matters.
     fn advise_on_poison(&mut self, directories: &[DirectoryReport]) {
         let offline: Vec<_> = directories.iter().filter(|row| row.offline.is_some()).collect();
         if offline.is_empty() {

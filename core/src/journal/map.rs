@@ -116,9 +116,6 @@ impl Journal {
             }
             other => Ok(other?),
         };
-        if let Ok(state) = &state {
-            state.check_none_offline(engine)?;
-        }
         let is_usable = state.is_ok() && !engine.options().read_only;
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
@@ -141,6 +138,7 @@ impl Journal {
 
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
+        self.with(|state| state.check_none_offline(&self.engine))?;
         self.with(|state| state.catch_up(&self.engine))?;
         if !self.engine.log().status().is(LogState::EndMissing) {
             self.hide_deleted()?;

@@ -412,6 +412,7 @@ impl State {
         let seen = loaded.as_ref().map(|loaded| Seen::of(loaded, end));
         let content = loaded.map(|loaded| loaded.content).unwrap_or_default();
         *self = Self { incoming: Incoming::at(content.moment.next), content, ..Self::default() };
+        self.check_none_offline(engine)?;
         self.catch_up(engine)?;
         self.seen = seen;
         Ok(())

@@ -421,3 +421,25 @@ fn a_broker_gets_valid_fillers_and_no_entry_that_points_into_them() {
     check_sound(&machine.mem);
     assert_eq!(machine.open(bare_options()).losses().unwrap()[0].messages, u64::from(OLD));
 }
+
+/// It is unknown which of the two has had the last segment.
+#[test]
+fn the_prefix_is_lost_once_one_missing_disk_is_removed_and_the_other_is_back() {
+    for is_removed_first in [false, true] {
+        let (machine, store) = running(one_segment());
+        store.close().unwrap();
+        machine.shut_down_all(&["/d0".into(), "/d1".into()]);
+        let store = machine.open(bare_options());
+        append(&store, OLD..ALL);
+        if is_removed_first {
+            store.remove_directory("/d0").unwrap();
+        }
+        machine.shut_down(Path::new("/d0"));
+        machine.probe_after(&store, 60_000);
+        if !is_removed_first {
+            store.remove_directory("/d0").unwrap();
+        }
+        store.close().unwrap();
+        check(&machine.open(bare_options()), OLD..ALL);
+    }
+}

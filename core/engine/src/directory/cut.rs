@@ -2,7 +2,8 @@
 //!
 //! Recovery removes the segments after the end of the log, whose positions are then used again. A
 //! missing directory gets a *cut* in the registry instead. Its files from that position on are not
-//! listed, and it takes no segments until they were set aside.
+//! listed, and it takes no segments until they were set aside. It also gets one if the last segment
+//! is replaced, which shows that it has none of the later ones.
 
 use super::aside::set_aside;
 use super::change::ChangeGuard;

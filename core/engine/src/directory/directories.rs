@@ -321,6 +321,12 @@ impl Directories {
         let bases = files.map(|found| found.base.get()).collect();
         let doubtful = std::mem::take(&mut registry.doubtful);
         registry.add_lost(&without_segments(&doubtful, &bases, registry.segment_len));
+        for found in inventory.prefixes.iter().filter(|found| found.old_file.is_none()) {
+            let range = found.prefix.range.start.get()..found.prefix.range.end.get();
+            if is_lost(&doubtful, &range) {
+                registry.add_lost(&[range]);
+            }
+        }
         true
     }
 

@@ -36,8 +36,14 @@ impl Manifest {
             Err(error) if error.kind() == ErrorKind::Corrupt => return Ok(None),
             outcome => outcome.map_err(|error| error.at(dir))?,
         };
-        let is_own = manifest.registry(dir).is_ok_and(|registry| registry.store == store);
+        let is_own = manifest.is_empty()
+            || manifest.registry(dir).is_ok_and(|registry| registry.store == store);
         Ok(if is_own && i64::try_from(number).is_ok() { Some((number, manifest)) } else { None })
+    }
+
+    /// Returns true if not even the registry has fitted.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.registry.is_empty()
     }
 
     /// Decodes the registry. Errors name `path`.
@@ -63,7 +69,7 @@ impl Manifest {
         if manifest.len_bytes() > MAX_BYTES {
             manifest.ends.clear();
         }
-        // Even an invalid manifest is better than an outdated one, whose retention may be shorter.
+        // Even an empty manifest is better than an outdated one, whose retention may be shorter.
         if manifest.len_bytes() > MAX_BYTES {
             manifest.policy.clear();
         }
@@ -80,6 +86,14 @@ impl Manifest {
     fn encode(&self, number: u64) -> Vec<u8> {
         envelope::encode(Kind::Manifest, &(number, self))
     }
+}
+
+/// Returns true if this process writes manifests.
+pub(crate) fn has_manifests(directories: &Directories) -> bool {
+    let Registry { queue_file_len, min_id, .. } = directories.drives.state.lock().registry;
+    // A store from which directories were removed must not keep an outdated one.
+    let are_needed = directories.drives.may_outlive_root() || min_id > 0;
+    are_needed && !directories.is_read_only && queue_file_len != NO_QUEUE_FILES
 }
 
 /// Sets the queue ends of the next manifest.
@@ -109,8 +123,8 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
     }
     let found = read_all(directories);
     let latest = found.values().max_by_key(|(number, _)| *number);
-    let ends = directories.drives.state.lock().manifests.ends.clone();
-    let ends = ends.or_else(|| Some(latest?.1.ends.clone())).unwrap_or_default();
+    let earlier = latest.map(|(_, manifest)| manifest.ends.clone()).unwrap_or_default();
+    let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
     let (manifest, is_complete) = Manifest::of(directories, ends);
     let number = match latest {
         Some((number, known)) if *known == manifest => *number,
@@ -128,7 +142,7 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
         calls.push((id, drive.start(write)));
     }
     if !is_complete && latest.is_none_or(|(known, _)| *known != number) {
-        log::info!("only the root has all lost ranges and the ends of all empty queues");
+        log::info!("the manifests have no room for all that a new root would need");
     }
     for (id, call) in calls {
         let outcome = call.wait(CALL_LIMIT, || true).unwrap_or_else(|| Err(call.offline_error()));
@@ -146,10 +160,7 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
 /// Returns the directories that can take a manifest, and are not known to have the current one.
 fn outdated_drives(directories: &Directories) -> BTreeMap<u64, Arc<Drive>> {
     let drives = &directories.drives;
-    let Registry { queue_file_len, min_id, .. } = drives.state.lock().registry;
-    // A store from which directories were removed must not keep an outdated one.
-    let has_manifests = drives.may_outlive_root() || min_id > 0;
-    if directories.is_read_only || queue_file_len == NO_QUEUE_FILES || !has_manifests {
+    if !has_manifests(directories) {
         return BTreeMap::new();
     }
     let known = drives.state.lock().manifests.clone();

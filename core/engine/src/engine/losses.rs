@@ -15,7 +15,7 @@ use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
 use crate::index::consume_queue::ConsumeQueue;
 use crate::index::missing::KnownLosses;
-use crate::log::{LogState, renew_placeholder};
+use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 
 /// A set of offsets of several queues: the end of each run, by queue and start.
 #[derive(Debug, Default)]
@@ -295,6 +295,7 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
         let text = "the directory has files after the end of the log: make it writable first";
         return Err(Error::new(ErrorKind::Offline, text).at(&row.path));
     }
+    end_incomplete_segment(&engine.log)?;
     let snapshot = engine.log.snapshot();
     for prefix in snapshot.prefixes() {
         let segment = snapshot.find(prefix.range.start).expect("a prefix has a segment");

@@ -67,7 +67,13 @@ impl Survey {
         }
         let offline = self.directories.drives().offline();
         let is_complete = offline.is_empty() && report.offline.is_empty();
-        if expected <= report.end && (is_complete || self.is_end_known(report, built_with_gaps)) {
+        // The log may end with a lost prefix, whose segment is missing too.
+        let can_continue = report.end.get().is_multiple_of(self.directories.segment_len())
+            || self.snapshot.find(report.end).is_some();
+        if expected <= report.end
+            && can_continue
+            && (is_complete || self.is_end_known(report, built_with_gaps))
+        {
             return None;
         }
         let text = "cannot append: the end of the log may be missing";

@@ -30,8 +30,9 @@ pub(super) fn restore_root(disk: &dyn Disk, root: &Path, options: &Options) -> R
     for path in paths.values() {
         manifests.extend(Manifest::read(disk, path, store)?);
     }
-    let Some((_, manifest)) = manifests.into_iter().max_by_key(|(number, _)| *number) else {
-        return Ok(());
+    let manifest = match manifests.into_iter().max_by_key(|(number, _)| *number) {
+        Some((_, latest)) if !latest.is_empty() => latest,
+        _ => return Ok(()),
     };
     let mut registry = manifest.registry(root)?;
     registry.add_lost(&saved_losses(disk, root)?);
@@ -58,7 +59,7 @@ pub(super) fn restore_root(disk: &dyn Disk, root: &Path, options: &Options) -> R
     }
     // Last, so that an attempt that is interrupted is repeated.
     write_registry(disk, root, &registry)?;
-    log::warn!("restored the registry and the options of {} from its directories", root.display());
+    log::warn!("restored the root {} from the manifests of its directories", root.display());
     Ok(())
 }
 

@@ -43,19 +43,16 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
     let registry = directories.registry();
     let base = Position::new(end.get() / registry.segment_len * registry.segment_len);
     let mut saved = survey.watermarks.clone().expect("the end is saved");
-    let mut sources = Vec::new();
-    for row in &registry.directories {
-        if row.is_missing() && !row.is_cut(base) {
-            sources.push(row.id);
-        } else if saved.has_failed(row.id, base) {
-            // The missing file may lack a prefix itself.
-            return Ok(false);
-        }
+    // The missing file may lack a prefix itself, which that one has.
+    if survey.inventory.stale.iter().any(|found| found.base == base) {
+        return Ok(false);
     }
+    let missing = registry.directories.iter().filter(|row| row.is_missing() && !row.is_cut(base));
+    let sources: Vec<_> = missing.map(|row| row.id).collect();
     let source = match sources[..] {
         [only] => Some(only),
         // The file of an earlier failure could be taken for the right one.
-        [_, _, ..] if !saved.has_failed_anywhere(base) => None,
+        [_, _, ..] if !sources.iter().any(|&id| saved.has_failed(id, base)) => None,
         _ => return Ok(false),
     };
     let is_too_short = base < end && end < base + MIN_FILLER_BYTES;
@@ -66,6 +63,9 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
     let created = directories.allocator().create_copy(base, end - base + PADDING_BYTES, &[]);
     // The opening then names the missing directories.
     let Some(segment) = ok_unless_exhausted(created)? else { return Ok(false) };
+    if !saved.remove_failed(segment.directory(), base, registry.segment_len) {
+        return Ok(false);
+    }
     let file = segment.file()?;
     if base < end {
         let prefix = Prefix { range: base..end, source, state: PrefixState::Offline };

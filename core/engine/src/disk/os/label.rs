@@ -58,10 +58,13 @@ pub fn manifest(dir: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Sets the manifest durably.
+/// Sets the manifest durably, if the file system has extended attributes.
 pub fn set_manifest(dir: &Path, bytes: &[u8]) -> io::Result<()> {
-    calls::set_attribute(&*open_dir(dir)?, MANIFEST, bytes)?;
-    sync_dir(dir)
+    match calls::set_attribute(&*open_dir(dir)?, MANIFEST, bytes) {
+        Err(error) if calls::is_unsupported(&error) => Ok(()),
+        Err(error) => Err(error),
+        Ok(()) => sync_dir(dir),
+    }
 }
 
 /// Removes the label from both places, and with it the manifest and the lock file of the directory.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::base::sync::MutexGuard;
-use crate::directory::{ChangeGuard, set_manifest_ends};
+use crate::directory::{ChangeGuard, has_manifests, set_manifest_ends};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
@@ -159,7 +159,7 @@ impl<'a> Checkpointer<'a> {
         {
             log::debug!("cannot update the offset floors: {error}");
         }
-        if engine.directories.drives().may_outlive_root() {
+        if has_manifests(&engine.directories) {
             let ends = OffsetTable::of_ends(Position::ZERO, &reservations);
             set_manifest_ends(&engine.directories, ends.encode());
         }

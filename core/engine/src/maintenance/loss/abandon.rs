@@ -326,6 +326,9 @@ fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> R
     if directory.is_none_or(|id| engine.directories.drives().is_unlisted(id)) {
         let open = without(&missing, &engine.directories.registry().lost_positions());
         doubtful.extend(numbers(&without(&open, &lost)));
+        for prefix in snapshot.prefixes().iter().filter(|one| one.source.is_none()) {
+            doubtful.push(prefix.range.start.get()..prefix.range.end.get());
+        }
     }
     let mut lost = numbers(&lost);
     lost.extend(lost_prefixes(engine, directory));
@@ -344,7 +347,7 @@ fn lost_prefixes(engine: &Engine, directory: Option<u64>) -> Vec<Range<u64>> {
     for prefix in engine.log.snapshot().prefixes() {
         let may_have_it = |other: &Directory| match prefix.source {
             Some(id) => other.id == id,
-            None => engine.log.saved.has_failed(other.id, prefix.range.start),
+            None => may_have_old_file(engine, other, prefix.range.start),
         };
         let is_kept = directory.is_none() && prefix.is_readable();
         if !prefix.is_lost() && !is_kept && !others.iter().any(may_have_it) {
@@ -352,6 +355,14 @@ fn lost_prefixes(engine: &Engine, directory: Option<u64>) -> Vec<Range<u64>> {
         }
     }
     numbers(&lost)
+}
+
+fn may_have_old_file(engine: &Engine, directory: &Directory, base: Position) -> bool {
+    if !engine.log.saved.has_failed(directory.id, base) {
+        return false;
+    }
+    let files = engine.directories.drives().files_in(base, |id| id == directory.id);
+    directory.is_missing() || !files.is_ok_and(|files| files.is_empty())
 }
 
 /// Returns the ranges of the log that have no segment outside of `directory`. If the end may be

@@ -46,7 +46,14 @@ impl ConsumeQueue {
             return Err(Error::new(ErrorKind::Io, text));
         }
         let segment_len = self.files.segment_len();
-        let mut next = IndexEntry { position: segment.end, ..IndexEntry::FILLER };
+        let position = Position::new(segment.end.get().next_multiple_of(segment_len));
+        let mut next = IndexEntry { position, ..IndexEntry::FILLER };
+        // After a prefix, the next message may be in the same segment.
+        if segment.end < position
+            && let Some((_, entry)) = self.bracket(segment.end, end)?.1
+        {
+            next = entry;
+        }
         let mut new = Vec::with_capacity(entries.len());
         for entry in entries.iter().rev() {
             match *entry {

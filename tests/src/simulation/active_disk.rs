@@ -54,6 +54,8 @@ struct Trial<'a> {
 
 impl Trial<'_> {
     fn run(&mut self) -> Checked {
+        // A segment that has left a dead disk ends then: see `uncached-dead-disk-stops-appends`.
+        self.store.run(Task::Probe)?;
         self.append()?;
         let lost_bytes = self.missing_bytes()?;
         self.take_disk_away()?;

@@ -96,7 +96,9 @@ impl Log {
 /// not need those records, and the next disk that dies can leave a prefix of its own.
 pub(crate) fn end_incomplete_segment(log: &Log) -> Result<()> {
     let snapshot = log.snapshot();
-    if snapshot.last().is_some_and(|last| snapshot.prefix_at(last.base()).is_some()) {
+    if let Some(open) = snapshot.find(log.appended())
+        && snapshot.prefix_at(open.base()).is_some()
+    {
         log.flush_to(log.end_segment(Purpose::Padding)?)?;
         // After a power failure, only this file shows that the log does not end on the dead disk.
         if let Some(next) = log.snapshot().last() {

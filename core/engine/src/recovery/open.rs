@@ -350,7 +350,9 @@ impl Survey {
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
         prepare(&engine, stuck, unflushed_from)?;
         let loaded = load(&engine)?;
-        if let Err(error) = end_incomplete_segment(&engine.log) {
+        if report.was_clean
+            && let Err(error) = end_incomplete_segment(&engine.log)
+        {
             log::debug!("the segment without its first records continues for now: {error}");
         }
         Ok(Opened { engine, loaded, recovery: report, lock: None })

@@ -13,6 +13,7 @@ use spanlog_engine::engine::background::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
+use spanlog_engine::log::end_incomplete_segment;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
 use spanlog_engine::maintenance::loss::announce_losses;
 use spanlog_engine::maintenance::mover::{Mover, move_step};
@@ -127,6 +128,7 @@ impl LocalStore {
             Ok((journal, cursors))
         };
         let opened = recovery::open(disk, clock, root, &options.for_engine(), rewind, &load)?;
+        let was_clean = opened.recovery.was_clean;
         let store = Self::new(opened, options);
         // Before anything can append, which closing the store may do too.
         store.replica.load()?;
@@ -134,6 +136,10 @@ impl LocalStore {
             remove_stale_snapshot(&store.engine)?;
             store.engine.log().save_watermarks(false)?;
             store.engine.directories().reserve().refill();
+            // Not earlier: a follower has to be fenced, and the store must not count as closed.
+            if was_clean && let Err(error) = end_incomplete_segment(store.engine.log()) {
+                log::debug!("the segment without its first records continues for now: {error}");
+            }
         }
         announce_losses(&store.engine);
         Ok(store)

@@ -94,7 +94,7 @@ impl Log {
 
 /// Ends the last segment if it lacks a prefix. That causes a checkpoint, after which recovery does
 /// not need those records, and the next disk that dies can leave a prefix of its own.
-pub(crate) fn end_incomplete_segment(log: &Log) -> Result<()> {
+pub fn end_incomplete_segment(log: &Log) -> Result<()> {
     let snapshot = log.snapshot();
     if let Some(open) = snapshot.find(log.appended())
         && snapshot.prefix_at(open.base()).is_some()

@@ -49,6 +49,7 @@ mod writer;
 
 pub use admission::Purpose;
 pub use commit_log::Log;
+pub use evacuate::end_incomplete_segment;
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
@@ -62,7 +63,7 @@ pub use watermarks_file::WatermarksFile;
 pub(crate) use appender::Appender;
 pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy};
-pub(crate) use evacuate::{end_incomplete_segment, leave_slow_disk};
+pub(crate) use evacuate::leave_slow_disk;
 pub(crate) use failed_files::take_back_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use prefix::{

@@ -30,8 +30,8 @@ use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
-    Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath,
-    end_incomplete_segment, salvage, truncate_where_possible,
+    Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, salvage,
+    truncate_where_possible,
 };
 use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
@@ -350,11 +350,6 @@ impl Survey {
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
         prepare(&engine, stuck, unflushed_from)?;
         let loaded = load(&engine)?;
-        if report.was_clean
-            && let Err(error) = end_incomplete_segment(&engine.log)
-        {
-            log::debug!("the segment without its first records continues for now: {error}");
-        }
         Ok(Opened { engine, loaded, recovery: report, lock: None })
     }
 

@@ -12,7 +12,7 @@ use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 
 use super::guarantees::Guarantee::{FailingDisk, Offsets, Survival};
 use super::guarantees::{Checked, ensure};
-use super::maintenance::verify;
+use super::maintenance::{check_sound, verify};
 use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
 
@@ -76,7 +76,7 @@ impl Trial<'_> {
         ensure!(Survival, batch.len() as u64 == count, "{} of {count} are left", batch.len());
         ensure!(Survival, self.missing_bytes()? == lost_bytes, "{:?}", self.store.losses());
         let found = verify(&self.disk, &self.world.clock, &self.world.root, None)?;
-        ensure!(Survival, found.is_sound(), "{:?}", found.findings());
+        check_sound(self.world, &found)?;
         self.replace_root()
     }
 

@@ -443,3 +443,21 @@ fn the_prefix_is_lost_once_one_missing_disk_is_removed_and_the_other_is_back() {
         check(&machine.open(bare_options()), OLD..ALL);
     }
 }
+
+/// Seed 898586346955. The opening could not read the marker.
+#[test]
+fn a_copy_that_was_missing_at_the_opening_returns_without_its_prefix() {
+    let (machine, store) = after_death(one_segment());
+    let holder = active_directory(&store);
+    store.set_role(&holder, Role::Retiring).unwrap();
+    machine.probe_after(&store, 1000);
+    store.append(&Message::new("other", 0, b"")).unwrap();
+    store.close().unwrap();
+    machine.shut_down_all(&["/d0".into(), holder]);
+    let store = machine.open(bare_options());
+    machine.shut_down(Path::new("/d0"));
+    machine.probe_after(&store, 60_000);
+    check_old_are_offline(&store);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}

@@ -14,7 +14,9 @@ use crate::directory::drives::{Drives, Manifests, State};
 use crate::directory::health::RootHealth;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
-use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
+use crate::directory::registry::{
+    Abandoned, is_lost, is_queue_file_len, parse_label, without_segments,
+};
 use crate::directory::reserve::Reserve;
 use crate::directory::resolve::follow_labels;
 use crate::directory::retention::Directory;
@@ -294,9 +296,10 @@ impl Directories {
         let Registry { directories, segment_len, lost, .. } = &registry;
         let segment_len =
             if self.drives.state.lock().is_registered { Some(*segment_len) } else { None };
+        let abandoned = Abandoned { lost: lost.clone(), doubtful: registry.doubtful.clone() };
         let mut list = || {
             let disk = self.disk.as_ref();
-            let mut found = Inventory::collect(disk, directories, segment_len, saved, lost)?;
+            let mut found = Inventory::collect(disk, directories, segment_len, saved, &abandoned)?;
             if let Some(saved) = saved {
                 found.remove_stale(disk, &registry, saved, valid_ends)?;
             }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::directory::aside::set_aside;
 use crate::directory::prefixes::{FoundPrefix, take_prefixes};
-use crate::directory::registry::LENGTHS;
+use crate::directory::registry::{Abandoned, LENGTHS};
 use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
@@ -72,7 +72,7 @@ impl Inventory {
         directories: &[Directory],
         segment_len: Option<u64>,
         saved: Option<&SavedWatermarks>,
-        lost: &[Range<u64>],
+        abandoned: &Abandoned,
     ) -> Result<Self> {
         let mut inventory = Self::default();
         for directory in directories.iter().filter(|directory| !directory.is_missing()) {
@@ -94,7 +94,7 @@ impl Inventory {
         }
         let Self { segments, failed_segments, .. } = &mut inventory;
         inventory.prefixes =
-            take_prefixes(disk, directories, segments, failed_segments, saved, lost)?;
+            take_prefixes(disk, directories, segments, failed_segments, saved, abandoned)?;
         inventory.resolve_duplicates(disk)?;
         inventory.find_gaps();
         Ok(inventory)

@@ -1,10 +1,9 @@
 //! Finds the segments whose files lack a prefix, and the old files that have it.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use crate::base::offsets::Position;
-use crate::directory::registry::is_lost;
+use crate::directory::registry::{Abandoned, is_lost};
 use crate::directory::retention::Directory;
 use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::{Access, Disk, is_out_of_resources};
@@ -26,10 +25,10 @@ pub(super) fn take_prefixes(
     segments: &mut Vec<SegmentLocation>,
     failed: &mut Vec<SegmentLocation>,
     saved: Option<&SavedWatermarks>,
-    lost: &[Range<u64>],
+    abandoned: &Abandoned,
 ) -> Result<Vec<FoundPrefix>> {
     let mut prefixes: Vec<FoundPrefix> = Vec::new();
-    for copy in candidates(segments, saved, lost) {
+    for copy in candidates(segments, saved, abandoned) {
         let mut files = failed.iter().chain(&*segments);
         let mut missing = directories.iter().filter(|row| row.is_missing());
         let may_have_old_file = files.any(|other| other.base == copy.base && *other != copy)
@@ -49,7 +48,7 @@ pub(super) fn take_prefixes(
         }
         let mut old_files: Vec<_> = failed.extract_if(.., is_old).collect();
         old_files.extend(segments.extract_if(.., is_old));
-        if is_lost(lost, &(copy.base.get()..prefix.range.end.get())) {
+        if is_lost(&abandoned.lost, &(copy.base.get()..prefix.range.end.get())) {
             prefix.state = PrefixState::Lost;
             old_files.clear();
         }
@@ -62,19 +61,22 @@ pub(super) fn take_prefixes(
 fn candidates(
     segments: &[SegmentLocation],
     saved: Option<&SavedWatermarks>,
-    lost: &[Range<u64>],
+    abandoned: &Abandoned,
 ) -> Vec<SegmentLocation> {
     let pairs = segments.windows(2).filter(|pair| pair[0].base == pair[1].base);
-    let duplicates: BTreeSet<_> = pairs.map(|pair| pair[0].base).collect();
+    let mut bases: BTreeSet<_> = pairs.map(|pair| pair[0].base).collect();
+    for range in abandoned.lost.iter().chain(&abandoned.doubtful) {
+        let first = segments.partition_point(|found| found.base.get() < range.start);
+        let within = segments[first..].iter().take_while(|found| found.base.get() < range.end);
+        bases.extend(within.map(|found| found.base));
+    }
     let is_candidate = |base: Position| {
-        let at = lost.partition_point(|range| range.end <= base.get());
-        duplicates.contains(&base)
-            || saved.is_some_and(|saved| saved.has_failed_anywhere(base))
-            || lost.get(at).is_some_and(|range| range.contains(&base.get()))
+        bases.contains(&base) || saved.is_some_and(|saved| saved.has_failed_anywhere(base))
     };
     segments.iter().filter(|found| is_candidate(found.base)).cloned().collect()
 }
 
-fn read_marker(disk: &dyn Disk, found: &SegmentLocation) -> Result<Option<Prefix>> {
+/// Returns the prefix that a file lacks, if any.
+pub(crate) fn read_marker(disk: &dyn Disk, found: &SegmentLocation) -> Result<Option<Prefix>> {
     Prefix::read(disk.open(&found.path, Access::Read)?.as_ref(), found.base)
 }

@@ -306,13 +306,15 @@ fn directories() -> [Directory; 2] {
 }
 
 fn collect(disk: &MemDisk) -> Result<Inventory> {
-    let mut found = Inventory::collect(disk, &directories(), None, None, &[])?;
+    let mut found = Inventory::collect(disk, &directories(), None, None, &Default::default())?;
     found.check_files().map(|()| found)
 }
 
 /// Returns the inventory of a store with these watermarks.
 fn collect_saved(disk: &MemDisk, saved: &SavedWatermarks) -> Inventory {
-    let mut found = Inventory::collect(disk, &directories(), Some(LEN), Some(saved), &[]).unwrap();
+    let mut found =
+        Inventory::collect(disk, &directories(), Some(LEN), Some(saved), &Default::default())
+            .unwrap();
     found.check_files().unwrap();
     found
 }

@@ -8,14 +8,17 @@ use super::Engine;
 use super::background::Checkpointer;
 use super::losses::offline_gaps;
 use crate::directory::retention::Directory;
-use crate::directory::{Removal, apply_cuts};
+use crate::directory::{Removal, apply_cuts, read_marker};
 use crate::disk::{Entry, EntryKind};
 use crate::files::segment::name::{is_moving, parse_segment_file};
-use crate::files::segment::{Segment, SegmentLocation};
+use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
 use crate::log::{LogState, Purpose, take_back_prefix};
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
 const MAX_SKIPPED_BYTES: u64 = 64 << 20;
+
+/// A file of a directory that is back, and what it lacks.
+type Returned = (SegmentLocation, Option<Prefix>);
 
 impl Engine {
     /// Accepts directories that have returned under another identity, if they match the log.
@@ -73,7 +76,7 @@ fn unknown_segments(
     engine: &Engine,
     directory: &Directory,
     entries: &[Entry],
-) -> Option<Vec<SegmentLocation>> {
+) -> Option<Vec<Returned>> {
     let log = &engine.log;
     let id = directory.id;
     if log.status.is(LogState::EndMissing) {
@@ -91,11 +94,13 @@ fn unknown_segments(
             Some(segment) if segment.directory() == id => drop(known.insert(base)),
             Some(_) if snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(id)) => {}
             Some(_) if log.saved.has_failed(id, base) && !is_unlisted => {}
-            Some(_) if log.saved.has_failed(id, base) => unknown.push(found),
+            Some(_) if log.saved.has_failed(id, base) => unknown.push((found, None)),
             None if log.stale_files.contains(&(id, base)) => {}
             _ if base < log.start() && !is_unlisted => {}
-            _ if base < log.start() => unknown.push(found),
-            None if is_unlisted && fits_gap(engine, &found) => unknown.push(found),
+            _ if base < log.start() => unknown.push((found, None)),
+            None if is_unlisted && fits_gap(engine, &found) => {
+                unknown.push(with_prefix(engine, found)?)
+            }
             _ => return None,
         }
     }
@@ -117,17 +122,33 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && !is_moving(&found.path)
         && !engine.log.saved.has_failed(found.directory, found.base)
         && registry.doubtful.is_empty()
-        && !registry.lost.iter().any(|lost| lost.contains(&base))
+}
+
+/// Adds what a file lacks. Returns `None` if that is unknown, or the file has abandoned records.
+fn with_prefix(engine: &Engine, found: SegmentLocation) -> Option<Returned> {
+    let lost = engine.directories.registry().lost_positions();
+    let lost_end = lost.iter().find(|lost| lost.contains(&found.base)).map(|lost| lost.end);
+    if lost_end.is_none() && !engine.log.saved.has_failed_anywhere(found.base) {
+        return Some((found, None));
+    }
+    // The directory is not identified yet.
+    let disk = engine.directories.unmonitored_disk();
+    let file = found.clone();
+    let read = move || read_marker(disk.as_ref(), &file);
+    let prefix = engine.directories.drives().call(found.directory, read).ok()?;
+    let Some(lost_end) = lost_end else { return Some((found, prefix)) };
+    let prefix = prefix.filter(|prefix| prefix.range.end == lost_end)?;
+    Some((found, Some(Prefix { state: PrefixState::Lost, ..prefix })))
 }
 
 /// Puts the result of [`unknown_segments`] into the log, or has the files removed.
-fn add_segments(engine: &Engine, segments: Vec<SegmentLocation>) {
+fn add_segments(engine: &Engine, segments: Vec<Returned>) {
     let log = &engine.log;
     if engine.options.read_only || segments.is_empty() && log.gaps_are_lost() {
         return;
     }
-    for found in segments {
-        if !log.install(&engine.directories.segment(found.clone()), None) {
+    for (found, prefix) in segments {
+        if !log.install_without(&engine.directories.segment(found.clone()), None, prefix) {
             let is_expired = found.base < log.start();
             let removal = if is_expired { Removal::Expired } else { Removal::Failed(found.base) };
             engine.directories.drives().remove_later(found.directory, &found.path, removal);

@@ -155,7 +155,7 @@ impl Log {
         self.install_without(new, old, None)
     }
 
-    /// Like [`Log::install`], for a copy that may lack a `prefix` which `old` has.
+    /// Like [`Log::install`], for a file that may lack a `prefix` of which the log does not know.
     pub(crate) fn install_without(
         &self,
         new: &Arc<Segment>,
@@ -170,6 +170,7 @@ impl Log {
         }
         let Some(old) = old else {
             segments.insert(Arc::clone(new));
+            segments.set_prefix(new.base(), prefix);
             return true;
         };
         assert!(segments.replace(new), "the old segment is listed");

@@ -63,7 +63,7 @@ impl WatermarksFile {
     }
 
     /// Returns true if a file of `base` could not be flushed in any directory.
-    pub(super) fn has_failed_anywhere(&self, base: Position) -> bool {
+    pub(crate) fn has_failed_anywhere(&self, base: Position) -> bool {
         self.content.lock().has_failed_anywhere(base)
     }
 

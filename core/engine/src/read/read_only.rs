@@ -551,7 +551,8 @@ impl ReadOnlyView {
                 engine.log.install_without(&directories.segment(found), Some(&old), prefix.clone());
                 changed = true;
             } else if is_back(engine, &found, scan.position()) {
-                changed |= engine.log.install(&directories.segment(found), None);
+                changed |=
+                    engine.log.install_without(&directories.segment(found), None, prefix.clone());
                 engine.losses.count_change();
             } else if found.base <= past_lost(&lost, end) && end < found.base + found.len {
                 end = found.base + found.len;

@@ -69,6 +69,14 @@ impl Survey {
                 queue.reserve_below(end);
             }
         }
+        // Fillers may stand for these offsets by now, but a new root has only the log.
+        for ((topic, id), bounds) in self.floors.iter().flat_map(|table| &table.queues) {
+            if let Some(queue) = self.queues.find(topic, *id)
+                && queue.next() == bounds.max.get()
+            {
+                queue.reserve_in_place(bounds.max);
+            }
+        }
         Ok(())
     }
 

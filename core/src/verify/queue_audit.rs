@@ -255,7 +255,9 @@ impl QueueScan {
             Some(next) => offset == next,
             None => offset < covered.end,
         };
-        if matches || is_next {
+        // After lost messages, the entry of an intact record may still be in memory.
+        let is_pending = !is_definite && next.is_some() && view.has_record_checksum();
+        if matches || is_next || is_pending {
             let from = next.unwrap_or(covered.start);
             // The entries before one that is still in memory may not be written either.
             if matches || is_definite {

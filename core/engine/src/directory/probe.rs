@@ -34,10 +34,17 @@ impl Directories {
         self.options.reload_policy();
         let _probing = self.probing.lock();
         let policy = self.policy();
-        let preallocated = self.allocator.preallocated_directory();
+        let mut preallocated = self.allocator.preallocated_directory();
         let before = self.all();
+        let mut spaces = self.drives.check_all(depth);
+        // A segment that was preallocated meanwhile would count as used, and hysteresis would
+        // make that last.
+        let latest = self.allocator.preallocated_directory();
+        if latest.is_some() && latest != preallocated {
+            preallocated = latest;
+            spaces.extend(self.drives.check_all(Depth::Routine));
+        }
         let holder = before.iter().find(|directory| Some(directory.id) == preallocated);
-        let spaces = self.drives.check_all(depth);
         self.drives.compare_speeds();
         let usages: BTreeMap<_, _> = before
             .iter()

@@ -13,6 +13,7 @@ use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
+use spanlog_engine::read::end_of_lost;
 
 use crate::cursor::entry::Entry;
 use crate::cursor::letters::start_of;
@@ -80,6 +81,8 @@ pub struct Needs {
     /// The cursor without its progress.
     settings: CursorState,
     queues: BTreeMap<u32, First>,
+    /// The offsets that it delivers if their messages return, by queue.
+    skipped: BTreeMap<u32, Vec<Range<u64>>>,
     letters: First,
 }
 
@@ -87,7 +90,12 @@ impl Needs {
     /// Returns the needs of a cursor whose progress is unknown.
     pub fn all(entry: &Entry) -> Self {
         let settings = CursorState { fixed_queues: false, ..entry.state().without_queues() };
-        Self { settings, queues: BTreeMap::from([(0, First::all())]), letters: First::all() }
+        Self {
+            settings,
+            queues: BTreeMap::from([(0, First::all())]),
+            skipped: BTreeMap::new(),
+            letters: First::all(),
+        }
     }
 
     /// Saves the cursor, without the copies that it no longer needs, and returns its needs. They
@@ -109,7 +117,11 @@ impl Needs {
     /// Returns the needs of a cursor with this `state`, whether that is saved or not.
     pub fn of(engine: &Engine, entry: &Entry, state: MutexGuard<'_, CursorState>) -> Self {
         let mut queues = BTreeMap::new();
+        let mut skipped = BTreeMap::new();
         for (&id, progress) in state.queues.iter() {
+            if progress.has_lost() {
+                skipped.insert(id, progress.lost.offsets.clone());
+            }
             let min =
                 if progress.moved.is_empty() { 0 } else { start_of(engine, &entry.topic, id) };
             queues.insert(id, First::of(&progress.moved, min, &|at| progress.unfinished_from(at)));
@@ -117,7 +129,7 @@ impl Needs {
         let settings = state.without_queues();
         drop(state);
         // Afterwards, so that a job that fails meanwhile is needed as one of the two.
-        Self { settings, queues, letters: first_letters(engine, entry) }
+        Self { settings, queues, skipped, letters: first_letters(engine, entry) }
     }
 
     /// Returns what the cursor keeps: the log from the first message that it needs, or all of it if
@@ -147,6 +159,9 @@ impl Needs {
                 None => Some(0),
             };
             jobs.extend(position(Some(&queue), first));
+            if let Some(skipped) = self.skipped.get(&queue.id()) {
+                jobs.extend(position(Some(&queue), first_awaited(engine, &queue, skipped)));
+            }
         }
         let first_copy = self.queues.values().filter_map(|first| first.copy(engine)).min();
         jobs.extend(position(copies(engine).as_deref(), first_copy));
@@ -163,6 +178,17 @@ impl Needs {
         let letters = holder(Held::Letters, letters.min(), letter_age_ms(engine, settings));
         jobs.into_iter().chain(letters).collect()
     }
+}
+
+/// Returns the first of the `skipped` offsets whose message is back, or may only be offline.
+fn first_awaited(engine: &Engine, queue: &ConsumeQueue, skipped: &[Range<u64>]) -> Option<u64> {
+    let reader = engine.log().reader();
+    let min = queue.bounds().min.get();
+    skipped.iter().find_map(|offsets| {
+        let start = offsets.start.max(min);
+        let first = end_of_lost(&reader, queue, start..offsets.end).unwrap_or(start);
+        if first < offsets.end { Some(first) } else { None }
+    })
 }
 
 /// Returns the highest age of a dead letter that a cursor holds, in milliseconds.

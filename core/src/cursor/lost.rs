@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_placeholders, end_of_unused};
 use spanlog_engine::read::{ReadLimits, ReadStatus, end_of_lost};
 
 use crate::cursor::delivery::Delivery;
@@ -45,6 +45,29 @@ impl Member {
             delivery.add_missed(queue, offsets.clone());
         }
         progress.skip(offsets);
+    }
+
+    /// Handles the `error` of a read at the start of `offsets`. If those went offline in a crash,
+    /// they may have no messages at all. So a cursor that keeps no order skips them like lost ones,
+    /// and this returns where it continues.
+    #[cold]
+    pub(super) fn skip_placeholders(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &mut Progress,
+        delivery: &mut Delivery,
+        offsets: Range<u64>,
+        error: Error,
+    ) -> Result<u64> {
+        if error.kind() != ErrorKind::Offline || delivery.settings.ordered() {
+            return Err(error);
+        }
+        let end = end_of_placeholders(queue, offsets.start)?.min(offsets.end);
+        if end == offsets.start {
+            return Err(error);
+        }
+        self.skip_lost(queue.id(), progress, delivery, offsets.start..end);
+        Ok(end)
     }
 
     /// Returns true if the message is known to be lost.
@@ -106,7 +129,7 @@ impl Member {
             let end = if batch.next() > from { batch.next().get() } else { offsets.end };
             let read = offsets.start..end.min(offsets.end);
             if batch.status() == ReadStatus::Removed {
-                still.add(read.clone());
+                still.add(end_of_unused(queue, read.start)?..read.end);
             }
             let found = batch.iter().map(|stored| stored.queue_offset().get());
             found.filter(|offset| read.contains(offset)).for_each(|at| progress.requeue(at));

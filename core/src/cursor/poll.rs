@@ -323,8 +323,14 @@ impl Member {
         goal: ReadLimits,
     ) -> Result<u64> {
         loop {
-            let (end, was_cut_short) =
-                self.deliver(queue, progress, delivery, offsets.clone(), goal)?;
+            let outcome = self.deliver(queue, progress, delivery, offsets.clone(), goal);
+            let (end, was_cut_short) = match outcome {
+                Ok(delivered) => delivered,
+                Err(error) => {
+                    let rest = offsets.clone();
+                    (self.skip_placeholders(queue, progress, delivery, rest, error)?, true)
+                }
+            };
             let is_full = delivery.len() + delivery.missed().len() >= goal.max_messages;
             if !was_cut_short || is_full || end <= offsets.start || end >= offsets.end {
                 return Ok(end);

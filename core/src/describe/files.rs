@@ -9,6 +9,7 @@ use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::FileKind;
+use spanlog_engine::files::ceilings::SavedCeilings;
 use spanlog_engine::index::checkpoint::{
     Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
 };
@@ -84,6 +85,11 @@ pub fn describe_file(
                 tables.iter().map(|table| offsets(whole("offset table"), table)).collect()
             }
         }
+        FileKind::Ceilings => vec![decode(whole("ceilings"), path, &read()?, ceilings)],
+        FileKind::Bridges => {
+            let tables = OffsetTable::decode_all(&read()?);
+            tables.iter().map(|table| offsets(whole("offset table"), table)).collect()
+        }
         FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
         FileKind::Losses => vec![decode(whole("losses"), path, &read()?, losses)],
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
@@ -105,6 +111,12 @@ pub fn describe_file(
         FileKind::Reserve | FileKind::Socket | FileKind::Destroying => vec![whole("unwritten")],
     };
     Ok(Box::new(elements.into_iter().map(Ok)))
+}
+
+fn ceilings(element: Element, bytes: &[u8]) -> Option<Element> {
+    let SavedCeilings { positions, queues } = SavedCeilings::decode(bytes)?;
+    let table = OffsetTable::of_ends(positions.end, &queues);
+    Some(offsets(element, &OffsetTable { start: positions.start, ..table }))
 }
 
 fn lines(mut element: Element, bytes: &[u8]) -> Element {

@@ -139,8 +139,13 @@ impl Journal {
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
         self.with(|state| state.check_none_offline(&self.engine))?;
+        let is_bridged = self.with(|state| state.incoming.is_before_bridge(&self.engine))?;
         self.with(|state| state.catch_up(&self.engine))?;
         if !self.engine.log().status().is(LogState::EndMissing) {
+            if is_bridged {
+                // When those records return, they must not undo later changes.
+                return self.abandon_end();
+            }
             self.hide_deleted()?;
         }
         // Before appends make the frames look valid that were ignored.

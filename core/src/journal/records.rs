@@ -6,11 +6,13 @@
 use std::ops::Range;
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::engine::append::write_changes;
+use spanlog_engine::engine::bridges::bridged_end;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::losses::offline_gaps;
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::index::consume_queue::end_of_placeholders;
 use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
@@ -135,11 +137,22 @@ impl Incoming {
 
     /// Returns true if a part of the log is offline at or after the next record.
     pub fn may_be_offline(&self, engine: &Engine) -> Result<bool> {
-        let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(false) };
-        let Some(next) = queue.position_from(QueueOffset::new(self.next))? else {
-            return Ok(false);
-        };
+        let Some(next) = self.position(engine)? else { return Ok(false) };
+        // The log has already continued without those.
+        let next = next.max(bridged_end(engine));
         Ok(offline_gaps(engine).iter().any(|gap| next < gap.end))
+    }
+
+    /// Returns true if the log has continued after a crash without the next record or a later one.
+    pub fn is_before_bridge(&self, engine: &Engine) -> Result<bool> {
+        let end = bridged_end(engine);
+        Ok(end > Position::ZERO && self.position(engine)?.is_some_and(|next| next < end))
+    }
+
+    /// Returns the position of the next record, if there is one.
+    fn position(&self, engine: &Engine) -> Result<Option<Position>> {
+        let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(None) };
+        queue.position_from(QueueOffset::new(self.next))
     }
 
     /// Calls `apply` with each group that can be read now, and the offset after it. `None` stands
@@ -162,7 +175,7 @@ impl Incoming {
                 Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) => {
                     if limits.max_messages == 1 {
                         log::warn!("skipping changes of cursors and state: {error}");
-                        *self = Self::at(self.next + 1);
+                        *self = Self::at(end_of_placeholders(queue, self.next + 1)?);
                         apply(None, self.next);
                     }
                     limits.max_messages = 1;

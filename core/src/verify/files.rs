@@ -74,6 +74,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Losses => return losses(path, survey, log.end),
         // The key audit decodes the catalogue. The others only have to be readable.
         FileKind::Catalogue | FileKind::Label | FileKind::Lock => drop(disk.read(path)?),
+        FileKind::Ceilings | FileKind::Bridges => drop(disk.read(path)?),
         FileKind::Acknowledged => drop(read_acknowledged(disk, path)?),
         // These are compared with the log while it is read.
         FileKind::Segment | FileKind::ConsumeQueue | FileKind::KeyIndex => {}

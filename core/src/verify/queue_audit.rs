@@ -147,6 +147,12 @@ impl QueueAudit {
     }
 }
 
+/// Returns true for a placeholder that the store has yet to replace.
+fn is_pending(raw: [u8; 20], report: &Report) -> bool {
+    IndexEntry::decode(&raw)
+        .is_some_and(|one| one.is_placeholder() && report.is_bridged(one.position))
+}
+
 /// Opens the files of a queue. A writer may create and delete some while they are listed, so an
 /// error counts only if the next listing has the same one.
 fn open_files(queues: &Queues, topic: &str, id: u32) -> Result<EntryFiles> {
@@ -231,7 +237,7 @@ impl QueueScan {
             // Reading the file has just failed.
             return Ok(());
         }
-        let matches = raw.is_some_and(|raw| self.matches(raw, view));
+        let matches = raw.is_some_and(|raw| self.matches(raw, view) || is_pending(raw, report));
         if matches && next == Some(offset) {
             self.next = Some(offset + 1);
             return Ok(());

@@ -20,6 +20,8 @@ pub(super) struct Report {
     pub(super) indexed: Position,
     /// The store was closed, and nothing is in progress.
     pub(super) is_closed: bool,
+    /// Entries that point into these ranges may be placeholders, or are being replaced.
+    pub(super) bridged: Vec<Range<u64>>,
     /// Retention has deleted the records below this position, or is doing so.
     start: Position,
     /// Ranges of the log without readable records, in order.
@@ -35,7 +37,15 @@ impl Report {
             range: start..start,
             ..VerificationReport::default()
         };
-        Self { result, indexed, is_closed, start, unreadable: Vec::new(), latest: HashMap::new() }
+        Self {
+            result,
+            indexed,
+            is_closed,
+            bridged: Vec::new(),
+            start,
+            unreadable: Vec::new(),
+            latest: HashMap::new(),
+        }
     }
 
     pub(super) fn add(&mut self, finding: Finding) {
@@ -81,8 +91,12 @@ impl Report {
         self.unreadable.insert(at, range);
     }
 
+    pub(super) fn is_bridged(&self, position: Position) -> bool {
+        self.bridged.iter().any(|range| range.contains(&position.get()))
+    }
+
     pub(super) fn is_unreadable(&self, position: Position) -> bool {
         let after = self.unreadable.partition_point(|range| range.start <= position);
-        after > 0 && position < self.unreadable[after - 1].end
+        after > 0 && position < self.unreadable[after - 1].end || self.is_bridged(position)
     }
 }

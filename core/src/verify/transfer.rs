@@ -268,10 +268,10 @@ impl<'a> StoreCopy<'a> {
             // The target derives these from its records, its queue offsets and its journal.
             FileKind::Segment | FileKind::ConsumeQueue | FileKind::OffsetTable => Ok(()),
             FileKind::KeyIndex | FileKind::Catalogue | FileKind::Deletions => Ok(()),
-            FileKind::Expirations => Ok(()),
+            FileKind::Expirations | FileKind::Ceilings => Ok(()),
             FileKind::Watermarks | FileKind::Checkpoint | FileKind::Floors => Ok(()),
             // These describe the source itself.
-            FileKind::Registry | FileKind::Label => Ok(()),
+            FileKind::Registry | FileKind::Label | FileKind::Bridges => Ok(()),
             FileKind::Replication | FileKind::Acknowledged => Ok(()),
             FileKind::Lock | FileKind::Abort | FileKind::Socket | FileKind::Destroying => Ok(()),
             FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta | FileKind::Losses => Ok(()),

@@ -159,6 +159,7 @@ impl Verification {
         let start = survey.start(survey.flushed());
         let mut report = Report::new(start, indexed_end(&survey), is_closed);
         report.result.was_closed = survey.clean;
+        report.bridged = survey.directories.registry().bridged;
         let mut scan = Scan::new(survey.snapshot.clone(), start);
         scan.set_limit(limit.unwrap_or(Published::all()));
         let queues = QueueAudit::begin(&survey.queues, &mut report)?;

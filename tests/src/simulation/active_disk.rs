@@ -1,6 +1,7 @@
 //! The disk of the active segment goes away with nothing cached, and comes back. The store runs on
 //! copies of the disks here, so that any crash of a run can be followed by this.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub fn check_active_disk(world: &World) -> Checked {
     if writable.count() < 2 || !verify(&disk, &world.clock, &world.root, None)?.is_sound() {
         return Ok(());
     }
-    let mut trial = Trial { world, rng, mem, disk, store, count: 0 };
+    let mut trial = Trial { world, rng, mem, disk, store, count: 0, next: 0..=0 };
     FailingDisk.require("work without the active disk", trial.run())
 }
 
@@ -50,6 +51,8 @@ struct Trial<'a> {
     store: Store,
     /// The number of messages of [`TOPIC`]. All are durable.
     count: u64,
+    /// The offsets that the next one may get.
+    next: RangeInclusive<u64>,
 }
 
 impl Trial<'_> {
@@ -65,8 +68,9 @@ impl Trial<'_> {
             self.append()?;
         }
         self.disk.set_conditions(Conditions::default());
-        self.disk.fail_from(self.rng.u64(1..80));
-        // The process ends during this, or just after it.
+        self.disk.fail_from(self.rng.u64(1..200));
+        // The process ends during these, or just after them. The first one finds the disk.
+        drop(self.store.run(Task::Probe));
         drop(self.store.run(Task::Probe));
         self.crash()?;
         self.crash()?;
@@ -115,36 +119,53 @@ impl Trial<'_> {
         for _ in 0..self.rng.u32(1..5) {
             let body = vec![1; self.rng.usize(..1000)];
             let offset = self.store.append_durable(&Message::new(TOPIC, 0, &body))?.queue_offset;
-            ensure!(Offsets, offset.get() == self.count, "{offset}, expected {}", self.count);
+            ensure!(
+                Offsets,
+                self.next.contains(&offset.get()),
+                "{offset} is not in {:?}",
+                self.next
+            );
+            self.next = offset.get() + 1..=offset.get() + 1;
             self.count += 1;
         }
         Ok(())
     }
 
-    /// Kills the disk, or unmounts it while the store is closed.
+    /// Kills the disk, or unmounts it after the store was closed or has crashed.
     fn take_disk_away(&mut self) -> Checked {
         let mut conditions = Conditions::default();
         let mut dir: PathBuf = self.store.segments()?.pop().expect("a message was appended").path;
         dir.pop();
-        if self.rng.bool() {
+        if self.rng.u32(..3) == 0 {
             conditions.failing.push(dir.clone());
             conditions.shut_down.push(dir);
             conditions.is_evicted = true;
             self.disk.set_conditions(conditions);
             return Ok(());
         }
-        self.store.close()?;
+        if self.rng.bool() {
+            self.store.close()?;
+        } else {
+            self.stop();
+            // Offsets were reserved ahead.
+            self.next = *self.next.start()..=self.next.start() + 64;
+        }
         conditions.unmounted = Some(dir);
         self.disk.set_conditions(conditions);
         self.store = self.world.open_on(&self.disk, options(self.world))?;
         Ok(())
     }
 
-    fn crash(&mut self) -> Checked {
+    /// Kills the process, or cuts the power.
+    fn stop(&mut self) {
         let rng = &mut self.rng;
         let crashed = if rng.bool() { self.mem.kill() } else { self.mem.crash(&mut || rng.bool()) };
         self.mem = Arc::new(crashed);
         self.disk = FaultDisk::new(self.mem.clone());
+    }
+
+    fn crash(&mut self) -> Checked {
+        self.stop();
         self.store = self.world.open_on(&self.disk, options(self.world))?;
         Ok(())
     }

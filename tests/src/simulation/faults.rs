@@ -214,7 +214,7 @@ fn crash(world: &mut World, fault: Fault) -> Checked {
         return maintenance::kill_owner(world);
     }
     world.crash(loses_power);
-    super::missing::check_missing_disk(world)?;
+    super::missing::check_missing_disk(world, loses_power)?;
     super::active_disk::check_active_disk(world)?;
     while world.rng.u32(..4) == 0 {
         let disk = world.new_disk();

@@ -69,7 +69,7 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
         return Ok(Ok(()));
     }
     let before = world.owner().segments()?;
-    let earlier_prefixes = lost_prefixes(world)?;
+    let earlier = lost_parts(world)?;
     let outcome = world.any_store().remove_directory(dir);
     if world.owner().disks()?.iter().any(|disk| disk.path == dir) {
         return Ok(outcome);
@@ -84,7 +84,7 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
         lost.extend(bases.map(|base| base..base + len));
     }
     lost.retain(|old| old.start >= start && after.iter().all(|new| new.base != old.start));
-    lost.extend(lost_prefixes(world)?.into_iter().filter(|one| !earlier_prefixes.contains(one)));
+    lost.extend(lost_parts(world)?.into_iter().filter(|one| !earlier.contains(one)));
     if lost.is_empty() {
         return Ok(outcome);
     }
@@ -540,22 +540,22 @@ pub fn check_sound(world: &World, verification: &Verification) -> Checked {
     Err(Stop::Violated(Damage, format!("unexpected damage: {findings:?}")))
 }
 
-/// Returns the first records of segments that were lost with a disk, if one may have failed.
-fn lost_prefixes(world: &World) -> Checked<Vec<std::ops::Range<Position>>> {
-    let mut prefixes = Vec::new();
+/// Returns the segments and the prefixes that the registry has abandoned.
+fn lost_parts(world: &World) -> Checked<Vec<std::ops::Range<Position>>> {
+    let mut parts = Vec::new();
     if !world.may_fail() {
-        return Ok(prefixes);
+        return Ok(parts);
     }
     let registry = world.mem.read(&world.root.join(".spanlog/store"))?.unwrap_or_default();
     for line in String::from_utf8_lossy(&registry).lines() {
-        let ["lost", _, end] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
-        let end: u64 = end.parse().expect("a range ends with a position");
-        let base = end - end % world.options.segment_size;
-        if base < end {
-            prefixes.push(Position::new(base)..Position::new(end));
+        let ["lost", start, end] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
+        let [start, end] = [start, end].map(|text| text.parse::<u64>().expect("it is a position"));
+        let len = world.options.segment_size;
+        for base in (start..end).step_by(len as usize) {
+            parts.push(Position::new(base)..Position::new(end.min(base + len)));
         }
     }
-    Ok(prefixes)
+    Ok(parts)
 }
 
 /// Repairs a store that has no damage, which must lose nothing.

@@ -1,11 +1,13 @@
 //! A disk that does not come back after a crash. The store runs on copies of the disks here, and
 //! one that has all of them says what is right.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::embedding::Task;
-use spanlog::{ErrorKind, Message, Options, Store};
+use spanlog::internal::disk::Disk;
+use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 
 use super::Guarantee::{FailingDisk, Offsets, State, Survival};
 use super::guarantees::{Checked, ensure};
@@ -14,9 +16,12 @@ use super::view::read_state;
 use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
 
+/// The messages of a store by topic, queue and offset, each with its position.
+type Messages = BTreeMap<(String, u32, QueueOffset), Position>;
+
 /// Checks that an opening without a directory is refused, or continues the same history.
 /// Requires: the store has crashed.
-pub fn check_missing_disk(world: &World) -> Checked {
+pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     // A clone, so that the rest of the run does not depend on this check.
     let mut rng = world.rng.clone();
     if world.dirs.len() < 2 || !world.faults.is_empty() {
@@ -34,24 +39,60 @@ pub fn check_missing_disk(world: &World) -> Checked {
     // The caller opens the store next, and judges such a failure.
     let Ok(whole) = world.open_on(&whole_disk, options.clone()) else { return Ok(()) };
     let store = FailingDisk.require("open without a disk", opened)?;
-    check_same_history(&store, &whole, dir)?;
+    let registry = disk.read(&world.root.join(".spanlog/store"))?.unwrap_or_default();
+    if !String::from_utf8_lossy(&registry).contains("\nbridged ") {
+        check_same_history(&store, &whole, dir)?;
+    }
+    let mut expected = messages(&whole)?;
+    // Only a power failure can keep a record and lose its ceiling.
+    if has_lost_power {
+        expected.retain(|_, position| position.get() < world.model.durable);
+    } else {
+        ensure!(State, read_state(&store)? == read_state(&whole)?, "a missing disk changes state");
+    }
     whole.close()?;
+    for (topic, queue, offset) in expected.keys() {
+        let end = store.bounds(topic, *queue)?.unwrap_or_default().max;
+        ensure!(Offsets, *offset < end, "without a disk, {topic}/{queue} ends before {offset}");
+    }
     append_segments(&store, &options)?;
     disk.set_conditions(Conditions::default());
     if rng.bool() {
         store.run(Task::Probe)?;
         append_segments(&store, &options)?;
+        store.run(Task::Probe)?;
     }
     let end = store.watermarks()?.appended;
     store.close()?;
     let store = FailingDisk.require("open with the disk again", world.open_on(&disk, options))?;
     ensure!(Survival, store.watermarks()?.appended == end, "the returned disk has moved the end");
+    let found = FailingDisk.require("read with the disk again", messages(&store))?;
+    let start = store.watermarks()?.start;
+    for (name, position) in expected.iter().filter(|(_, position)| start <= **position) {
+        ensure!(Survival, found.get(name) == Some(position), "{name:?} has not returned");
+    }
     store.close()?;
     let [found, expected] =
         [disk, whole_disk].map(|disk| verify(&disk, &world.clock, &world.root, None));
     let found = found?;
     ensure!(Survival, found.is_sound() || !expected?.is_sound(), "{:?}", found.findings());
     Ok(())
+}
+
+fn messages(store: &Store) -> Checked<Messages> {
+    let mut messages = Messages::new();
+    for row in store.queues()? {
+        let mut from = row.bounds.min;
+        while from < row.bounds.max {
+            let batch = store.read(&row.topic, row.queue, from, ReadLimits::new())?;
+            for stored in &batch {
+                let name = (row.topic.clone(), row.queue, stored.queue_offset());
+                messages.insert(name, stored.position());
+            }
+            from = batch.next().max(from + 1);
+        }
+    }
+    Ok(messages)
 }
 
 fn check_same_history(store: &Store, whole: &Store, missing: &Path) -> Checked {

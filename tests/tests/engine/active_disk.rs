@@ -31,7 +31,7 @@ fn both_durabilities() -> [Options; 2] {
     [one_segment(), one_segment().durability(Durability::Group)]
 }
 
-fn active_directory(store: &Store) -> PathBuf {
+pub fn active_directory(store: &Store) -> PathBuf {
     store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
 }
 
@@ -56,7 +56,7 @@ fn after_death(options: Options) -> (Machine, Store) {
     (machine, store)
 }
 
-fn bring_back(machine: &Machine, store: &Store) {
+pub fn bring_back(machine: &Machine, store: &Store) {
     machine.end_faults();
     // The first probe finds that the disk works.
     machine.probe_after(store, 60_000);
@@ -72,14 +72,14 @@ fn check_old_are_offline(store: &Store) {
     assert_eq!(loss.directory.as_deref(), Some(Path::new("/d0")));
 }
 
-fn check_sound(disk: &Arc<MemDisk>) {
+pub fn check_sound(disk: &Arc<MemDisk>) {
     let mut verification =
         Verification::on(disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }
 
-fn check_whole(disk: &Arc<MemDisk>, store: &Store, count: u32) {
+pub fn check_whole(disk: &Arc<MemDisk>, store: &Store, count: u32) {
     check(store, 0..count);
     assert_eq!(store.losses().unwrap(), []);
     store.close().unwrap();

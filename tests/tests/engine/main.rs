@@ -3,6 +3,7 @@
 
 mod active_disk;
 mod adversarial;
+mod bridges;
 mod capacity;
 mod clocks;
 mod corruption;

@@ -1,7 +1,6 @@
 //! Changes of the directories while the store is open.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -141,9 +140,9 @@ impl Directories {
         self.begin_change()?.save_registry(|registry| registry.abandon(abandoned))
     }
 
-    /// Adds ranges that were abandoned according to another file, to a new registry.
-    pub(crate) fn assume_lost(&self, lost: &[Range<u64>]) {
-        self.drives.state.lock().registry.add_lost(lost);
+    /// Changes the registry of a store that is being opened, without saving it.
+    pub(crate) fn amend(&self, change: impl FnOnce(&mut Registry)) {
+        change(&mut self.drives.state.lock().registry);
     }
 
     /// Calls `change`, which changes the segments in the directories. Meanwhile, the directories

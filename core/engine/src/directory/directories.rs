@@ -300,6 +300,7 @@ impl Directories {
         let mut list = || {
             let disk = self.disk.as_ref();
             let mut found = Inventory::collect(disk, directories, segment_len, saved, &abandoned)?;
+            found.remove_unsealed(&registry);
             if let Some(saved) = saved {
                 found.remove_stale(disk, &registry, saved, valid_ends)?;
             }
@@ -582,6 +583,8 @@ fn new_registry(options: &Options) -> Registry {
         directories: Vec::new(),
         lost: Vec::new(),
         doubtful: Vec::new(),
+        bridged: Vec::new(),
+        unsealed: Vec::new(),
         min_id: 0,
     }
 }

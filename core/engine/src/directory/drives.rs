@@ -291,7 +291,12 @@ impl Drives {
     /// Returns true if the store has several directories, or one on another disk than its root.
     #[must_use]
     pub fn may_outlive_root(&self) -> bool {
-        self.has_several() || self.by_id().values().any(|drive| drive.is_separate())
+        self.has_several() || self.has_separate_disk()
+    }
+
+    /// Returns true if a directory is on another disk than the root.
+    pub(super) fn has_separate_disk(&self) -> bool {
+        self.by_id().values().any(|drive| drive.is_separate())
     }
 
     /// Returns true if the store has several directories.

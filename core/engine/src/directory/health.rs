@@ -64,8 +64,8 @@ pub(super) struct RootHealth {
     pub(super) failure: Option<String>,
     /// The steady time at which it was last checked for a freeze, in milliseconds.
     pub(super) checked_ms: i64,
-    /// Alive while that check hangs.
-    pub(super) hanging_call: Weak<()>,
+    /// Alive while the calls that were given up hang.
+    pub(super) hanging_calls: Vec<Weak<()>>,
 }
 
 /// The health of one directory.

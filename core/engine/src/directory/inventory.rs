@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::directory::aside::set_aside;
 use crate::directory::prefixes::{FoundPrefix, take_prefixes};
-use crate::directory::registry::{Abandoned, LENGTHS};
+use crate::directory::registry::{Abandoned, LENGTHS, Registry};
 use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
@@ -32,6 +32,8 @@ pub struct Inventory {
     pub(crate) failed_segments: Vec<SegmentLocation>,
     /// Files that could not be flushed and lack the records of a copy that is missing.
     pub(crate) stale: Vec<SegmentLocation>,
+    /// Files that were missing after a crash, and have to be sealed before they are used.
+    pub(crate) unsealed: Vec<SegmentLocation>,
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
     pub(crate) deleted: Vec<SegmentLocation>,
@@ -285,6 +287,14 @@ impl Inventory {
             }
             remains
         });
+    }
+
+    /// Moves the files that have yet to be sealed to [`Inventory::unsealed`].
+    pub(super) fn remove_unsealed(&mut self, registry: &Registry) {
+        let is_unsealed =
+            |found: &mut SegmentLocation| registry.unsealed_from(found.base).is_some();
+        self.unsealed = self.segments.extract_if(.., is_unsealed).collect();
+        self.find_gaps();
     }
 
     pub(super) fn find_gaps(&mut self) {

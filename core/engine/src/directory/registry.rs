@@ -46,6 +46,11 @@ pub struct Registry {
     pub(crate) lost: Vec<Range<u64>>,
     /// Ranges that were either in an abandoned directory or in another one that was missing too.
     pub(crate) doubtful: Vec<Range<u64>>,
+    /// Ranges with records that recovery could not index. The queues have placeholders for them.
+    pub bridged: Vec<Range<u64>>,
+    /// The parts of them whose files may lack a padding, or be torn. Each one is the rest of one
+    /// segment, which is not used until it is sealed.
+    pub(crate) unsealed: Vec<Range<u64>>,
 }
 
 /// What the removal of a directory means for the ranges of the log.
@@ -78,6 +83,25 @@ impl Registry {
             range.end = if touches { range.end.max(next.end) } else { range.end };
             touches
         });
+        self.unsealed.retain(|range| !is_lost(&self.lost, range));
+    }
+
+    /// Returns true if `position` is in a range for which the queues may have placeholders.
+    pub(crate) fn is_bridged(&self, position: Position) -> bool {
+        self.bridged.iter().any(|range| range.contains(&position.get()))
+    }
+
+    /// Returns the position from which the segment at `base` has to be sealed, if it has to be.
+    pub(crate) fn unsealed_from(&self, base: Position) -> Option<Position> {
+        let end = base.get() + self.segment_len;
+        let range = self.unsealed.iter().find(|range| range.end == end)?;
+        Some(base.max(Position::new(range.start)))
+    }
+
+    /// Returns the missing directories that may have the segment at `base`.
+    pub(crate) fn missing_with(&self, base: Position) -> Vec<u64> {
+        let missing = self.directories.iter().filter(|row| row.is_missing() && !row.is_cut(base));
+        missing.map(|row| row.id).collect()
     }
 
     /// Records what is lost, and replaces the ranges in doubt.
@@ -130,7 +154,13 @@ impl Registry {
         if self.min_id > 0 {
             writeln!(text, "min_id {}", self.min_id).expect("writing to a String cannot fail");
         }
-        for (name, ranges) in [("lost", &self.lost), ("doubtful", &self.doubtful)] {
+        let lists = [
+            ("lost", &self.lost),
+            ("doubtful", &self.doubtful),
+            ("bridged", &self.bridged),
+            ("unsealed", &self.unsealed),
+        ];
+        for (name, ranges) in lists {
             for Range { start, end } in ranges {
                 writeln!(text, "{name} {start} {end}").expect("writing to a String cannot fail");
             }
@@ -187,6 +217,8 @@ impl Registry {
             min_id: 0,
             lost: vec![],
             doubtful: vec![],
+            bridged: vec![],
+            unsealed: vec![],
         };
         for line in lines {
             match line.split_once(' ')? {
@@ -194,6 +226,8 @@ impl Registry {
                 ("cut", cut) => set_cut(&mut registry.directories, cut)?,
                 ("lost", range) => registry.lost.push(lost_range(range)?),
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
+                ("bridged", range) => registry.bridged.push(lost_range(range)?),
+                ("unsealed", range) => registry.unsealed.push(lost_range(range)?),
                 _ => registry.directories.push(directory(line)?),
             }
         }
@@ -344,6 +378,8 @@ mod tests {
             queue_file_len,
             directories,
             lost,
+            bridged: Vec::new(),
+            unsealed: Vec::new(),
             doubtful,
         }
     }

@@ -1,5 +1,6 @@
 //! Whether the root of an open store still works.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::directory::root::registry_path;
 use crate::disk::{Disk, is_device_error, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 
-/// The slices in which the disk of the root has to answer. Only reports depend on that, so it gets
+/// The slices in which the disk of the root has to answer. No other disk can replace it, so it gets
 /// longer than the other disks.
 const ROOT_ANSWER_SLICES: u32 = 10;
 
@@ -60,33 +61,74 @@ impl Drives {
     /// Returns true if the disk of the root is frozen. A store on one disk has no threads for such
     /// calls, and all its writes show that.
     fn does_root_hang(&self) -> bool {
-        if !self.by_id().values().any(|drive| drive.is_separate()) {
+        if !self.has_separate_disk() {
             return false;
+        }
+        if self.has_hanging_root_call() {
+            return true;
         }
         let now_ms = self.machine.clock.steady_ms();
         let mut state = self.state.lock();
-        if state.root_health.hanging_call.strong_count() > 0 {
-            return true;
-        }
         if now_ms.abs_diff(state.root_health.checked_ms) < FREEZE_CHECK_MS {
             return false;
         }
         state.root_health.checked_ms = now_ms;
         drop(state);
+        let machine = Arc::clone(&self.machine);
+        let remove = move || {
+            drop(machine.disk.remove(&machine.root.join(UNUSED_NAME)));
+            Ok(())
+        };
+        self.call_root(remove).is_err()
+    }
+
+    /// Returns the path of the root.
+    pub(crate) fn root(&self) -> &Path {
+        &self.machine.root
+    }
+
+    /// Runs `work`, which uses the disk of the root, and waits for it unless that disk hangs.
+    ///
+    /// # Errors
+    /// Those of `work`. `Offline` if the disk hangs: `work` may then still run, but only before
+    /// that of any later call.
+    pub(crate) fn call_root<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let hangs = || Error::new(ErrorKind::Offline, "the root does not answer").at(self.root());
+        if self.has_hanging_root_call() {
+            return Err(hangs());
+        }
+        if !self.has_separate_disk() {
+            return work();
+        }
         let token = Arc::new(());
         let running = Arc::downgrade(&token);
-        let machine = Arc::clone(&self.machine);
         let answer = self.machine.pool.run(move || {
             let _token = token;
-            drop(machine.disk.remove(&machine.root.join(UNUSED_NAME)));
+            work()
         });
         for _ in 0..ROOT_ANSWER_SLICES {
-            if self.machine.pool.receive(&answer, SLICE).is_ok() {
-                return false;
+            if let Ok(outcome) = self.machine.pool.receive(&answer, SLICE) {
+                return outcome;
             }
         }
-        self.state.lock().root_health.hanging_call = running;
-        true
+        self.state.lock().root_health.hanging_calls.push(running);
+        Err(hangs())
+    }
+
+    /// Waits for the calls that were given up, so that none changes the root after its release.
+    pub(crate) fn wait_for_root(&self) {
+        while self.has_hanging_root_call() {
+            self.pause();
+        }
+    }
+
+    fn has_hanging_root_call(&self) -> bool {
+        let calls = &mut self.state.lock().root_health.hanging_calls;
+        calls.retain(|call| call.strong_count() > 0);
+        !calls.is_empty()
     }
 
     fn find_root_failure(&self) -> Option<String> {

@@ -29,6 +29,8 @@ fn registry(paths: &[&str]) -> Registry {
         directories,
         lost: Vec::new(),
         doubtful: Vec::new(),
+        bridged: Vec::new(),
+        unsealed: Vec::new(),
         min_id: 0,
     }
 }

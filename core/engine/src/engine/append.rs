@@ -19,6 +19,7 @@ use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
+use crate::engine::ceilings::raise_ceiling;
 use crate::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{QueueRef, is_removed};
@@ -175,9 +176,14 @@ impl Engine {
                 // The first append after an opening always gets here.
                 self.unlogged.has_own_records.store(true, Ordering::Relaxed);
             }
-            if is_removed(&queue) {
-                // Its deleted topic was forgotten while this thread waited for the lock.
-                queue = self.queues.find_or_claim(first.topic, first.queue)?;
+            if queue.next() + messages.len() as u64 > queue.ceiling.load(Ordering::Relaxed) {
+                if is_removed(&queue) {
+                    // Its deleted topic was forgotten while this thread waited for the lock.
+                    queue = self.queues.find_or_claim(first.topic, first.queue)?;
+                }
+                if takes_offset {
+                    raise_ceiling(self, &queue, queue.next() + messages.len() as u64);
+                }
             }
             let number = if takes_offset { Some(queue.number()) } else { None };
             let position = appender.end();
@@ -334,6 +340,9 @@ pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
     loop {
         if !appender.has_room(size) {
             appender = limit_unindexed(engine, appender, Purpose::Message)?.make_room(size)?;
+        }
+        if view.has_index_entry() && queue_offset >= queue.ceiling.load(Ordering::Relaxed) {
+            raise_ceiling(engine, &queue, queue_offset + 1);
         }
         let position = appender.end().get();
         stamp(&mut bytes, &Stamp { position, queue_offset, store_ms: view.store_ms() });

@@ -170,6 +170,15 @@ pub fn offline_gaps(engine: &Engine) -> Vec<Range<Position>> {
     without(&engine.log.snapshot().gaps_in(engine.log.start()..end), &lost_gaps(engine))
 }
 
+/// Tells readers that a part of the log is back.
+pub(super) fn announce_return(engine: &Engine) {
+    if offline_gaps(engine).is_empty() {
+        engine.log.set_gaps_are_lost(true);
+    }
+    engine.losses.count_change();
+    engine.notify_waiters();
+}
+
 /// Returns the messages that the consume queues have in each of the `gaps`, which are in order.
 pub(crate) fn describe(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<MissingRange>> {
     let mut ranges = Vec::new();
@@ -294,6 +303,10 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
     if let Some(row) = directories.iter().find(|row| row.cut.is_some()) {
         let text = "the directory has files after the end of the log: make it writable first";
         return Err(Error::new(ErrorKind::Offline, text).at(&row.path));
+    }
+    if let Some(range) = engine.directories.registry().bridged.pop() {
+        let text = "records that were missing after a crash are not indexed yet";
+        return Err(Error::new(ErrorKind::Offline, text).at(&engine.root).with_range(range));
     }
     end_incomplete_segment(&engine.log)?;
     let snapshot = engine.log.snapshot();

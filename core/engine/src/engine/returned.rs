@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::background::Checkpointer;
-use super::losses::offline_gaps;
+use super::losses::{announce_return, offline_gaps};
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts, read_marker};
 use crate::disk::{Entry, EntryKind};
@@ -84,6 +84,7 @@ fn unknown_segments(
     }
     let snapshot = log.snapshot();
     let is_unlisted = engine.directories.drives().is_unlisted(id);
+    let registry = engine.directories.registry();
     let mut known = BTreeSet::new();
     let mut unknown = Vec::new();
     for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
@@ -98,6 +99,7 @@ fn unknown_segments(
             None if log.stale_files.contains(&(id, base)) => {}
             _ if base < log.start() && !is_unlisted => {}
             _ if base < log.start() => unknown.push((found, None)),
+            None if registry.unsealed_from(base).is_some() => {}
             None if is_unlisted && fits_gap(engine, &found) => {
                 unknown.push(with_prefix(engine, found)?)
             }
@@ -155,13 +157,4 @@ fn add_segments(engine: &Engine, segments: Vec<Returned>) {
         }
     }
     announce_return(engine);
-}
-
-/// Tells readers that a part of the log is back.
-fn announce_return(engine: &Engine) {
-    if offline_gaps(engine).is_empty() {
-        engine.log.set_gaps_are_lost(true);
-    }
-    engine.losses.count_change();
-    engine.notify_waiters();
 }

@@ -51,6 +51,8 @@ pub enum Kind {
     Acknowledged = 7,
     /// The manifest of a directory.
     Manifest = 8,
+    /// A sector of the ceilings.
+    Ceilings = 9,
 }
 
 /// Returns the envelope of a value.

@@ -3,6 +3,7 @@
 //! [`StoreFile::ALL`] lists them, and `bad_file.rs` decides what happens if one cannot be used.
 
 mod bad_file;
+pub mod ceilings;
 pub mod envelope;
 pub mod segment;
 mod table;
@@ -67,6 +68,10 @@ pub(crate) const OFFSET_TABLE: &str = "queues";
 /// `.spanlog/`.
 pub(crate) const FLOORS: &str = "floors";
 
+/// Upper bounds for the end of the log and of its queues, under `.spanlog/`.
+pub(crate) const CEILINGS: &str = "ceilings";
+/// The queue offsets at which the log has continued after missing records, under `.spanlog/`.
+pub(crate) const BRIDGES: &str = "bridges";
 /// The catalogue of the key index, under `.spanlog/`.
 pub(crate) const CATALOGUE: &str = "keys";
 

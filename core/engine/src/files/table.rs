@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, AGENT_LOCK, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, EXPIRATIONS,
-    FLOORS, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES,
-    REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
+    ABORT, ACKNOWLEDGED, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DELETIONS,
+    DESTROYING, EXPIRATIONS, FLOORS, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY,
+    QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
@@ -38,6 +38,10 @@ pub enum FileKind {
     OffsetTable,
     /// Queue offsets that were saved on a full disk.
     Floors,
+    /// Upper bounds for the end of the log and of its queues.
+    Ceilings,
+    /// The queue offsets at which the log has continued after records that were missing.
+    Bridges,
     /// The list of the key index files.
     Catalogue,
     /// The messages that were lost with their disks.
@@ -148,6 +152,8 @@ impl StoreFile {
         private(FileKind::Watermarks, &[WATERMARKS], IfBad::Rebuilt),
         private(FileKind::OffsetTable, &[OFFSET_TABLE], IfBad::Rebuilt),
         private(FileKind::Floors, &[FLOORS], IfBad::Rebuilt),
+        private(FileKind::Ceilings, &[CEILINGS], IfBad::Rebuilt),
+        private(FileKind::Bridges, &[BRIDGES], IfBad::Rebuilt),
         private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
         private(FileKind::Losses, &[LOSSES], IfBad::Rebuilt),
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),

@@ -287,6 +287,7 @@ impl<'a> Appender<'a> {
             }
         };
         assert_eq!(self.end(), base, "the last segment is padded to its end");
+        log.ceilings.extend_to(segment.end());
         log.segments.write().push(Arc::clone(&segment));
         let full = self.tail.open.replace((Arc::clone(&segment), writer));
         self.tail.refused = None;

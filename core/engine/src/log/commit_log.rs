@@ -12,6 +12,7 @@ use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{Segment, SegmentList};
+use crate::log::ceilings::Ceilings;
 use crate::log::stall::Stall;
 use crate::log::tail::Tail;
 use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
@@ -32,6 +33,7 @@ pub struct Log {
     pub(super) flushed: Arc<Watermark>,
     pub(crate) acks: Acks,
     pub(crate) saved: WatermarksFile,
+    pub(crate) ceilings: Ceilings,
     /// The directory and the base of each old file of a failover that the opening has passed over.
     pub(crate) stale_files: Vec<(u64, Position)>,
     /// The end of the log. Its mutex is the append lock.
@@ -108,6 +110,7 @@ impl Log {
         let end = recovered.end;
         let flushed = Arc::new(Watermark::new(recovered.flushed.min(end)));
         Self {
+            ceilings: Ceilings::new(&directories),
             directories,
             status: Arc::new(recovered.status),
             segments: RwLock::new(recovered.segments),
@@ -304,6 +307,7 @@ impl Log {
     /// Closes the files. Requires: appends were stopped, and no flush follows.
     pub(crate) fn close_files(&self) {
         *self.saved.file.lock() = None;
+        self.ceilings.close();
         self.acks.close();
         self.tail.lock().open = None;
         self.started.lock().clear();
@@ -342,9 +346,9 @@ impl Log {
     }
 
     /// Calls `work` with the append lock held.
-    pub(crate) fn between_appends(&self, work: impl FnOnce()) {
+    pub(crate) fn between_appends<T>(&self, work: impl FnOnce() -> T) -> T {
         let _tail = self.tail.lock();
-        work();
+        work()
     }
 
     /// Blocks until a flush that began before the call has ended.

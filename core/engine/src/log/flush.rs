@@ -177,6 +177,7 @@ impl Flusher<'_> {
             log.status.check_not(LogState::Poisoned)?;
         }
         log.suspect_tail.store(false, Ordering::Relaxed);
+        log.ceilings.flush();
         log.flushed.publish(extent.end);
         log.acks.note_flushed();
         Ok(())

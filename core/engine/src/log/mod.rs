@@ -12,6 +12,7 @@
 //! | `stall.rs`, `failed_write.rs` | a write that hangs or fails |
 //! | `flush.rs` | flushing, with the flush lock |
 //! | `save.rs`, `watermarks_file.rs` | the saved watermarks |
+//! | `ceilings.rs`, `seal.rs` | bounds for an end that may go missing; ending it on its return |
 //! | `read.rs`, `walk.rs` | reading |
 //! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
@@ -22,6 +23,7 @@
 
 mod admission;
 mod appender;
+mod ceilings;
 mod commit_log;
 mod copy;
 mod evacuate;
@@ -38,6 +40,7 @@ mod relocate;
 mod replica;
 mod salvage;
 mod save;
+mod seal;
 mod stall;
 mod state;
 mod tail;
@@ -61,6 +64,7 @@ pub use tail::erase;
 pub use watermarks_file::WatermarksFile;
 
 pub(crate) use appender::Appender;
+pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy};
 pub(crate) use evacuate::leave_slow_disk;
@@ -69,8 +73,10 @@ pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use prefix::{
     complete_from_old_file, copy_prefix, renew_placeholder, write_placeholder,
 };
+pub(crate) use recover::may_lack_write;
 pub(crate) use relocate::{Relocation, finish_move};
 pub(crate) use replica::is_replicated;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
+pub(crate) use seal::seal;
 pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

@@ -10,16 +10,22 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
 use crate::base::watermark::Published;
-use crate::disk::{Access, File, Map, is_out_of_resources};
+use crate::disk::{Access, File, HEAD_BYTES, Map, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{RecordBuffer, Segment, SegmentList, increment_end};
 use crate::record::{Content, Damage, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, Search};
 
 /// Bytes that are searched before the file system is queried again for the next data.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;
+/// After a power failure, each sector of this length has what it contained at some moment.
+const SECTOR_BYTES: u64 = 512;
+
+/// The number of zeros at the end of a sector that count as unwritten. No header has as many.
+const MIN_HOLE_BYTES: u64 = 32;
 
 /// Why a scan stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -261,6 +267,40 @@ impl Scan {
         }
         Ok(())
     }
+}
+
+/// Returns true if an incomplete or lost write can explain why `range` has no valid record.
+/// The log is zero before it is written, and the head of a record is written last. So either
+/// the head or the end of a sector is still zero then.
+pub(crate) fn may_lack_write(segments: &SegmentList, range: Range<Position>) -> Result<bool> {
+    let Some(segment) = segments.find(range.start) else { return Ok(true) };
+    if !segment.covers(range.end) {
+        return Ok(true);
+    }
+    let map = segment.map()?;
+    let start = range.start - segment.base();
+    // Another process may be writing the record, so its head is read before the rest.
+    let mut head = [0; HEAD_BYTES];
+    map.read(start, &mut head)?;
+    let mut buffer = RecordBuffer::default();
+    let content = buffer.classify(&map, start..map.len_bytes(), range.start.get())?;
+    if head[HEAD_BYTES - 1] == 0 || !matches!(content, Content::Damaged(_)) {
+        return Ok(true);
+    }
+    let len = range.end - range.start;
+    // The first bytes of a correct size are zero too.
+    let has_size = read_i32(&head, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
+    let first = (start + if has_size { 4 } else { 1 }).next_multiple_of(SECTOR_BYTES);
+    // So the next record is valid even if it begins in the last 3 bytes of a lost sector.
+    for end in (first..=start + len + 3).step_by(SECTOR_BYTES as usize) {
+        let from = start.max(end - MIN_HOLE_BYTES);
+        let bytes = &mut [0; MIN_HOLE_BYTES as usize][..(end - from) as usize];
+        // A full tmpfs cannot map a part that was never written.
+        if map.read(from, bytes).is_err() || bytes.iter().all(|&byte| byte == 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 #[cold]

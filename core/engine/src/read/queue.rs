@@ -11,6 +11,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry};
+use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
 use crate::log::{LogReader, Suspect};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
@@ -49,6 +50,10 @@ pub fn read_queue(
         let sizes = entries.filter(|entry| !entry.is_filler()).map(|entry| u64::from(entry.size));
         batch.reader.expect_bytes(limits.max_bytes.min(sizes.sum()));
         batch.add_all(engine, limits, index_entries, &|_| Some(true))?;
+        if batch.len() < index_entries.len() {
+            let end = end_of_unused(queue, batch.next.get())?;
+            batch.next = batch.bounds.max.min(QueueOffset::new(end));
+        }
         batch.expect_successor();
         Ok(ReadStatus::Removed)
     })
@@ -96,6 +101,10 @@ pub(super) fn read_with(
     }
     let status = match filled {
         Ok(status) => status,
+        // The next read starts with the error, so that a cursor can skip the placeholders.
+        Err(error) if batch.next > from && is_at_placeholder(&batch, queue, &error) => {
+            ReadStatus::Removed
+        }
         // Retention deleted the messages in the meantime: the queue starts later now.
         Err(error) if error.kind() == ErrorKind::Gone => {
             return Ok(Batch::empty(engine, ReadStatus::TooSmall, queue.bounds().min, bounds));
@@ -117,6 +126,12 @@ pub(super) fn read_with(
     batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
     batch.reader.detach();
     Ok(batch)
+}
+
+#[cold]
+fn is_at_placeholder(batch: &Batch, queue: &ConsumeQueue, error: &Error) -> bool {
+    let at = batch.next.get();
+    error.kind() == ErrorKind::Offline && end_of_placeholders(queue, at).is_ok_and(|end| end > at)
 }
 
 /// Returns the status and the next offset of a read at `from`, if the queue has no message there.
@@ -183,7 +198,9 @@ impl Batch {
         for (at, &(offset, entry)) in index_entries.iter().enumerate() {
             self.prefetch(index_entries.get(at + AHEAD_RECORDS));
             let added = match entry {
-                Some(entry) if entry.is_filler() => Ok(self.has_batches(engine)),
+                Some(entry) if entry.is_filler() => {
+                    Ok(entry.is_unused() || self.has_batches(engine))
+                }
                 Some(entry) if self.is_full(limits, entry) => return Ok(false),
                 Some(entry) => {
                     if at >= requested && self.reader.is_cold(entry.position, entry.size) {
@@ -202,7 +219,10 @@ impl Batch {
                 }
                 // Return the messages found so far. The next read starts with the error.
                 Err(_) if !self.is_empty() => return Ok(false),
-                Err(error) => return Err(error),
+                Err(error) => {
+                    self.next = offset;
+                    return Err(error);
+                }
             }
             self.next = offset + 1;
         }
@@ -282,6 +302,10 @@ impl Batch {
         match wanted {
             Some(true) => self.add(offset, span),
             Some(false) => self.rejected_bytes += u64::from(span.len),
+            None if entry.is_placeholder() => {
+                let text = "the message was offline, and is not indexed yet";
+                return Err(Error::new(ErrorKind::Offline, text).with_offset(offset.get()));
+            }
             None => {
                 // Either of them can be wrong. The caller suspects the entry.
                 self.reader.suspect(entry.position);

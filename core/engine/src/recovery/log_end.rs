@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::fill;
 use crate::options::OnDamage;
 use crate::recovery::scan::Recovery;
-use crate::recovery::survey::Survey;
+use crate::recovery::survey::{Survey, awaits_files};
 
 impl Survey {
     /// Returns how far the log reaches according to the watermarks and the queues. This is past
@@ -92,6 +92,7 @@ impl Survey {
         }
         if let Some(gap) = report.offline.last()
             && gap.end >= report.end
+            && !self.directories.registry().bridged.iter().any(|range| range.end == gap.end.get())
             && !self.snapshot.prefixes().iter().any(|prefix| prefix.range.end == gap.end)
         {
             return false;
@@ -152,7 +153,7 @@ fn ends_in_active_segment(survey: &Survey, report: &Recovery) -> bool {
     survey.watermarks.is_some()
         // A node may have to truncate its log to any segment.
         && survey.acknowledged.is_none()
-        && !survey.directories.drives().offline().is_empty()
+        && awaits_files(survey)
         && survey.directories.registry().doubtful.iter().all(|range| range.end <= report.end.get())
         && survey.flushed() <= report.end
         && survey.snapshot.find(report.end).is_some()

@@ -5,6 +5,7 @@
 //! stopped at a torn tail or at corruption. Records are changed only after that, so a failed open
 //! changes none.
 
+mod bridge;
 mod first_use;
 mod keys;
 mod log_end;

@@ -13,10 +13,14 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::{
-    Removal, SavedWatermarks, apply_cuts, check_present, cut_missing, with_reserve,
+    Registry, Removal, SavedWatermarks, apply_cuts, check_present, cut_missing, read_registry,
+    with_reserve, write_registry,
 };
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
+use crate::engine::background::Checkpointer;
+use crate::engine::bridges::{bridged_end, seal_returned, try_close_bridges};
+use crate::engine::ceilings::open_ceilings;
 use crate::engine::changes::Unlogged;
 use crate::engine::deletions::{check_none_forgotten, read_deletions, recover_deletions};
 use crate::engine::expirations::load_expirations;
@@ -36,6 +40,7 @@ use crate::log::{
 use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
+use crate::recovery::bridge::Bridge;
 use crate::recovery::new_root::restore_root;
 use crate::recovery::prefixes::{complete_prefixes, flush_completed, replace_last_segment};
 use crate::recovery::rewind::Rewind;
@@ -190,10 +195,20 @@ fn may_leave_files(survey: &Survey, end: Position) -> bool {
     !is_tidy && survey.acknowledged.is_none() && !survey.options.read_only
 }
 
-/// Completes the segments that have moved. Returns true if files have changed.
+/// Completes the segments that have moved or returned. Returns true if files have changed.
 fn finish_copies(survey: &Survey) -> bool {
+    let directories = &survey.directories;
+    let save = |edit: &dyn Fn(&mut Registry)| {
+        // Not the registry of the survey, whose other changes have yet to be checked.
+        let Some(mut saved) = read_registry(survey.disk.as_ref(), &survey.root)? else {
+            return Ok(());
+        };
+        edit(&mut saved);
+        write_registry(survey.disk.as_ref(), &survey.root, &saved)
+    };
+    let has_sealed = seal_returned(directories, &save, &|_| Ok(()));
     let has_completed = complete_prefixes(survey);
-    survey.directories.drives().finish_moves(&survey.inventory) || has_completed
+    directories.drives().finish_moves(&survey.inventory) || has_completed || has_sealed
 }
 
 /// Fails if the store needs all its directories, wherever its log ends.
@@ -275,12 +290,14 @@ impl Survey {
         // Replay the log into the queues, from the offset table if that is valid.
         let restored = self.restore_queues()?;
         let is_restored = restored.is_some();
-        let built_with_gaps = self.builds_with_gaps(restored);
+        let mut bridge = Bridge::plan(&self, restored)?;
+        let built_with_gaps = bridge.is_none() && self.builds_with_gaps(restored);
         if built_with_gaps {
             require_directories(&self, "the queues lack messages that may be there")?;
         }
-        self.prepare_replay(is_restored, built_with_gaps)?;
-        let from = restored.unwrap_or_else(|| self.first_base());
+        let from = bridge.as_ref().map(|bridge| bridge.from).or(restored);
+        let from = from.unwrap_or_else(|| self.first_base());
+        self.prepare_replay(from, is_restored, built_with_gaps)?;
         // The file may be older than the offset table, which only covers acknowledged records.
         self.acknowledged = self.acknowledged.map(|saved| saved.max(from));
         let mut scan = Scan::new(self.snapshot.clone(), from);
@@ -289,7 +306,13 @@ impl Survey {
             Some(table) if is_restored => table.last,
             _ => None,
         };
-        let truncate = self.read_log(&mut scan, is_restored, &mut last, &mut report)?;
+        let truncate =
+            self.read_log(&mut scan, is_restored, bridge.as_mut(), &mut last, &mut report)?;
+        if let Some(bridge) = &mut bridge {
+            report.end = bridge.finish(&self, report.end)?;
+            let store_ms = last.map_or(clock.now_ms(), |(_, store_ms)| store_ms);
+            last = last.max(bridge.last_position().map(|position| (position, store_ms)));
+        }
         self.queues.claim_all()?;
         report.rebuilt_queues = !is_restored && report.records > 0;
         // It keeps a segment mapped. If that is deleted below, its space must become free.
@@ -303,7 +326,10 @@ impl Survey {
         let start = self.start(report.end);
         self.warn_if_removed(start);
         report.offline = self.offline_in(start..expected);
-        let missing_end = self.why_end_is_missing(expected, &report, built_with_gaps);
+        let missing_end = match bridge {
+            Some(_) => None,
+            None => self.why_end_is_missing(expected, &report, built_with_gaps),
+        };
         if missing_end.is_some() {
             require_directories(&self, "the end of the log may be there")?;
         } else if may_leave_files(&self, report.end) {
@@ -316,6 +342,9 @@ impl Survey {
         let checks_files = is_changed && missing_end.is_none();
 
         // The whole log was checked, so records may be changed from here on.
+        if let Some(bridge) = &bridge {
+            bridge.record(&self)?;
+        }
         let stuck = if self.options.read_only {
             Stuck::default()
         } else {
@@ -345,9 +374,12 @@ impl Survey {
         let indexer = Indexer::new(log.acknowledged_end(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let unflushed_from = if self.was_left_open() { Some(from) } else { None };
+        let table = self.offset_table.take().filter(|_| is_restored);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
+        open_ceilings(&engine, table.as_ref())?;
+        drop(table);
         prepare(&engine, stuck, unflushed_from)?;
         let loaded = load(&engine)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
@@ -409,7 +441,12 @@ impl Survey {
 
     /// Prepares the queues for the records of the log. `is_restored` is true if they continue from
     /// the offset table.
-    fn prepare_replay(&self, is_restored: bool, built_with_gaps: bool) -> Result<()> {
+    fn prepare_replay(
+        &self,
+        from: Position,
+        is_restored: bool,
+        built_with_gaps: bool,
+    ) -> Result<()> {
         // Rebuilt index entries are not durable until the next checkpoint.
         if let Some(table) = &self.offset_table
             && table.last.is_some()
@@ -419,7 +456,7 @@ impl Survey {
             self.directories.write_with_reserve(|| self.invalidate_offset_table())?;
         }
         if !is_restored {
-            self.queues.resume_below(self.first_base())?;
+            self.queues.resume_below(from)?;
         }
         self.expect_gaps();
         Ok(())
@@ -620,6 +657,14 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
     }
     if log.has_suspect_tail() || log.write_path() == WritePath::Staged || log.acks.are_required() {
         log.flush_to(log.appended())?;
+    }
+    try_close_bridges(engine);
+    // Read-only stores find the placeholders only through a checkpoint.
+    if !is_read_only
+        && unflushed_from.is_some_and(|from| from < bridged_end(engine))
+        && let Err(error) = Checkpointer::new(engine).write(false)
+    {
+        log::warn!("cannot write a checkpoint yet: {error}");
     }
     Ok(())
 }

@@ -47,8 +47,7 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
     if survey.inventory.stale.iter().any(|found| found.base == base) {
         return Ok(false);
     }
-    let missing = registry.directories.iter().filter(|row| row.is_missing() && !row.is_cut(base));
-    let sources: Vec<_> = missing.map(|row| row.id).collect();
+    let sources = registry.missing_with(base);
     let source = match sources[..] {
         [only] => Some(only),
         // The file of an earlier failure could be taken for the right one.

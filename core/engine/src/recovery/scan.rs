@@ -6,27 +6,20 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
-use crate::disk::HEAD_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::needs_rebuild;
-use crate::log::{Damaged, Scan, StopReason};
+use crate::log::{Damaged, Scan, StopReason, may_lack_write};
 use crate::options::OnDamage;
 use crate::record::Content;
+use crate::recovery::bridge::Bridge;
 use crate::recovery::survey::Survey;
 
 /// Number of records after which new index entries are published, to bound memory.
 const PUBLISH_RECORDS: u64 = 65_536;
-
-/// After a power failure, each sector of this length has what it contained at some moment.
-const SECTOR_BYTES: u64 = 512;
-
-/// The number of zeros at the end of a sector that count as unwritten. No header has as many.
-const MIN_HOLE_BYTES: u64 = 32;
 
 /// The result of recovery when a store was opened: what was found and repaired.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -109,6 +102,10 @@ impl Survey {
         {
             return Ok(self.partial || self.is_lost(&(last..last + 1)));
         }
+        // It may be the position of a placeholder.
+        if last.is_some_and(|last| self.directories.registry().is_bridged(last)) {
+            return Ok(true);
+        }
         let mut position = last.unwrap_or(start);
         // Lost ranges may follow, and whole segments that a repair has padded.
         while position < offset_table.position {
@@ -159,6 +156,7 @@ impl Survey {
         &self,
         scan: &mut Scan,
         is_restored: bool,
+        mut bridge: Option<&mut Bridge>,
         last: &mut Option<(Position, i64)>,
         report: &mut Recovery,
     ) -> Result<bool> {
@@ -172,6 +170,9 @@ impl Survey {
             let stop = scan.run(&mut |view| {
                 if view.position().get() >= acknowledged {
                     return Ok(());
+                }
+                if let Some(bridge) = &mut bridge {
+                    bridge.lead_to(self, &view)?;
                 }
                 self.queues.apply(&view);
                 *last = Some((view.position(), view.store_ms()));
@@ -238,7 +239,7 @@ impl Survey {
         if self.watermarks.is_some() {
             // A node gets what it has not acknowledged from its leader again.
             let is_replaceable = self.acknowledged.is_some_and(|end| end <= at);
-            return Ok(is_replaceable || self.may_lack_write(at..next)?);
+            return Ok(is_replaceable || may_lack_write(&self.snapshot, at..next)?);
         }
         if at.get() < self.rocketmq.queue_position.unsigned_abs() {
             // RocketMQ 5.5 and later saves how far all queues were durable, and never reads before
@@ -254,40 +255,6 @@ impl Survey {
             Ok(())
         })?;
         Ok(oldest.is_none_or(|time| time >= self.rocketmq.log_time_ms))
-    }
-
-    /// Returns true if an incomplete or lost write can explain why `range` has no valid record.
-    /// The log is zero before it is written, and the head of a record is written last. So either
-    /// the head or the end of a sector is still zero then.
-    fn may_lack_write(&self, range: Range<Position>) -> Result<bool> {
-        let Some(segment) = self.snapshot.find(range.start) else { return Ok(true) };
-        if !segment.covers(range.end) {
-            return Ok(true);
-        }
-        let map = segment.map()?;
-        let start = range.start - segment.base();
-        // Another process may be writing the record, so its head is read before the rest.
-        let mut head = [0; HEAD_BYTES];
-        map.read(start, &mut head)?;
-        let mut buffer = RecordBuffer::default();
-        let content = buffer.classify(&map, start..map.len_bytes(), range.start.get())?;
-        if head[HEAD_BYTES - 1] == 0 || !matches!(content, Content::Damaged(_)) {
-            return Ok(true);
-        }
-        let len = range.end - range.start;
-        // The first bytes of a correct size are zero too.
-        let has_size = read_i32(&head, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
-        let first = (start + if has_size { 4 } else { 1 }).next_multiple_of(SECTOR_BYTES);
-        // So the next record is valid even if it begins in the last 3 bytes of a lost sector.
-        for end in (first..=start + len + 3).step_by(SECTOR_BYTES as usize) {
-            let from = start.max(end - MIN_HOLE_BYTES);
-            let bytes = &mut [0; MIN_HOLE_BYTES as usize][..(end - from) as usize];
-            // A full tmpfs cannot map a part that was never written.
-            if map.read(from, bytes).is_err() || bytes.iter().all(|&byte| byte == 0) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 }
 

@@ -159,6 +159,11 @@ pub(super) fn saved_losses(disk: &dyn Disk, root: &Path) -> Result<Vec<Range<u64
     Ok(lost)
 }
 
+/// Returns true if a directory is missing, or has a file that could not be sealed yet.
+pub(super) fn awaits_files(survey: &Survey) -> bool {
+    !survey.directories.drives().offline().is_empty() || !survey.inventory.unsealed.is_empty()
+}
+
 /// Returns the ids of the directories in the registry, if it can be read.
 fn directory_ids(disk: &dyn Disk, root: &Path) -> Option<Vec<u64>> {
     let Ok(Some(registry)) = read_registry(disk, root) else { return None };
@@ -233,7 +238,8 @@ impl Survey {
         let directories = Directories::find(disk, clock, &budget, root, options, registry)?;
         let disk = &directories.root_disk();
         if has_no_registry {
-            directories.assume_lost(&saved_losses(disk.as_ref(), root)?);
+            let lost = saved_losses(disk.as_ref(), root)?;
+            directories.amend(|registry| registry.add_lost(&lost));
         }
         // Before the segments are listed: those below it are never replaced.
         let acknowledged = read_acknowledged(disk.as_ref(), &private_dir(root).join(ACKNOWLEDGED))?;
@@ -283,8 +289,7 @@ impl Survey {
             directories: Arc::new(directories),
             inventory,
         };
-        let lacks_directory = !survey.directories.drives().offline().is_empty();
-        survey.partial = lacks_directory || options.allow_offline && survey.lacks_segments();
+        survey.partial = awaits_files(&survey) || options.allow_offline && survey.lacks_segments();
         Ok(survey)
     }
 
@@ -413,7 +418,7 @@ impl Survey {
         let Ok(Some(registry)) = read_registry(self.disk.as_ref(), &self.root) else {
             return false;
         };
-        !registry.directories.is_empty() && self.directories.drives().offline().is_empty()
+        !registry.directories.is_empty() && !awaits_files(self)
     }
 
     /// Reads the saved watermarks, which an open store may have changed since the survey.

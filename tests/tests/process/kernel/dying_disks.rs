@@ -2,11 +2,15 @@
 //! of jobs. Requires root; skipped otherwise.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
+use spanlog::internal::disk::OsDisk;
 use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::mounts::{Kind, Mount, mounted};
+use spanlog_tests::small_store::fixed_clock;
 
 use super::disk_faults::unshare_mounts;
 
@@ -94,5 +98,30 @@ fn the_active_disk_may_die_between_two_runs() {
         let active = store.segments().unwrap().pop().unwrap().path;
         store.close().unwrap();
         disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
+    }
+}
+
+/// The process ends without closing anything, and the disk loses what was not flushed.
+#[test]
+fn the_active_disk_may_die_together_with_the_program() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
+    let options = Options::new().segment_size(1 << 20).background(false);
+    let options = disks.iter().map(|disk| disk.dir().join("log")).fold(options, Options::directory);
+    let mut next = 0;
+    for _ in 0..disks.len() {
+        let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::default())));
+        let root = top.path().join("root");
+        let store = Store::open_on(disk.clone(), fixed_clock(), root, options.clone()).unwrap();
+        let cursor = store.cursor("t", "workers", CursorOptions::new()).unwrap();
+        let first = store.bounds("t", 0).unwrap().unwrap_or_default().max;
+        assert!(first.get() >= next, "offset {first} was assigned before");
+        next = first.get();
+        append_round(&store, &mut next);
+        assert!(!store.read("t", 0, first, ReadLimits::new()).unwrap().is_empty());
+        finish_jobs(&cursor, &mut first.get(), next);
+        let active = store.segments().unwrap().pop().unwrap().path;
+        disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
+        disk.fail_from(1);
     }
 }

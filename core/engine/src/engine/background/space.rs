@@ -12,6 +12,7 @@ use crate::directory::retention::Pressure;
 use crate::directory::{Meter, SavedFiles, SegmentReserve, save_manifests};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
+use crate::engine::bridges::try_close_bridges;
 use crate::error::{Error, ErrorKind};
 use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
@@ -36,6 +37,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             log::debug!("cannot end a segment without its first records yet: {error}");
         }
         leave_slow_disk(&engine.log);
+        try_close_bridges(&engine);
         engine.log.forget_removed_files();
         if !engine.is_closed() {
             save_manifests(&engine.directories);

@@ -68,6 +68,17 @@ impl OffsetTable {
         envelope::encode(Kind::OffsetTable, self)
     }
 
+    /// Decodes the valid ones of several tables that follow each other.
+    #[must_use]
+    pub fn decode_all(mut from: &[u8]) -> Vec<Self> {
+        let mut tables = Vec::new();
+        while let Some(first) = envelope::first(from) {
+            tables.extend(Self::decode(first));
+            from = &from[first.len()..];
+        }
+        tables
+    }
+
     /// Decodes a table. Returns `None` if it is corrupt. The log is then replayed.
     #[must_use]
     pub fn decode(from: &[u8]) -> Option<Self> {

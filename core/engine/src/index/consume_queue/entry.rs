@@ -12,6 +12,10 @@ pub const INDEX_ENTRY_BYTES: u64 = 20;
 /// The tag code of a filler entry. No tag has this hash, so RocketMQ delivers the record that the
 /// filler points to only to consumers that do not filter by tag.
 const GAP_TAG: i64 = (i32::MAX as i64) << 32;
+/// The tag code of a filler for an offset that was reserved, but never got a message.
+const UNUSED_TAG: i64 = GAP_TAG + 1;
+/// The upper half of the tag code of a placeholder.
+const PLACEHOLDER_HALF: i64 = i32::MAX as i64 - 1;
 
 /// An entry of a consume queue: the position of a message in the log and the hash of its tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +65,10 @@ impl IndexEntry {
     /// that were written before a message of an earlier segment that has been lost since.
     #[must_use]
     pub fn fills_gap_before(self, next: Self, segment_len: u64) -> bool {
+        if self.is_unused() {
+            let plain = Self { tag_code: GAP_TAG, ..self };
+            return self == Self::FILLER.to_unused() || plain.fills_gap_before(next, segment_len);
+        }
         let earlier = Self { position: self.position + 1, ..next };
         let is_earlier = self.position < next.position;
         self == Self::FILLER
@@ -71,7 +79,33 @@ impl IndexEntry {
     /// Returns true if the entry stands for a missing message.
     #[must_use]
     pub fn is_filler(self) -> bool {
-        self.size == Self::FILLER.size || self.tag_code == GAP_TAG
+        self.size == Self::FILLER.size || self.tag_code >> 32 == GAP_TAG >> 32
+    }
+
+    /// Returns true for a filler whose offset never had a message. Readers pass it silently.
+    pub(crate) fn is_unused(self) -> bool {
+        self.tag_code == UNUSED_TAG
+    }
+
+    pub(super) fn to_unused(self) -> Self {
+        Self { tag_code: UNUSED_TAG, ..self }
+    }
+
+    /// Returns the entry for an offset that may have a record in the gap that ends at `end`, or in
+    /// a later one.
+    pub(crate) fn placeholder(end: Position) -> Self {
+        Self { position: Position::new(end.get() - 1), size: 1, tag_code: 0 }.to_placeholder()
+    }
+
+    /// Returns true if it is not known yet whether the offset has a record, or where.
+    #[must_use]
+    pub fn is_placeholder(self) -> bool {
+        self.tag_code >> 32 == PLACEHOLDER_HALF
+    }
+
+    /// Returns a placeholder that differs from this entry only in four bytes of one sector.
+    pub(super) fn to_placeholder(self) -> Self {
+        Self { tag_code: PLACEHOLDER_HALF << 32 | self.tag_code & 0xFFFF_FFFF, ..self }
     }
 
     /// Returns a filler that differs from this entry only in its tag code.

@@ -5,6 +5,7 @@ mod end;
 pub(crate) mod forget;
 mod missing;
 mod open;
+pub(crate) mod placeholders;
 pub(crate) mod release;
 mod restore;
 pub(crate) mod shorten;
@@ -73,6 +74,8 @@ pub struct ConsumeQueue {
     reserved: AtomicU64,
     /// The offset of the next append. Changed under the log's append lock.
     next: CachePadded<AtomicU64>,
+    /// Appends below this offset need no new ceiling. Changed under the log's append lock.
+    pub(crate) ceiling: AtomicU64,
     /// Entries below this offset are in the files.
     written: AtomicU64,
     /// Whether a caller waits for this queue.
@@ -138,6 +141,7 @@ impl ConsumeQueue {
             lost_from: AtomicU64::new(u64::MAX),
             lost_until: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
+            ceiling: AtomicU64::new(0),
             next: CachePadded(AtomicU64::new(bounds.max.get())),
             written: AtomicU64::new(bounds.max.get()),
             interest: Interest::default(),
@@ -564,6 +568,8 @@ pub(crate) fn is_removed(queue: &ConsumeQueue) -> bool {
 
 pub(super) fn set_removed(queue: &ConsumeQueue) {
     queue.key.store(u64::MAX, Ordering::Relaxed);
+    // So that an append that has already found the queue notices this.
+    queue.ceiling.store(0, Ordering::Relaxed);
 }
 
 /// Returns true if the queue is being forgotten, so that its offset is no longer saved.

@@ -32,6 +32,12 @@ impl<'a> RawLog<'a> {
         let _tail = lock_between_appends(self.log);
         if is_fenced {
             self.log.status.enter(LogState::Following);
+            // The records of another log would pass them.
+            if self.log.ceilings.are_kept()
+                && let Err(error) = self.log.ceilings.stop()
+            {
+                log::warn!("cannot remove the ceilings: {error}");
+            }
         } else {
             self.log.status.leave(LogState::Following);
         }

@@ -40,6 +40,9 @@ impl Cleaner {
     fn make_room<T>(&self, error: Error, write: &mut dyn FnMut() -> Result<T>) -> Result<T> {
         let shortage = self.engine.directories.shortage();
         if lacks_space(&error) {
+            if self.engine.directories.writing_disks() == 0 {
+                self.engine.adopt_returned();
+            }
             self.engine.probe();
         }
         // Another program may have freed space since the thresholds were exceeded. If the system

@@ -17,6 +17,8 @@ use crate::directory::{Abandoned, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
+use crate::engine::bridges::{try_close_bridges, unsealed_file};
+use crate::engine::ceilings::read_ceilings;
 use crate::engine::deletions::recover_deletions;
 use crate::engine::losses::{
     LossList, assigned_end, load_losses, losses_path, lost_gaps, needs_reopening, read_losses,
@@ -48,11 +50,14 @@ pub fn remove_directory(
     resume: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     engine.directories.probe();
+    try_close_bridges(engine);
     engine.directories.begin_change()?.remove(
         path,
         |directory| DirectoryRemoval { engine, directory }.detach(was_clean, may_lose),
         |directory| DirectoryRemoval { engine, directory }.finish(resume),
-    )
+    )?;
+    try_close_bridges(engine);
+    Ok(())
 }
 
 /// Abandons the ranges without a segment. The next open continues without them.
@@ -311,7 +316,8 @@ fn has_unlisted_besides(engine: &Engine, id: Option<u64>) -> bool {
 /// Returns what is lost without `directory`, and what is in doubt.
 fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> Result<Abandoned> {
     let snapshot = engine.log.snapshot();
-    let missing = missing_ranges(engine, directory, was_clean)?;
+    let ceiling = reserve_ceilings(engine)?;
+    let missing = missing_ranges(engine, directory, was_clean, ceiling)?;
     let mut doubtful = engine.directories.registry().doubtful;
     if !has_unlisted_besides(engine, directory) {
         let kept = snapshot.segments().iter().filter(|one| Some(one.directory()) != directory);
@@ -333,6 +339,28 @@ fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> R
     let mut lost = numbers(&lost);
     lost.extend(lost_prefixes(engine, directory));
     Ok(Abandoned { lost, doubtful })
+}
+
+/// Reserves the offsets that a missing end of the log may have assigned, durably. Returns the
+/// position that it has not passed, or 0 if there are no ceilings.
+fn reserve_ceilings(engine: &Engine) -> Result<Position> {
+    if !engine.log.status.is(LogState::EndMissing) {
+        return Ok(Position::ZERO);
+    }
+    let Some(mut saved) = read_ceilings(engine.disk.as_ref(), &engine.root)? else {
+        return Ok(Position::ZERO);
+    };
+    let gaps = engine.log.snapshot().gaps_in(engine.log.start()..saved.positions.end);
+    let Some(gap) = gaps.last().filter(|gap| saved.positions.start < gap.end) else {
+        return Ok(Position::ZERO);
+    };
+    // A later message shows where its queue ends.
+    saved.queues.retain(|(topic, id), _| {
+        let Some(queue) = engine.queues.find(topic, *id) else { return true };
+        !queue.first_at(gap.end).is_ok_and(|offset| offset < queue.bounds().max.get())
+    });
+    Checkpointer::new(engine).reserve_offsets(&saved.queues)?;
+    Ok(saved.positions.end)
 }
 
 /// Returns the prefixes that no directory can bring back without `directory`. If that is `None`,
@@ -371,9 +399,10 @@ fn missing_ranges(
     engine: &Engine,
     directory: Option<u64>,
     was_clean: bool,
+    ceiling: Position,
 ) -> Result<Vec<Range<Position>>> {
     let snapshot = engine.log.snapshot();
-    let mut end = engine.log.appended();
+    let mut end = engine.log.appended().max(ceiling);
     if let Some(last) = snapshot.last() {
         end = end.max(last.end());
     }
@@ -507,6 +536,16 @@ fn numbers(ranges: &[Range<Position>]) -> Vec<Range<u64>> {
 #[must_use]
 pub fn why_still_needed(engine: &Engine, directory: &Directory) -> Option<&'static str> {
     let log = &engine.log;
+    for range in engine.directories.registry().unsealed {
+        let base = Position::new(range.end.saturating_sub(engine.options.segment_size));
+        // The removal of any directory would abandon it.
+        if let Ok(Some(_)) = unsealed_file(&engine.directories, base) {
+            return Some(
+                "a segment that was missing after a crash is back, and has to be completed first: \
+                 make its directory writable",
+            );
+        }
+    }
     for &(_, base) in log.stale_files.iter().filter(|(id, _)| *id == directory.id) {
         let lost = engine.directories.registry().lost_positions();
         let is_lost = lost.iter().any(|range| range.contains(&base));

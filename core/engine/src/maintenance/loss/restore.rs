@@ -15,6 +15,7 @@ use crate::base::offsets::Position;
 use crate::directory::ChangeGuard;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
+use crate::engine::bridges::require_no_bridge;
 use crate::engine::losses::{LossList, OffsetSet, describe, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
@@ -44,6 +45,7 @@ pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
         return Err(error.with_advice("remove the directory before restoring its segments"));
     }
     end_incomplete_segment(&engine.log)?;
+    require_no_bridge(engine, &lost_gaps(engine))?;
     engine.flush_and_index_to(engine.log.appended())?;
     let before = report_losses(engine)?;
     let mut restore = Restore::new(engine)?;

@@ -1,0 +1,234 @@
+//! Closes the ranges that recovery has bridged, once their disks are back or abandoned.
+//!
+//! Each file that was missing is *sealed*. When no part of the range is offline any more, its
+//! records replace the placeholders of the queues. The registry lists what is left of both steps.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::slice;
+use std::sync::Arc;
+
+use super::Engine;
+use super::background::Checkpointer;
+use super::losses::{LossList, announce_return, offline_gaps};
+use crate::base::offsets::Position;
+use crate::directory::{ChangeGuard, Directories, Registry, Removal, read_marker};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{PrefixState, Segment, SegmentLocation};
+use crate::files::{BRIDGES, SAVED, private_dir};
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::IndexEntry;
+use crate::index::consume_queue::placeholders::{Absence, resolve};
+use crate::log::{LogState, seal};
+use crate::record::MessageView;
+
+/// Applies a change to the registry, durably.
+type SaveRegistry<'a> = dyn Fn(&dyn Fn(&mut Registry)) -> Result<()> + 'a;
+
+/// Returns the end of the last range for which the queues have placeholders, or 0.
+#[must_use]
+pub fn bridged_end(engine: &Engine) -> Position {
+    let ranges = engine.directories.registry().bridged.into_iter();
+    Position::new(ranges.map(|range| range.end).max().unwrap_or(0))
+}
+
+/// Returns the offsets at which the queues have continued after each bridged range, oldest first.
+pub(crate) fn read_bridges(directories: &Directories) -> Result<Vec<OffsetTable>> {
+    let path = private_dir(directories.drives().root()).join(BRIDGES);
+    let bytes = directories.root_disk().read(&path)?.unwrap_or_default();
+    let registry = directories.registry();
+    let mut tables = OffsetTable::decode_all(&bytes);
+    tables.retain(|table| registry.is_bridged(table.position));
+    Ok(tables)
+}
+
+/// Seals the files that are back, and passes each one to `install` with its location. Returns true
+/// if the registry has changed. After an error, the next call tries again.
+pub(crate) fn seal_returned(
+    directories: &Directories,
+    save: &SaveRegistry<'_>,
+    install: &dyn Fn(SegmentLocation) -> Result<()>,
+) -> bool {
+    let registry = directories.registry();
+    let mut is_changed = false;
+    for range in &registry.unsealed {
+        let base = Position::new(range.end.saturating_sub(registry.segment_len));
+        let outcome = unsealed_file(directories, base).and_then(|file| {
+            if let Some(found) = file {
+                seal_file(directories, &directories.segment(found.clone()))?;
+                install(found)?;
+                save(&|registry| registry.unsealed.retain(|other| other != range))?;
+            } else if range.start == base.get() && registry.missing_with(base).is_empty() {
+                // The crash has come before the name of the file was durable.
+                save(&|registry| registry.add_lost(slice::from_ref(range)))?;
+            } else {
+                return Ok(false);
+            }
+            Ok(true)
+        });
+        match outcome {
+            Ok(is_done) => is_changed |= is_done,
+            Err(error) => log::debug!("cannot seal the segment at {base} yet: {error}"),
+        }
+    }
+    is_changed
+}
+
+/// Returns the file of the segment at `base`, unless it is in a missing directory or in none.
+pub(crate) fn unsealed_file(
+    directories: &Directories,
+    base: Position,
+) -> Result<Option<SegmentLocation>> {
+    let registry = directories.registry();
+    let mut files = directories.drives().files_of(base)?;
+    files.retain(|found| found.len > 0);
+    match files.pop() {
+        Some(found) if found.len != registry.segment_len || !files.is_empty() => {
+            let text = "the segment has another length, or a second file";
+            Err(Error::new(ErrorKind::Corrupt, text).at(&found.path))
+        }
+        found => Ok(found),
+    }
+}
+
+fn seal_file(directories: &Directories, segment: &Arc<Segment>) -> Result<()> {
+    if !segment.is_writable() {
+        let text = "the directory of the segment is read-only";
+        return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
+    }
+    let Some(from) = directories.registry().unsealed_from(segment.base()) else { return Ok(()) };
+    let ends = read_bridges(directories)?.into_iter().find(|table| from <= table.position);
+    // A power failure can keep a record that was not flushed, and lose its ceiling.
+    let conflicts = move |view: &MessageView<'_>| {
+        let Some(ends) = &ends else { return false };
+        let bounds = ends.queues.get(&(view.topic().to_owned(), view.queue()));
+        view.has_index_entry() && bounds.is_none_or(|bounds| bounds.max <= view.queue_offset())
+    };
+    let drives = directories.drives();
+    let root = directories.root_disk();
+    let dir = private_dir(drives.root()).join(SAVED);
+    let disk = drives.disk_of(segment.directory());
+    let sealed = Arc::clone(segment);
+    drives.call(segment.directory(), move || {
+        seal(&sealed, from, &conflicts, (root.as_ref(), &dir))?;
+        disk.sync_dir(sealed.path().parent().expect("a segment file is in a directory"))
+    })
+}
+
+/// Like [`close_bridges`], unless the directories are being changed. Only logs an error.
+pub(crate) fn try_close_bridges(engine: &Engine) {
+    if bridged_end(engine) > Position::ZERO
+        && let Some(change) = engine.directories.try_change()
+        && let Err(error) = close_bridges(engine, &change)
+    {
+        log::debug!("cannot index the records that were missing after a crash yet: {error}");
+    }
+}
+
+/// Takes both steps for each bridged range, as far as the disks allow that.
+pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result<()> {
+    let log = &engine.log;
+    let directories = &engine.directories;
+    let is_usable = matches!(log.status.state(), LogState::Writable | LogState::Following);
+    if !is_usable || engine.checkpoints.built_with_gaps() {
+        return Ok(());
+    }
+    let save = |edit: &dyn Fn(&mut Registry)| change.save_registry(edit);
+    if seal_returned(directories, &save, &|found| install_sealed(engine, found)) {
+        announce_return(engine);
+    }
+    for bridged in directories.registry().bridged {
+        let range = Position::new(bridged.start).max(log.start())..Position::new(bridged.end);
+        let is_within = |gap: &Range<Position>| gap.start < range.end && range.start < gap.end;
+        if offline_gaps(engine).iter().any(is_within) {
+            continue;
+        }
+        if !range.is_empty() {
+            index_bridged(engine, &range)?;
+        }
+        change.save_registry(|registry| {
+            registry.bridged.retain(|other| *other != bridged);
+            registry.unsealed.retain(|part| !bridged.contains(&part.start));
+        })?;
+        announce_return(engine);
+    }
+    Ok(())
+}
+
+fn install_sealed(engine: &Engine, found: SegmentLocation) -> Result<()> {
+    let drives = engine.directories.drives();
+    let disk = drives.disk_of(found.directory);
+    let file = found.clone();
+    let mut prefix = drives.call(found.directory, move || read_marker(disk.as_ref(), &file))?;
+    let lost = engine.directories.registry().lost_positions();
+    if let Some(prefix) = &mut prefix
+        && lost.iter().any(|lost| lost.contains(&found.base))
+    {
+        prefix.state = PrefixState::Lost;
+    }
+    let segment = engine.directories.segment(found);
+    if !engine.log.install_without(&segment, None, prefix) && segment.end() <= engine.log.start() {
+        drives.remove_later(segment.directory(), segment.path(), Removal::Expired);
+    }
+    Ok(())
+}
+
+/// Replaces the placeholders that point into `range`.
+fn index_bridged(engine: &Engine, range: &Range<Position>) -> Result<()> {
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let mut last = None;
+    let skipped = engine.log.walk(range.start..range.end.min(engine.indexed()), &mut |view| {
+        last = Some((view.position(), view.store_ms()));
+        if view.has_index_entry()
+            && let Some(queue) = engine.queues.find(view.topic(), view.queue())
+        {
+            let entry = IndexEntry::of(view, &engine.options.delay_levels);
+            found.entry(queue.number()).or_default().push((view.queue_offset().get(), entry));
+        }
+    })?;
+    let absence = if skipped.is_empty() { Absence::Unused } else { Absence::Lost };
+    if let Some(error) = skipped.into_iter().find(|error| error.kind() == ErrorKind::Offline) {
+        return Err(error);
+    }
+    if absence == Absence::Lost {
+        // The fillers will no longer show where the lost messages were.
+        LossList::lock(engine).save()?;
+    }
+    Checkpointer::new(engine).write(false)?;
+    for queue in engine.queues.all() {
+        resolve(&queue, range, &found.remove(&queue.number()).unwrap_or_default(), absence)?;
+    }
+    // The offset table is only valid with the true last record.
+    let is_at_end = engine.indexer.progress().1.is_some_and(|(at, _)| range.contains(&at));
+    if is_at_end && last.is_none() {
+        last = record_before(engine, range.start)?;
+    }
+    if last.is_some_and(|last| engine.indexer.restore_last(range.end, last)) {
+        Checkpointer::new(engine).write(false)?;
+    }
+    Ok(())
+}
+
+/// Returns the position and the store time of the last record in the segment before `end`.
+fn record_before(engine: &Engine, end: Position) -> Result<Option<(Position, i64)>> {
+    let len = engine.options.segment_size;
+    let base = Position::new(end.get().saturating_sub(1) / len * len);
+    let mut last = None;
+    engine.log.walk(base..end, &mut |view| last = Some((view.position(), view.store_ms())))?;
+    Ok(last)
+}
+
+/// Like [`close_bridges`], for a caller that needs the true entries of the records in `needed`.
+///
+/// # Errors
+/// `Offline` if placeholders remain for one of those ranges.
+pub(crate) fn require_no_bridge(engine: &Engine, needed: &[Range<Position>]) -> Result<()> {
+    engine.directories.exclusively(|change| close_bridges(engine, change))?;
+    for range in engine.directories.registry().bridged {
+        if needed.iter().any(|one| one.start.get() < range.end && range.start < one.end.get()) {
+            let text = "records that were missing after a crash are still offline";
+            return Err(Error::new(ErrorKind::Offline, text).at(&engine.root).with_range(range));
+        }
+    }
+    Ok(())
+}

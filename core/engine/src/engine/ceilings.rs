@@ -1,0 +1,115 @@
+//! Keeps the ceilings of the log in agreement with its queues and checkpoints.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use super::Engine;
+use crate::disk::Disk;
+use crate::error::Result;
+use crate::files::ceilings::SavedCeilings;
+use crate::files::{CEILINGS, private_dir};
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::{Bounds, ConsumeQueue, is_forgotten, is_valid_queue};
+use crate::log::{Ceiling, LogState, WrittenBy, is_replicated};
+
+/// Returns the ceilings of the store at `root`, unless their file is missing or invalid.
+pub(crate) fn read_ceilings(disk: &dyn Disk, root: &Path) -> Result<Option<SavedCeilings>> {
+    let bytes = disk.read(&private_dir(root).join(CEILINGS))?;
+    let Some(saved) = bytes.and_then(|bytes| SavedCeilings::decode(&bytes)) else {
+        return Ok(None);
+    };
+    for ((topic, id), &max) in &saved.queues {
+        if !is_valid_queue(topic, *id, Bounds { min: max, max }) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(saved))
+}
+
+/// Allows appends to `queue` up to the offset `end`. Requires: the append lock is held.
+#[cold]
+pub(super) fn raise_ceiling(engine: &Engine, queue: &ConsumeQueue, end: u64) {
+    let are_frequent = engine.log.gauge.is_fast() && engine.queues.count() > engine.queues.few();
+    let by = if are_frequent { WrittenBy::Caller } else { WrittenBy::Pool };
+    let offset = engine.log.ceilings.raise(lowest(engine, queue, end), by);
+    queue.ceiling.store(offset, Ordering::Relaxed);
+}
+
+/// Replaces the ceilings of an earlier process. The queues have continued from `table`, or were
+/// rebuilt. Requires: nothing was appended yet.
+pub(crate) fn open_ceilings(engine: &Engine, table: Option<&OffsetTable>) -> Result<()> {
+    let log = &engine.log;
+    // Those of the missing records are still needed.
+    if engine.options.read_only || log.status.is(LogState::EndMissing) {
+        return Ok(());
+    }
+    if !are_wanted(engine) {
+        return log.ceilings.stop();
+    }
+    let mut rows = Vec::new();
+    for queue in engine.queues.all() {
+        if queue.had_messages() && table.is_none_or(|table| is_ahead(&queue, table)) {
+            rows.push(lowest(engine, &queue, queue.next()));
+        }
+    }
+    let start = table.map_or(log.start(), |table| table.position);
+    let Err(error) = log.ceilings.start(start..engine.segments_end(), &rows) else { return Ok(()) };
+    log::debug!("cannot write the ceilings yet: {error}");
+    log.ceilings.stop()
+}
+
+/// Begins or ends keeping ceilings, after a failure or a change of the store. Returns true if they
+/// have begun: recovery can use them only after a checkpoint.
+pub(crate) fn renew_ceilings(engine: &Engine) -> Result<bool> {
+    let log = &engine.log;
+    if log.ceilings.are_kept() == are_wanted(engine) || log.status.is(LogState::EndMissing) {
+        return Ok(false);
+    }
+    log.ceilings.stop()?;
+    let queues = &engine.queues;
+    let has_begun = log.between_appends(|| -> Result<bool> {
+        if !are_wanted(engine) {
+            return Ok(false);
+        }
+        log.ceilings.start(log.appended()..engine.segments_end(), &[])?;
+        queues.all().iter().for_each(|queue| queue.ceiling.store(0, Ordering::Relaxed));
+        Ok(true)
+    })?;
+    if has_begun {
+        engine.flush_and_index_to(log.appended())?;
+    }
+    Ok(has_begun)
+}
+
+/// Removes the ceilings of the idle queues whose ends are in `table`, which is durable.
+pub(crate) fn drop_idle_ceilings(engine: &Engine, table: &OffsetTable) {
+    let log = &engine.log;
+    if !log.ceilings.are_kept() {
+        return;
+    }
+    let now_ms = engine.clock.steady_ms();
+    let is_needed = |row: &Ceiling| {
+        let Some(queue) = engine.queues.find(&row.topic, row.id) else { return false };
+        let is_busy = !engine.is_closed() && !row.is_old(now_ms);
+        if !is_forgotten(&queue) && (is_busy || is_ahead(&queue, table)) {
+            return true;
+        }
+        queue.ceiling.store(0, Ordering::Relaxed);
+        false
+    };
+    log.between_appends(|| log.ceilings.retain(table.position, is_needed));
+}
+
+/// Returns true if the log could continue without a directory. A node leaves that to another one.
+fn are_wanted(engine: &Engine) -> bool {
+    engine.directories.drives().has_several() && !is_replicated(&engine.log)
+}
+
+fn is_ahead(queue: &ConsumeQueue, table: &OffsetTable) -> bool {
+    let saved = table.queues.get(&(queue.topic().to_owned(), queue.id()));
+    queue.next() > saved.map_or(0, |bounds| bounds.max.get())
+}
+
+fn lowest(engine: &Engine, queue: &ConsumeQueue, end: u64) -> Ceiling {
+    Ceiling::new((queue.topic(), queue.id()), queue.number(), end, engine.clock.steady_ms())
+}

@@ -1,0 +1,257 @@
+//! Keeps upper bounds for the end of the log and of its queues in the root, so that recovery can
+//! continue after them if the last segments are missing (decision 112).
+//!
+//! A ceiling is written before a record needs it, and is durable before that record counts as
+//! durable. It is a few seconds ahead of its queue, so most appends and flushes do neither.
+//!
+//! A sick root stops no append. The file is given up instead, and recovery then needs all disks.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::directory::Directories;
+use crate::disk::{Access, File};
+use crate::error::Result;
+use crate::files::ceilings::{SECTOR_BYTES, encode_sector};
+use crate::files::{CEILINGS, private_dir};
+
+/// A ceiling should last for this many milliseconds.
+const AHEAD_MS: u64 = 4000;
+/// The limits for the offsets that it has to spare.
+const MIN_AHEAD: u64 = 16;
+const MAX_AHEAD: u64 = 1 << 16;
+/// The factor by which these offsets grow at most, and by which the file grows.
+const GROWTH: usize = 4;
+/// With the first sector, these fill one block.
+const MIN_BUCKETS: usize = 7;
+
+/// The ceiling of one queue.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Ceiling {
+    pub(crate) topic: String,
+    pub(crate) id: u32,
+    offset: u64,
+    /// The number of the queue within the store.
+    #[serde(skip)]
+    number: u32,
+    /// The end of the queue when the ceiling was set, and the steady time of that.
+    #[serde(skip)]
+    end: u64,
+    #[serde(skip)]
+    set_ms: i64,
+}
+
+impl Ceiling {
+    /// Returns the lowest ceiling of a queue that ends at `end`.
+    pub(crate) fn new((topic, id): (&str, u32), number: u32, end: u64, set_ms: i64) -> Self {
+        Self { topic: topic.to_owned(), id, offset: end, number, end, set_ms }
+    }
+
+    /// Returns true if the queue has slowed down or stopped since the ceiling was set.
+    pub(crate) fn is_old(&self, now_ms: i64) -> bool {
+        now_ms.abs_diff(self.set_ms) > 2 * AHEAD_MS
+    }
+
+    /// Returns the offsets that the queue will probably need, given its `previous` ceiling.
+    fn ahead_after(&self, previous: &Self) -> u64 {
+        let used = self.end.saturating_sub(previous.end).min(MAX_AHEAD);
+        let elapsed_ms = self.set_ms.abs_diff(previous.set_ms);
+        let expected = used * AHEAD_MS / elapsed_ms.max(AHEAD_MS / GROWTH as u64);
+        expected.clamp(MIN_AHEAD, MAX_AHEAD)
+    }
+}
+
+/// Which thread writes a ceiling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WrittenBy {
+    /// The caller can stop waiting for a frozen root.
+    Pool,
+    /// This is ten times faster.
+    Caller,
+}
+
+/// The ceilings of an open log. Thread-safe.
+#[derive(Debug)]
+pub(crate) struct Ceilings {
+    directories: Arc<Directories>,
+    path: PathBuf,
+    /// `None` while no ceilings are kept.
+    table: Mutex<Option<Table>>,
+}
+
+/// The file and its content.
+#[derive(Debug)]
+struct Table {
+    file: Arc<dyn File>,
+    is_durable: bool,
+    positions: Range<Position>,
+    /// The sectors after the first one. The number of a queue selects its bucket.
+    buckets: Vec<Vec<Ceiling>>,
+}
+
+impl Ceilings {
+    pub(super) fn new(directories: &Arc<Directories>) -> Self {
+        let path = private_dir(directories.drives().root()).join(CEILINGS);
+        Self { directories: Arc::clone(directories), path, table: Mutex::default() }
+    }
+
+    pub(crate) fn are_kept(&self) -> bool {
+        self.table.lock().is_some()
+    }
+
+    /// Replaces the file. Requires: no thread appends, and `rows` cover all records in `positions`.
+    pub(crate) fn start(&self, positions: Range<Position>, rows: &[Ceiling]) -> Result<()> {
+        *self.table.lock() = Some(self.create(positions, rows)?);
+        Ok(())
+    }
+
+    /// Keeps no further ceilings, and removes the file durably.
+    pub(crate) fn stop(&self) -> Result<()> {
+        let mut table = self.table.lock();
+        *table = None;
+        self.remove_file()
+    }
+
+    /// Closes the file, which stays valid. Requires: no record follows.
+    pub(super) fn close(&self) {
+        *self.table.lock() = None;
+        self.directories.drives().wait_for_root();
+    }
+
+    /// Writes a ceiling above the `lowest` one, and returns its offset. Without ceilings, that is
+    /// `u64::MAX`. Requires: the append lock is held.
+    pub(crate) fn raise(&self, lowest: Ceiling, by: WrittenBy) -> u64 {
+        let raised = self.change(|table| {
+            let at = lowest.number as usize % table.buckets.len();
+            let bucket = &mut table.buckets[at];
+            let previous = bucket.extract_if(.., |row| row.number == lowest.number).next();
+            let offset = lowest.end + previous.map_or(MIN_AHEAD, |row| lowest.ahead_after(&row));
+            bucket.push(Ceiling { offset, ..lowest });
+            match encode_sector(bucket) {
+                Some(bytes) => self.write(table, at + 1, bytes, by)?,
+                None => *table = self.create(table.positions.clone(), &table.buckets.concat())?,
+            }
+            Ok(offset)
+        });
+        raised.unwrap_or(u64::MAX)
+    }
+
+    /// Allows records up to `end`. Requires: the append lock is held.
+    pub(super) fn extend_to(&self, end: Position) {
+        self.change(|table| {
+            table.positions.end = end;
+            let bytes = first_sector(&table.positions, &table.buckets);
+            self.write(table, 0, bytes, WrittenBy::Pool)
+        });
+    }
+
+    /// Removes the ceilings that are not needed after a checkpoint at `position`. Requires: the
+    /// append lock is held.
+    pub(crate) fn retain(&self, position: Position, is_needed: impl Fn(&Ceiling) -> bool) {
+        self.change(|table| {
+            let mut removed = 0;
+            for bucket in &mut table.buckets {
+                removed += bucket.extract_if(.., |row| !is_needed(row)).count();
+            }
+            if removed == 0 {
+                return Ok(());
+            }
+            table.positions.start = table.positions.start.max(position);
+            let bytes = encode(&table.positions, &table.buckets).expect("no bucket has grown");
+            self.write(table, 0, bytes, WrittenBy::Pool)
+        });
+    }
+
+    /// Makes the ceilings durable that were written before the call. Requires: the flush lock is
+    /// held.
+    pub(super) fn flush(&self) {
+        let mut guard = self.table.lock();
+        let Some(table) = guard.as_mut().filter(|table| !table.is_durable) else { return };
+        table.is_durable = true;
+        let file = Arc::clone(&table.file);
+        // Appends continue meanwhile.
+        drop(guard);
+        let outcome = self.directories.drives().call_root(move || file.sync());
+        self.change(|_| outcome);
+    }
+
+    /// Calls `change` if ceilings are kept. Gives them up if that fails.
+    fn change<T>(&self, change: impl FnOnce(&mut Table) -> Result<T>) -> Option<T> {
+        let mut table = self.table.lock();
+        let error = match change(table.as_mut()?) {
+            Ok(value) => return Some(value),
+            Err(error) => error,
+        };
+        log::warn!("for now, the store needs all its disks after a crash: {error}");
+        *table = None;
+        if let Err(error) = self.remove_file() {
+            log::debug!("cannot remove the outdated ceilings yet: {error}");
+        }
+        None
+    }
+
+    fn write(&self, table: &mut Table, sector: usize, bytes: Vec<u8>, by: WrittenBy) -> Result<()> {
+        table.is_durable = false;
+        let file = Arc::clone(&table.file);
+        let write = move || file.write_at((sector * SECTOR_BYTES) as u64, &bytes);
+        match by {
+            WrittenBy::Pool => self.directories.drives().call_root(write),
+            WrittenBy::Caller => write(),
+        }
+    }
+
+    fn create(&self, positions: Range<Position>, rows: &[Ceiling]) -> Result<Table> {
+        let mut count = MIN_BUCKETS;
+        let (buckets, bytes) = loop {
+            let mut buckets = vec![Vec::new(); count];
+            for row in rows {
+                buckets[row.number as usize % count].push(row.clone());
+            }
+            if let Some(bytes) = encode(&positions, &buckets) {
+                break (buckets, bytes);
+            }
+            count = (count + 1) * GROWTH - 1;
+        };
+        let drives = self.directories.drives();
+        // Another store may have taken the place of this one.
+        drives.check_root()?;
+        let disk = self.directories.root_disk();
+        let path = self.path.clone();
+        let file = drives.call_root(move || {
+            disk.replace(&path, &bytes)?;
+            disk.open(&path, Access::Write)
+        })?;
+        Ok(Table { file, is_durable: true, positions, buckets })
+    }
+
+    fn remove_file(&self) -> Result<()> {
+        let disk = self.directories.root_disk();
+        let path = self.path.clone();
+        if disk.stat(&path)?.is_none() {
+            return Ok(());
+        }
+        self.directories.drives().check_root()?;
+        self.directories.drives().call_root(move || {
+            disk.remove(&path)?;
+            disk.sync_dir(path.parent().expect("the file is in the root"))
+        })
+    }
+}
+
+fn first_sector(positions: &Range<Position>, buckets: &[Vec<Ceiling>]) -> Vec<u8> {
+    encode_sector(&(positions, buckets.len())).expect("three numbers fit into a sector")
+}
+
+/// Returns the whole file, unless a bucket is too long.
+fn encode(positions: &Range<Position>, buckets: &[Vec<Ceiling>]) -> Option<Vec<u8>> {
+    let mut bytes = first_sector(positions, buckets);
+    for bucket in buckets {
+        bytes.extend(encode_sector(bucket)?);
+    }
+    Some(bytes)
+}

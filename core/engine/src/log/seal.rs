@@ -1,0 +1,66 @@
+//! Ends a segment that was missing after a crash, so that it joins the later ones.
+
+use std::path::Path;
+use std::slice;
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::disk::Disk;
+use crate::error::Result;
+use crate::files::segment::{Segment, SegmentList};
+use crate::log::recover::{Scan, may_lack_write};
+use crate::log::salvage::{as_precaution, rewrite, salvage, truncate_log};
+use crate::record::{MessageView, PADDING_BYTES, padding};
+
+/// Gives `segment` a padding after its last record, and makes it durable. Like recovery, removes
+/// what follows a torn write after `from`. It also ends before the first record that `conflicts`
+/// with the later segments. The removed records are saved in `dir`, on the disk `root`.
+///
+/// The call may be repeated after an error or a crash.
+pub(crate) fn seal(
+    segment: &Arc<Segment>,
+    from: Position,
+    conflicts: &dyn Fn(&MessageView<'_>) -> bool,
+    (root, dir): (&dyn Disk, &Path),
+) -> Result<()> {
+    let file = segment.file()?;
+    let mut list = SegmentList::new(vec![Arc::clone(segment)]);
+    let end = end_of_records(&list, from, conflicts)?;
+    if let Some((records, path)) = salvage(root, &list, end, dir)? {
+        log::warn!("saved {records} records found after the end of a segment: {}", path.display());
+    }
+    truncate_log(&mut list, end)?;
+    as_precaution(rewrite(slice::from_ref(segment), from..end))?;
+    let left = u32::try_from(segment.end() - end).expect("a segment is shorter than 2 GiB");
+    if u64::from(left) >= PADDING_BYTES {
+        file.write_at(end - segment.base(), &padding(left))?;
+    }
+    file.sync()?;
+    segment.close_file();
+    Ok(())
+}
+
+fn end_of_records(
+    list: &SegmentList,
+    from: Position,
+    conflicts: &dyn Fn(&MessageView<'_>) -> bool,
+) -> Result<Position> {
+    let mut scan = Scan::new(list.clone(), from);
+    loop {
+        let mut end = scan.position();
+        scan.run(&mut |view| {
+            if view.position() == end && !conflicts(&view) {
+                end += u64::from(view.size());
+            }
+            Ok(())
+        })?;
+        if end < scan.position() {
+            return Ok(end);
+        }
+        match scan.next_record()? {
+            // A corrupt record is repaired like any other one, and must not hide the rest.
+            Some(next) if !may_lack_write(list, end..next)? => scan.continue_at(next),
+            _ => return Ok(end),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! A store crashes, and the disk with its latest records is missing at the next start.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{
+    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, numbers, open, options,
+    survivors, try_append,
+};
+
+use crate::active_disk::{active_directory, bring_back, check_sound, check_whole};
+
+/// The messages before the checkpoint, before the crash, and in the end.
+const SAVED: u32 = 45;
+const OLD: u32 = 51;
+const ALL: u32 = 60;
+const CEILINGS: &str = "/store/.spanlog/ceilings";
+
+fn running(options: Options) -> (Machine, Store) {
+    let machine = Machine::default();
+    let store = machine.open(options);
+    append(&store, 0..SAVED);
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    append(&store, SAVED..OLD);
+    (machine, store)
+}
+
+pub fn without(mem: MemDisk, dir: &Path) -> Machine {
+    let mem = Arc::new(mem);
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let machine = Machine { mem, disk, clock: fixed_clock() };
+    machine.set_unmounted(Some(dir));
+    machine
+}
+
+/// Returns a store that has continued after a kill, and its missing directory.
+pub fn bridged() -> (Machine, Store, PathBuf) {
+    let (machine, store) = running(options());
+    let dir = active_directory(&store);
+    let machine = without(machine.mem.kill(), &dir);
+    let store = machine.open(options());
+    append(&store, OLD..ALL);
+    store.flush().unwrap();
+    (machine, store, dir)
+}
+
+/// Acknowledges all jobs, and returns their number and that of the missed ranges.
+pub fn finish_jobs(cursor: &Cursor) -> (u32, usize) {
+    let mut counts = (0, 0);
+    loop {
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+        if delivery.is_empty() && delivery.missed().is_empty() {
+            return counts;
+        }
+        counts.1 += delivery.missed().len();
+        for job in &delivery {
+            cursor.ack(job.lease()).unwrap();
+            counts.0 += 1;
+        }
+    }
+}
+
+#[test]
+fn messages_that_were_never_flushed_return_with_their_disk() {
+    let (machine, store, _) = bridged();
+    assert_eq!(numbers(&store, 0).unwrap_err().kind(), ErrorKind::Offline);
+    assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline));
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}
+
+/// This includes segments in the middle, and a store without any checkpoint.
+#[test]
+fn any_directory_may_be_missing_after_any_message() {
+    for count in (0..70).step_by(3) {
+        for (dir, has_checkpoint) in
+            ["/d0", "/d1", "/d2"].into_iter().flat_map(|dir| [(dir, true), (dir, false)])
+        {
+            let machine = Machine::default();
+            let store = machine.open(options());
+            append(&store, 0..count / 2);
+            if has_checkpoint {
+                store.wait_indexed().unwrap();
+                store.run(Task::Checkpoint).unwrap();
+            }
+            append(&store, count / 2..count);
+            store.flush().unwrap();
+            let machine = without(machine.mem.crash(&mut || false), Path::new(dir));
+            let store = machine.open(options());
+            append(&store, count..count + 2);
+            store.close().unwrap();
+            check_whole(&machine.mem, &open(&machine.mem, options()).unwrap(), count + 2);
+        }
+    }
+}
+
+#[test]
+fn a_store_without_new_messages_reopens_and_needs_no_rebuild() {
+    let (machine, store) = running(options());
+    let dir = active_directory(&store);
+    let machine = without(machine.mem.kill(), &dir);
+    let _killed = machine.open(options());
+    let machine = without(machine.mem.kill(), &dir);
+    for missing in [Some(dir.as_path()), Some(&dir), None, None] {
+        machine.set_unmounted(missing);
+        assert!(!machine.open(options()).recovery().rebuilt_queues);
+    }
+    check_whole(&machine.mem, &machine.open(options()), OLD);
+}
+
+#[test]
+fn a_power_failure_may_interrupt_the_opening_without_the_disk() {
+    let (first, store) = running(options());
+    store.flush().unwrap();
+    let dir = active_directory(&store);
+    for nth in 1.. {
+        let machine = without(first.mem.kill(), &dir);
+        machine.disk.fail_from(nth);
+        let is_done = open(&machine.disk, options()).is_ok_and(|store| store.close().is_ok());
+        let crashed = machine.mem.crash(&mut || nth % 2 == 0);
+        check(&open(&Arc::new(crashed.kill()), options()).unwrap(), 0..OLD);
+        let machine = without(crashed, &dir);
+        let store = machine.open(options());
+        append(&store, OLD..ALL);
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, ALL);
+        if is_done {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_power_failure_may_interrupt_the_return() {
+    let (first, _store, _) = bridged();
+    for nth in 1.. {
+        let mem = Arc::new(first.mem.crash(&mut || true));
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        disk.fail_from(nth);
+        let is_done = open(&disk, options()).is_ok_and(|store| store.close().is_ok());
+        let mem = Arc::new(mem.crash(&mut || nth % 2 == 0));
+        check_whole(&mem, &open(&mem, options()).unwrap(), ALL);
+        if is_done {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_second_disk_may_go_missing_and_return_first() {
+    let (machine, store, first) = bridged();
+    let second = active_directory(&store);
+    let machine = without(machine.mem.kill(), &first);
+    machine.shut_down_all(&[first.clone(), second]);
+    let store = machine.open(options());
+    append(&store, ALL..ALL + 3);
+    store.close().unwrap();
+    machine.end_faults();
+    machine.set_unmounted(Some(&first));
+    let store = machine.open(options());
+    assert!(survivors(&store).numbers.ends_with(&Vec::from_iter(OLD..ALL + 3)));
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL + 3);
+}
+
+#[test]
+fn workers_continue_and_an_ordered_cursor_waits() {
+    let (machine, store) = running(options());
+    let ordered = CursorOptions::new().ordered(true);
+    let cursors = |store: &Store| {
+        let workers = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        (workers, store.cursor(TOPIC, "ledger", ordered.clone()).unwrap())
+    };
+    let (workers, ledger) = cursors(&store);
+    assert_eq!((finish_jobs(&workers), finish_jobs(&ledger)), ((OLD, 0), (OLD, 0)));
+    append(&store, OLD..OLD + 1);
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    let store = machine.open(options());
+    append(&store, OLD + 1..ALL);
+    let (workers, ledger) = cursors(&store);
+    assert_eq!(finish_jobs(&workers), (ALL - OLD - 1, QUEUES as usize));
+    let waiting = ledger.poll(ReadLimits::new(), Duration::ZERO).unwrap_err();
+    assert_eq!(waiting.kind(), ErrorKind::Offline);
+    bring_back(&machine, &store);
+    assert_eq!(finish_jobs(&workers), (1, 0));
+    assert_eq!(finish_jobs(&ledger), (ALL - OLD, 0), "unused offsets are no loss");
+}
+
+#[test]
+fn a_cursor_holds_the_jobs_that_it_has_skipped() {
+    let options = options().retention(Duration::from_secs(60)).delete_hours("*".parse().unwrap());
+    let (machine, store) = running(options.clone());
+    let holding = CursorOptions::new().hold_age(Duration::from_secs(86_400));
+    finish_jobs(&store.cursor(TOPIC, "workers", holding.clone()).unwrap());
+    append(&store, OLD..OLD + 1);
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    let store = machine.open(options);
+    append(&store, OLD + 1..100);
+    let workers = store.cursor(TOPIC, "workers", holding).unwrap();
+    finish_jobs(&workers);
+    machine.probe_after(&store, 3_600_000);
+    store.run(Task::Clean).unwrap();
+    assert!(store.watermarks().unwrap().start.get() > 0, "finished segments are deleted");
+    bring_back(&machine, &store);
+    assert_eq!(finish_jobs(&workers), (1, 0));
+}
+
+#[test]
+fn an_abandoned_disk_leaves_a_loss_and_no_placeholders() {
+    let (machine, store, dir) = bridged();
+    store.remove_directory(&dir).unwrap();
+    let left = survivors(&store);
+    assert!(left.errors.is_empty() && left.numbers.ends_with(&Vec::from_iter(OLD..ALL)));
+    let lost: u64 = store.losses().unwrap().iter().map(|loss| loss.messages).sum();
+    assert!(lost >= u64::from(ALL) - left.numbers.len() as u64, "{lost}");
+    store.close().unwrap();
+    check_sound(&machine.mem);
+}
+
+#[test]
+fn a_record_without_a_durable_ceiling_does_not_return_beside_its_successor() {
+    let (machine, store) = running(options());
+    let older = machine.mem.read(Path::new(CEILINGS)).unwrap().unwrap();
+    store.append(&Message::new("new", 0, b"first")).unwrap();
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    machine.mem.write(Path::new(CEILINGS), &older);
+    let store = machine.open(options());
+    let offset = store.append(&Message::new("new", 0, b"second")).unwrap().queue_offset;
+    assert_eq!(offset.get(), 0);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, OLD);
+}
+
+#[test]
+fn a_store_without_valid_ceilings_names_the_directory() {
+    let (machine, store) = running(options());
+    let dir = active_directory(&store);
+    let mut bytes = machine.mem.read(Path::new(CEILINGS)).unwrap().unwrap();
+    bytes[512 + 12] ^= 1;
+    let machine = without(machine.mem.kill(), &dir);
+    machine.mem.write(Path::new(CEILINGS), &bytes);
+    let refusal = open(&machine.disk, options()).unwrap_err();
+    assert_eq!((refusal.kind(), refusal.path()), (ErrorKind::Offline, Some(dir.as_path())));
+}
+
+#[test]
+fn many_new_queues_keep_their_offsets() {
+    let options = options().segment_size(1 << 20);
+    let (machine, store) = running(options.clone());
+    let topic = "t".repeat(120);
+    let append_to = |store: &Store, id| store.append(&Message::new(&topic, id, b"")).unwrap();
+    for id in 0..300 {
+        append_to(&store, id);
+    }
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    let store = machine.open(options);
+    assert!((0..300).all(|id| append_to(&store, id).queue_offset.get() > 0));
+}
+
+#[test]
+fn ceilings_begin_with_the_second_directory() {
+    let (machine, store) = running(bare_options().directory("/d0"));
+    assert!(machine.mem.stat(Path::new(CEILINGS)).unwrap().is_none());
+    store.add_directory(&"/d1".into()).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let last = try_append(&store, OLD).unwrap().queue_offset;
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    assert!(try_append(&machine.open(bare_options()), OLD).unwrap().queue_offset > last);
+}
+
+#[test]
+fn a_new_root_seals_the_segment() {
+    let (machine, store, _) = bridged();
+    store.close().unwrap();
+    machine.mem.lose(Path::new(ROOT));
+    check_whole(&machine.mem, &open(&machine.mem, options().adopt(true)).unwrap(), ALL);
+}

@@ -62,7 +62,12 @@ impl Member {
         if error.kind() != ErrorKind::Offline || delivery.settings.ordered() {
             return Err(error);
         }
-        let end = end_of_placeholders(queue, offsets.start)?.min(offsets.end);
+        let mut end = end_of_placeholders(queue, offsets.start)?.min(offsets.end);
+        if let Place::Copy(copy) = progress.moved.place(offsets.start)
+            && let Some(copies) = copies(&self.engine)
+        {
+            end = offsets.start + u64::from(end_of_placeholders(&copies, copy)? > copy);
+        }
         if end == offsets.start {
             return Err(error);
         }

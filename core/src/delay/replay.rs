@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use rustc_hash::FxBuildHasher;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::engine::bridges::bridged_end;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
-use spanlog_engine::index::consume_queue::QueueRef;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef, end_of_unused};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -104,6 +105,10 @@ impl ParkedSet {
             Some((oldest, _)) => oldest.max(self.position),
             None => end,
         };
+        if from < bridged_end(engine) {
+            let text = "the parked messages depend on records that have been offline since a crash";
+            return Err(Error::new(ErrorKind::Offline, text).at(engine.root()));
+        }
         // The parked messages by a hash of their id. Built when the first record needs it.
         let mut by_id = None;
         // Closing interrupts a replay, except for the one that its hand-over needs.
@@ -185,10 +190,17 @@ impl ParkedSet {
         let bounds = queue.bounds();
         let offset = view.queue_offset().get();
         // This also adds corrupt records that the walk has skipped.
-        self.extend(lane, bounds.min.get()..bounds.max.get().min(offset + 1));
+        self.extend_from(lane, &queue, bounds.max.get().min(offset + 1));
         if !is_parked(view) && view.verify().is_ok() {
             self.remove((lane, offset));
         }
+    }
+
+    /// Adds the records that the `queue` of a lane has below the offset `end`.
+    pub fn extend_from(&mut self, lane: u64, queue: &ConsumeQueue, end: u64) {
+        let first = self.next(lane).max(queue.bounds().min.get());
+        // After an error, unused offsets count like lost records.
+        self.extend(lane, end_of_unused(queue, first).unwrap_or(first)..end);
     }
 
     /// Returns hash, lane and offset of each parked message.

@@ -104,8 +104,7 @@ impl ParkingState {
                 let log = self.engine.log();
                 // Reports must not wait for followers. The step that delivers looks again.
                 self.engine.flush_and_index_to(log.acknowledged_end())?;
-                let bounds = queue.bounds();
-                self.set.extend(lane, bounds.min.get()..bounds.max.get());
+                self.set.extend_from(lane, &queue, queue.bounds().max.get());
             }
         }
         Ok(())

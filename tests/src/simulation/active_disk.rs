@@ -59,6 +59,7 @@ impl Trial<'_> {
     fn run(&mut self) -> Checked {
         // A segment that has left a dead disk ends then: see `uncached-dead-disk-stops-appends`.
         self.store.run(Task::Probe)?;
+        self.store.run(Task::Checkpoint)?;
         self.append()?;
         let lost_bytes = self.missing_bytes()?;
         self.take_disk_away()?;

@@ -132,6 +132,11 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     world.note(format!("the disk of {} is replaced", dir.display()));
     world.erase(&dir);
+    if world.past_faults.is_empty()
+        && world.mem.stat(&world.root.join(".spanlog/ceilings"))?.is_some()
+    {
+        world.unsaved = u64::MAX;
+    }
     // After a kill, the store also abandons a segment that may have been created there.
     world.lose(0..0);
     for segment in segments.iter().filter(|segment| segment.path.starts_with(&dir)) {

@@ -39,8 +39,7 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     // The caller opens the store next, and judges such a failure.
     let Ok(whole) = world.open_on(&whole_disk, options.clone()) else { return Ok(()) };
     let store = FailingDisk.require("open without a disk", opened)?;
-    let registry = disk.read(&world.root.join(".spanlog/store"))?.unwrap_or_default();
-    if !String::from_utf8_lossy(&registry).contains("\nbridged ") {
+    if !is_bridged(&disk, &world.root)? {
         check_same_history(&store, &whole, dir)?;
     }
     let mut expected = messages(&whole)?;
@@ -76,6 +75,31 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
         [disk, whole_disk].map(|disk| verify(&disk, &world.clock, &world.root, None));
     let found = found?;
     ensure!(Survival, found.is_sound() || !expected?.is_sound(), "{:?}", found.findings());
+    Ok(())
+}
+
+/// Returns true if the log has continued after records that it has not seen yet.
+fn is_bridged(disk: &dyn Disk, root: &Path) -> Checked<bool> {
+    let registry = disk.read(&root.join(".spanlog/store"))?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&registry).contains("\nbridged "))
+}
+
+/// Brings the disks back if the owner has opened the store without the end of its log. The rest of
+/// the run then has queues with unused offsets.
+pub fn close_bridges(world: &mut World) -> Checked {
+    if !is_bridged(&world.healthy_disk(), &world.root)? {
+        return Ok(());
+    }
+    world.end_faults();
+    world.crash(false);
+    FailingDisk.require("open with the disk again", world.spawn(world.options.clone()))?;
+    let end = world.owner().watermarks()?.appended.get();
+    let kept = if world.lost_power { world.model.durable.min(end) } else { end };
+    world.unsaved = kept;
+    world.lose(kept..end);
+    if world.lost_power {
+        world.model.allow_older_journal();
+    }
     Ok(())
 }
 

@@ -113,7 +113,7 @@ pub struct World {
     /// True while operations run in the middle of another one.
     pub is_overlapping: bool,
     /// True if the power failed since the store was last opened.
-    lost_power: bool,
+    pub lost_power: bool,
     silent_fault: Option<SilentFault>,
     /// The socket and the lock of a shared store are real files under the same root.
     _real_root: Option<TempDir>,
@@ -427,6 +427,7 @@ impl World {
 
     /// Checks a store that has a new owner.
     pub fn check_opened(&mut self) -> Checked {
+        super::missing::close_bridges(self)?;
         self.drift_ms += self.ahead_ms.as_mut().map_or(0, std::mem::take);
         let watermarks = self.owner().watermarks()?;
         let end = watermarks.appended.get();

@@ -7,8 +7,9 @@ use std::time::Duration;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
-use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, numbers, open, options,
     survivors, try_append,
@@ -195,7 +196,7 @@ fn workers_continue_and_an_ordered_cursor_waits() {
 
 #[test]
 fn a_cursor_holds_the_jobs_that_it_has_skipped() {
-    let options = options().retention(Duration::from_secs(60)).delete_hours("*".parse().unwrap());
+    let options = options().retention(Duration::from_secs(60));
     let (machine, store) = running(options.clone());
     let holding = CursorOptions::new().hold_age(Duration::from_secs(86_400));
     finish_jobs(&store.cursor(TOPIC, "workers", holding.clone()).unwrap());
@@ -281,4 +282,45 @@ fn a_new_root_seals_the_segment() {
     store.close().unwrap();
     machine.mem.lose(Path::new(ROOT));
     check_whole(&machine.mem, &open(&machine.mem, options().adopt(true)).unwrap(), ALL);
+}
+
+#[test]
+fn an_idle_queue_skips_no_offset() {
+    let (machine, store) = running(options().checkpoint_bytes(1 << 30));
+    machine.probe_after(&store, 60_000);
+    store.run(Task::Checkpoint).unwrap();
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    let receipt = try_append(&machine.open(options()), OLD).unwrap();
+    assert_eq!(receipt.queue_offset.get(), u64::from(OLD / QUEUES));
+}
+
+#[test]
+fn a_kill_and_a_lost_disk_reuse_no_offset() {
+    let (machine, store) = running(options());
+    let dir = active_directory(&store);
+    let machine = without(machine.mem.kill(), &dir);
+    let store = machine.open(options().allow_offline(true));
+    store.remove_directory(&dir).unwrap();
+    assert!(try_append(&store, OLD).unwrap().queue_offset.get() >= u64::from(OLD / QUEUES));
+}
+
+#[test]
+fn appends_continue_beside_a_frozen_root() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options());
+    scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
+    scheduler.begin_step();
+    append(&store, 0..OLD);
+    assert!(scheduler.waited_ms() < 5000);
+    scheduler.set_delay(None);
+}
+
+#[test]
+fn ceilings_that_a_failing_root_has_kept_are_not_used() {
+    let (machine, store) = running(options());
+    machine.disk.set_conditions(Conditions { failing: vec![ROOT.into()], ..Conditions::default() });
+    store.append_durable(&Message::new("new", 0, b"paid")).unwrap();
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    assert_eq!(open(&machine.disk, options()).unwrap_err().kind(), ErrorKind::Offline);
 }

@@ -247,6 +247,8 @@ fn a_killed_store_continues_without_a_disk_and_is_restored() {
         back_up(&disk, &killed, "/backup");
         let original = positions(&killed);
         let disk = Arc::new(disk.kill());
+        // The offsets that it reserves would count as lost: `unused-offsets-count-as-messages`.
+        disk.lose(Path::new("/store/.spanlog/ceilings"));
         let store = abandon(&disk, dir);
         assert_eq!(reported(&store), unreadable(&store), "{dir}");
         append(&store, MESSAGES..MESSAGES + 3);

@@ -90,6 +90,7 @@ fn an_opening_without_the_end_of_the_log_names_all_missing_directories() {
     let mem = Arc::new(mem.kill());
     mem.lose(Path::new("/d0"));
     mem.lose(Path::new("/d1"));
+    mem.lose(Path::new("/store/.spanlog/ceilings"));
     let error = open(&mem, bare_options()).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Offline, Some(Path::new("/d0"))));
     assert!(error.message().contains("/d1"), "{error}");

@@ -315,8 +315,9 @@ fn the_table_lists_exactly_the_files_that_exist() {
     let found = subjects.iter().flat_map(Subject::files).map(|(_, file)| file.kind);
     // These exist only for a time, or on other file systems.
     let others = [FileKind::Abort, FileKind::Socket, FileKind::Destroying, FileKind::Label];
+    let others = others.into_iter().chain([FileKind::Ceilings, FileKind::Bridges]);
     // These exist only after a loss and in a group. The tests of those corrupt them.
-    let others = others.into_iter().chain([FileKind::Losses, FileKind::Acknowledged]);
+    let others = others.chain([FileKind::Losses, FileKind::Acknowledged]);
     let listed = StoreFile::ALL.iter().chain([&StoreFile::SEGMENT]).map(|file| file.kind);
     assert_eq!(found.chain(others).collect::<BTreeSet<_>>(), listed.collect());
     Store::destroy(subjects[0].intact(), &options()).unwrap();

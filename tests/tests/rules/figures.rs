@@ -15,10 +15,16 @@ type Record = &'static [(usize, &'static str)];
 
 const BASELINE: &str = "when the figure was first recorded";
 
-const LOCKS_OF_THE_ENGINE: Record =
-    &[(61, BASELINE), (1, "each disk counts its errors and flushes")];
-const KINDS_OF_FILES: Record =
-    &[(24, BASELINE), (1, "read-only stores learn of expired messages without the journal")];
+const LOCKS_OF_THE_ENGINE: Record = &[
+    (61, BASELINE),
+    (1, "each disk counts its errors and flushes"),
+    (1, "appends and flushes share the ceilings"),
+];
+const KINDS_OF_FILES: Record = &[
+    (24, BASELINE),
+    (1, "read-only stores learn of expired messages without the journal"),
+    (2, "after a crash, the log continues without the disk of its end"),
+];
 const OPTIONS: Record =
     &[(74, BASELINE), (2, "reading without a copy is a choice, because it risks SIGBUS")];
 const C_FUNCTIONS: Record =

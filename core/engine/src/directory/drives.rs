@@ -52,6 +52,8 @@ pub(super) struct State {
 pub(super) struct Manifests {
     /// The queue ends of the last checkpoint. `None` before the first one.
     pub(super) ends: Option<Vec<u8>>,
+    /// Whether the ceilings may be too low. `None` until they are written or given up.
+    pub(super) voids_ceilings: Option<bool>,
     /// What each directory has, by id, without its number.
     pub(super) written: BTreeMap<u64, Vec<u8>>,
 }

@@ -26,6 +26,8 @@ pub(crate) struct Manifest {
     pub(crate) policy: String,
     /// An offset table with the queue ends that the log does not show, or nothing.
     pub(crate) ends: Vec<u8>,
+    /// The root has failed, and may still have ceilings that the log has passed.
+    voids_ceilings: bool,
 }
 
 impl Manifest {
@@ -58,7 +60,8 @@ impl Manifest {
             row.cut = None;
         }
         let policy = directories.options.encode();
-        let mut manifest = Self { registry: registry.encode(), policy, ends };
+        let voids_ceilings = directories.drives.state.lock().manifests.voids_ceilings == Some(true);
+        let mut manifest = Self { registry: registry.encode(), policy, ends, voids_ceilings };
         if manifest.len_bytes() <= MAX_BYTES {
             return (manifest, true);
         }
@@ -104,6 +107,17 @@ pub(crate) fn set_manifest_ends(directories: &Directories, mut ends: Vec<u8>) {
     directories.drives.state.lock().manifests.ends = Some(ends);
 }
 
+/// Sets whether the next manifest says that the ceilings in the root may be too low.
+pub(crate) fn set_ceilings_void(directories: &Directories, are_void: bool) {
+    directories.drives.state.lock().manifests.voids_ceilings = Some(are_void);
+}
+
+/// Returns true if the latest manifest that can be read says that.
+pub(crate) fn are_ceilings_void(directories: &Directories) -> bool {
+    let latest = read_all(directories).into_values().max_by_key(|(number, _)| *number);
+    latest.is_some_and(|(_, manifest)| manifest.voids_ceilings)
+}
+
 /// Brings the manifests up to date, unless the directories are being changed. Those that cannot be
 /// written are left to the next call. Requires: the store still has the locks of its directories.
 pub(crate) fn save_manifests(directories: &Directories) {
@@ -125,6 +139,8 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
     let latest = found.values().max_by_key(|(number, _)| *number);
     let earlier = latest.map(|(_, manifest)| manifest.ends.clone()).unwrap_or_default();
     let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
+    let were_void = latest.is_some_and(|(_, manifest)| manifest.voids_ceilings);
+    directories.drives.state.lock().manifests.voids_ceilings.get_or_insert(were_void);
     let (manifest, is_complete) = Manifest::of(directories, ends);
     let number = match latest {
         Some((number, known)) if *known == manifest => *number,

@@ -14,6 +14,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// The slices in which the disk of the root has to answer. No other disk can replace it, so it gets
 /// longer than the other disks.
 const ROOT_ANSWER_SLICES: u32 = 10;
+/// Those in which it has to write or flush a small file.
+const ROOT_WRITE_SLICES: u32 = 25;
 
 /// The time in which a program that deletes a root gets from any of its files to the registry.
 const DELETION_TIME: Duration = Duration::from_millis(500);
@@ -79,7 +81,7 @@ impl Drives {
             drop(machine.disk.remove(&machine.root.join(UNUSED_NAME)));
             Ok(())
         };
-        self.call_root(remove).is_err()
+        self.ask_root(remove).is_err()
     }
 
     /// Returns the path of the root.
@@ -96,10 +98,25 @@ impl Drives {
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let hangs = || Error::new(ErrorKind::Offline, "the root does not answer").at(self.root());
         if self.has_hanging_root_call() {
-            return Err(hangs());
+            return Err(self.hanging_root_error());
         }
+        self.run_on_root(ROOT_WRITE_SLICES, work)
+    }
+
+    /// Like [`Drives::call_root`], for brief `work` that may overtake a call that hangs.
+    pub(crate) fn ask_root(
+        &self,
+        work: impl FnOnce() -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        self.run_on_root(ROOT_ANSWER_SLICES, work)
+    }
+
+    fn run_on_root<T: Send + 'static>(
+        &self,
+        slices: u32,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         if !self.has_separate_disk() {
             return work();
         }
@@ -109,13 +126,17 @@ impl Drives {
             let _token = token;
             work()
         });
-        for _ in 0..ROOT_ANSWER_SLICES {
+        for _ in 0..slices {
             if let Ok(outcome) = self.machine.pool.receive(&answer, SLICE) {
                 return outcome;
             }
         }
         self.state.lock().root_health.hanging_calls.push(running);
-        Err(hangs())
+        Err(self.hanging_root_error())
+    }
+
+    fn hanging_root_error(&self) -> Error {
+        Error::new(ErrorKind::Offline, "the root does not answer").at(self.root())
     }
 
     /// Waits for the calls that were given up, so that none changes the root after its release.

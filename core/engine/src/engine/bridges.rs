@@ -33,6 +33,7 @@ pub fn bridged_end(engine: &Engine) -> Position {
 }
 
 /// Returns the offsets at which the queues have continued after each bridged range, oldest first.
+/// The position of a table is the last one of its range, and the log was durable up to its start.
 pub(crate) fn read_bridges(directories: &Directories) -> Result<Vec<OffsetTable>> {
     let path = private_dir(directories.drives().root()).join(BRIDGES);
     let bytes = directories.root_disk().read(&path)?.unwrap_or_default();
@@ -42,36 +43,51 @@ pub(crate) fn read_bridges(directories: &Directories) -> Result<Vec<OffsetTable>
     Ok(tables)
 }
 
-/// Seals the files that are back, and passes each one to `install` with its location. Returns true
-/// if the registry has changed. After an error, the next call tries again.
+/// Seals the files that are back, and passes each one to `install`. Returns true if the registry
+/// has changed. After an error, the next call tries again.
 pub(crate) fn seal_returned(
     directories: &Directories,
     save: &SaveRegistry<'_>,
     install: &dyn Fn(SegmentLocation) -> Result<()>,
 ) -> bool {
-    let registry = directories.registry();
     let mut is_changed = false;
-    for range in &registry.unsealed {
-        let base = Position::new(range.end.saturating_sub(registry.segment_len));
-        let outcome = unsealed_file(directories, base).and_then(|file| {
-            if let Some(found) = file {
-                seal_file(directories, &directories.segment(found.clone()))?;
-                install(found)?;
-                save(&|registry| registry.unsealed.retain(|other| other != range))?;
-            } else if range.start == base.get() && registry.missing_with(base).is_empty() {
-                // The crash has come before the name of the file was durable.
-                save(&|registry| registry.add_lost(slice::from_ref(range)))?;
-            } else {
-                return Ok(false);
-            }
-            Ok(true)
-        });
-        match outcome {
+    for range in directories.registry().unsealed {
+        match seal_range(directories, &range, save, install) {
             Ok(is_done) => is_changed |= is_done,
-            Err(error) => log::debug!("cannot seal the segment at {base} yet: {error}"),
+            Err(error) => log::debug!("cannot seal the positions {range:?} yet: {error}"),
         }
     }
     is_changed
+}
+
+fn seal_range(
+    directories: &Directories,
+    range: &Range<u64>,
+    save: &SaveRegistry<'_>,
+    install: &dyn Fn(SegmentLocation) -> Result<()>,
+) -> Result<bool> {
+    let base = Position::new(range.end.saturating_sub(directories.segment_len()));
+    let from = base.max(Position::new(range.start));
+    // Before and after the search, during which a directory may come or go.
+    let may_be_offline = || !directories.registry().missing_with(base).is_empty();
+    let was_offline = may_be_offline();
+    let file = unsealed_file(directories, base)?;
+    if file.is_none() && (was_offline || may_be_offline()) {
+        return Ok(false);
+    }
+    let ends = read_bridges(directories)?.into_iter().find(|table| from <= table.position);
+    let durable = from..ends.as_ref().map_or(from, |table| table.start.max(from));
+    if let Some(found) = file {
+        seal_file(directories, &directories.segment(found.clone()), durable, ends)?;
+        install(found)?;
+        save(&|registry| registry.unsealed.retain(|other| other != range))?;
+    } else if durable.end == base {
+        // The crash has probably come before the name of the file was durable.
+        save(&|registry| registry.add_lost(slice::from_ref(range)))?;
+    } else {
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 /// Returns the file of the segment at `base`, unless it is in a missing directory or in none.
@@ -91,13 +107,16 @@ pub(crate) fn unsealed_file(
     }
 }
 
-fn seal_file(directories: &Directories, segment: &Arc<Segment>) -> Result<()> {
+fn seal_file(
+    directories: &Directories,
+    segment: &Arc<Segment>,
+    durable: Range<Position>,
+    ends: Option<OffsetTable>,
+) -> Result<()> {
     if !segment.is_writable() {
         let text = "the directory of the segment is read-only";
         return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
     }
-    let Some(from) = directories.registry().unsealed_from(segment.base()) else { return Ok(()) };
-    let ends = read_bridges(directories)?.into_iter().find(|table| from <= table.position);
     // A power failure can keep a record that was not flushed, and lose its ceiling.
     let conflicts = move |view: &MessageView<'_>| {
         let Some(ends) = &ends else { return false };
@@ -110,7 +129,7 @@ fn seal_file(directories: &Directories, segment: &Arc<Segment>) -> Result<()> {
     let disk = drives.disk_of(segment.directory());
     let sealed = Arc::clone(segment);
     drives.call(segment.directory(), move || {
-        seal(&sealed, from, &conflicts, (root.as_ref(), &dir))?;
+        seal(&sealed, durable, &conflicts, (root.as_ref(), &dir))?;
         disk.sync_dir(sealed.path().parent().expect("a segment file is in a directory"))
     })
 }
@@ -138,12 +157,12 @@ pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result
         announce_return(engine);
     }
     for bridged in directories.registry().bridged {
-        let range = Position::new(bridged.start).max(log.start())..Position::new(bridged.end);
+        let range = Position::new(bridged.start)..Position::new(bridged.end);
         let is_within = |gap: &Range<Position>| gap.start < range.end && range.start < gap.end;
         if offline_gaps(engine).iter().any(is_within) {
             continue;
         }
-        if !range.is_empty() {
+        if log.start() < range.end {
             index_bridged(engine, &range)?;
         }
         change.save_registry(|registry| {
@@ -151,6 +170,9 @@ pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result
             registry.unsealed.retain(|part| !bridged.contains(&part.start));
         })?;
         announce_return(engine);
+        if bridged_end(engine) == Position::ZERO {
+            drop(engine.disk.remove(&private_dir(&engine.root).join(BRIDGES)));
+        }
     }
     Ok(())
 }
@@ -196,17 +218,23 @@ fn index_bridged(engine: &Engine, range: &Range<Position>) -> Result<()> {
     }
     Checkpointer::new(engine).write(false)?;
     for queue in engine.queues.all() {
-        resolve(&queue, range, &found.remove(&queue.number()).unwrap_or_default(), absence)?;
+        let entries = found.remove(&queue.number()).unwrap_or_default();
+        resolve(&queue, range, &entries, absence)?;
+        // Retention may have passed the placeholders, and not yet all their records.
+        if let Some(&(first, _)) = entries.first() {
+            queue.lower_min(first.max(queue.first_in_files()?));
+        }
     }
     // The offset table is only valid with the true last record.
     let is_at_end = engine.indexer.progress().1.is_some_and(|(at, _)| range.contains(&at));
     if is_at_end && last.is_none() {
         last = record_before(engine, range.start)?;
     }
-    if last.is_some_and(|last| engine.indexer.restore_last(range.end, last)) {
-        Checkpointer::new(engine).write(false)?;
+    if let Some(last) = last {
+        engine.indexer.restore_last(range.end, last);
     }
-    Ok(())
+    engine.queues.raise_min(engine.log.start())?;
+    Checkpointer::new(engine).write(false)
 }
 
 /// Returns the position and the store time of the last record in the segment before `end`.

@@ -1,9 +1,10 @@
 //! Keeps the ceilings of the log in agreement with its queues and checkpoints.
 
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::Engine;
+use crate::base::offsets::Position;
+use crate::directory::Directories;
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::files::ceilings::SavedCeilings;
@@ -12,9 +13,13 @@ use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, is_forgotten, is_valid_queue};
 use crate::log::{Ceiling, LogState, WrittenBy, is_replicated};
 
-/// Returns the ceilings of the store at `root`, unless their file is missing or invalid.
-pub(crate) fn read_ceilings(disk: &dyn Disk, root: &Path) -> Result<Option<SavedCeilings>> {
-    let bytes = disk.read(&private_dir(root).join(CEILINGS))?;
+/// No more segments count as missing at the end. An invalid file must not use up the memory.
+pub(crate) const MAX_MISSING_SEGMENTS: u64 = 1024;
+
+/// Returns the ceilings of an earlier process, unless their file is missing or invalid.
+pub(crate) fn read_ceilings(directories: &Directories) -> Result<Option<SavedCeilings>> {
+    let bytes =
+        directories.root_disk().read(&private_dir(directories.drives().root()).join(CEILINGS))?;
     let Some(saved) = bytes.and_then(|bytes| SavedCeilings::decode(&bytes)) else {
         return Ok(None);
     };
@@ -81,23 +86,26 @@ pub(crate) fn renew_ceilings(engine: &Engine) -> Result<bool> {
     Ok(has_begun)
 }
 
-/// Removes the ceilings of the idle queues whose ends are in `table`, which is durable.
-pub(crate) fn drop_idle_ceilings(engine: &Engine, table: &OffsetTable) {
+/// Lowers the ceilings of the queues that are idle, or whose ends are in `table`, which is durable.
+/// Removes those for which both is true.
+pub(crate) fn lower_ceilings(engine: &Engine, table: Option<&OffsetTable>) {
     let log = &engine.log;
-    if !log.ceilings.are_kept() {
+    let now_ms = engine.clock.steady_ms();
+    if !log.ceilings.are_kept() || table.is_none() && !log.ceilings.has_old(now_ms) {
         return;
     }
-    let now_ms = engine.clock.steady_ms();
-    let is_needed = |row: &Ceiling| {
+    let keep = |row: &mut Ceiling| {
         let Some(queue) = engine.queues.find(&row.topic, row.id) else { return false };
-        let is_busy = !engine.is_closed() && !row.is_old(now_ms);
-        if !is_forgotten(&queue) && (is_busy || is_ahead(&queue, table)) {
-            return true;
+        let is_idle = row.is_old(now_ms) || is_forgotten(&queue);
+        let is_saved = table.is_some_and(|table| is_forgotten(&queue) || !is_ahead(&queue, table));
+        if is_idle || is_saved {
+            row.lower_to(queue.next(), now_ms);
+            queue.ceiling.store(0, Ordering::Relaxed);
         }
-        queue.ceiling.store(0, Ordering::Relaxed);
-        false
+        !is_idle || !is_saved
     };
-    log.between_appends(|| log.ceilings.retain(table.position, is_needed));
+    let position = table.map_or(Position::ZERO, |table| table.position);
+    log.between_appends(|| log.ceilings.retain(position, keep));
 }
 
 /// Returns true if the log could continue without a directory. A node leaves that to another one.

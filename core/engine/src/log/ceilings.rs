@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::directory::Directories;
+use crate::directory::{Directories, save_manifests, set_ceilings_void};
 use crate::disk::{Access, File};
 use crate::error::Result;
 use crate::files::ceilings::{SECTOR_BYTES, encode_sector};
@@ -22,6 +22,8 @@ use crate::files::{CEILINGS, private_dir};
 
 /// A ceiling should last for this many milliseconds.
 const AHEAD_MS: u64 = 4000;
+/// One that has lasted for this long is lowered to the end of its queue.
+const IDLE_MS: u64 = 30_000;
 /// The limits for the offsets that it has to spare.
 const MIN_AHEAD: u64 = 16;
 const MAX_AHEAD: u64 = 1 << 16;
@@ -54,7 +56,16 @@ impl Ceiling {
 
     /// Returns true if the queue has slowed down or stopped since the ceiling was set.
     pub(crate) fn is_old(&self, now_ms: i64) -> bool {
-        now_ms.abs_diff(self.set_ms) > 2 * AHEAD_MS
+        now_ms.abs_diff(self.set_ms) > IDLE_MS
+    }
+
+    /// Gives up the offsets after `end`, where the queue ends now.
+    pub(crate) fn lower_to(&mut self, end: u64, now_ms: i64) {
+        self.offset = self.offset.min(end);
+        // Otherwise its rate is still needed for the next ceiling.
+        if self.is_old(now_ms) {
+            self.end = self.offset;
+        }
     }
 
     /// Returns the offsets that the queue will probably need, given its `previous` ceiling.
@@ -106,7 +117,10 @@ impl Ceilings {
 
     /// Replaces the file. Requires: no thread appends, and `rows` cover all records in `positions`.
     pub(crate) fn start(&self, positions: Range<Position>, rows: &[Ceiling]) -> Result<()> {
-        *self.table.lock() = Some(self.create(positions, rows)?);
+        let mut table = self.table.lock();
+        let created = self.create(positions, rows).inspect_err(|_| self.discard_file())?;
+        *table = Some(created);
+        set_ceilings_void(&self.directories, false);
         Ok(())
     }
 
@@ -114,7 +128,7 @@ impl Ceilings {
     pub(crate) fn stop(&self) -> Result<()> {
         let mut table = self.table.lock();
         *table = None;
-        self.remove_file()
+        self.directories.drives().call_root(self.removal())
     }
 
     /// Closes the file, which stays valid. Requires: no record follows.
@@ -150,15 +164,20 @@ impl Ceilings {
         });
     }
 
-    /// Removes the ceilings that are not needed after a checkpoint at `position`. Requires: the
-    /// append lock is held.
-    pub(crate) fn retain(&self, position: Position, is_needed: impl Fn(&Ceiling) -> bool) {
+    /// Returns true if a queue that has become idle may have offsets to spare.
+    pub(crate) fn has_old(&self, now_ms: i64) -> bool {
+        let table = self.table.lock();
+        let mut rows = table.iter().flat_map(|table| table.buckets.iter().flatten());
+        rows.any(|row| row.is_old(now_ms) && row.end < row.offset)
+    }
+
+    /// Lets `keep` lower or remove each ceiling. Those of the records before `position` are no
+    /// longer needed. Requires: the append lock is held.
+    pub(crate) fn retain(&self, position: Position, keep: impl Fn(&mut Ceiling) -> bool) {
         self.change(|table| {
-            let mut removed = 0;
-            for bucket in &mut table.buckets {
-                removed += bucket.extract_if(.., |row| !is_needed(row)).count();
-            }
-            if removed == 0 {
+            let before = encode(&table.positions, &table.buckets);
+            table.buckets.iter_mut().for_each(|bucket| bucket.retain_mut(&keep));
+            if encode(&table.positions, &table.buckets) == before {
                 return Ok(());
             }
             table.positions.start = table.positions.start.max(position);
@@ -189,10 +208,18 @@ impl Ceilings {
         };
         log::warn!("for now, the store needs all its disks after a crash: {error}");
         *table = None;
-        if let Err(error) = self.remove_file() {
-            log::debug!("cannot remove the outdated ceilings yet: {error}");
-        }
+        self.discard_file();
         None
+    }
+
+    /// Keeps recovery from using the file.
+    fn discard_file(&self) {
+        // Also if a call hangs, because a disk that is only busy still removes a name.
+        if let Err(error) = self.directories.drives().ask_root(self.removal()) {
+            log::debug!("cannot remove the outdated ceilings yet: {error}");
+            set_ceilings_void(&self.directories, true);
+            save_manifests(&self.directories);
+        }
     }
 
     fn write(&self, table: &mut Table, sector: usize, bytes: Vec<u8>, by: WrittenBy) -> Result<()> {
@@ -217,29 +244,31 @@ impl Ceilings {
             }
             count = (count + 1) * GROWTH - 1;
         };
-        let drives = self.directories.drives();
-        // Another store may have taken the place of this one.
-        drives.check_root()?;
-        let disk = self.directories.root_disk();
+        let directories = Arc::clone(&self.directories);
         let path = self.path.clone();
-        let file = drives.call_root(move || {
+        let file = self.directories.drives().call_root(move || {
+            // Another store may have taken the place of this one.
+            directories.drives().check_root()?;
+            let disk = directories.root_disk();
             disk.replace(&path, &bytes)?;
             disk.open(&path, Access::Write)
         })?;
         Ok(Table { file, is_durable: true, positions, buckets })
     }
 
-    fn remove_file(&self) -> Result<()> {
-        let disk = self.directories.root_disk();
+    /// Returns the work that removes the file.
+    fn removal(&self) -> impl FnOnce() -> Result<()> + use<> {
+        let directories = Arc::clone(&self.directories);
         let path = self.path.clone();
-        if disk.stat(&path)?.is_none() {
-            return Ok(());
-        }
-        self.directories.drives().check_root()?;
-        self.directories.drives().call_root(move || {
+        move || {
+            let disk = directories.root_disk();
+            if disk.stat(&path)?.is_none() {
+                return Ok(());
+            }
+            directories.drives().check_root()?;
             disk.remove(&path)?;
             disk.sync_dir(path.parent().expect("the file is in the root"))
-        })
+        }
     }
 }
 

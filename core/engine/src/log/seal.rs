@@ -1,5 +1,6 @@
 //! Ends a segment that was missing after a crash, so that it joins the later ones.
 
+use std::ops::Range;
 use std::path::Path;
 use std::slice;
 use std::sync::Arc;
@@ -13,24 +14,25 @@ use crate::log::salvage::{as_precaution, rewrite, salvage, truncate_log};
 use crate::record::{MessageView, PADDING_BYTES, padding};
 
 /// Gives `segment` a padding after its last record, and makes it durable. Like recovery, removes
-/// what follows a torn write after `from`. It also ends before the first record that `conflicts`
-/// with the later segments. The removed records are saved in `dir`, on the disk `root`.
+/// what follows a torn write, which can only be after the records in `durable`. It also ends before
+/// the first record that `conflicts` with the later segments. The removed records are saved in
+/// `dir`, on the disk `root`.
 ///
 /// The call may be repeated after an error or a crash.
 pub(crate) fn seal(
     segment: &Arc<Segment>,
-    from: Position,
+    durable: Range<Position>,
     conflicts: &dyn Fn(&MessageView<'_>) -> bool,
     (root, dir): (&dyn Disk, &Path),
 ) -> Result<()> {
     let file = segment.file()?;
     let mut list = SegmentList::new(vec![Arc::clone(segment)]);
-    let end = end_of_records(&list, from, conflicts)?;
+    let end = end_of_records(&list, durable.clone(), conflicts)?.min(segment.end());
     if let Some((records, path)) = salvage(root, &list, end, dir)? {
         log::warn!("saved {records} records found after the end of a segment: {}", path.display());
     }
     truncate_log(&mut list, end)?;
-    as_precaution(rewrite(slice::from_ref(segment), from..end))?;
+    as_precaution(rewrite(slice::from_ref(segment), durable.end..end))?;
     let left = u32::try_from(segment.end() - end).expect("a segment is shorter than 2 GiB");
     if u64::from(left) >= PADDING_BYTES {
         file.write_at(end - segment.base(), &padding(left))?;
@@ -42,10 +44,10 @@ pub(crate) fn seal(
 
 fn end_of_records(
     list: &SegmentList,
-    from: Position,
+    durable: Range<Position>,
     conflicts: &dyn Fn(&MessageView<'_>) -> bool,
 ) -> Result<Position> {
-    let mut scan = Scan::new(list.clone(), from);
+    let mut scan = Scan::new(list.clone(), durable.start);
     loop {
         let mut end = scan.position();
         scan.run(&mut |view| {
@@ -59,8 +61,10 @@ fn end_of_records(
         }
         match scan.next_record()? {
             // A corrupt record is repaired like any other one, and must not hide the rest.
-            Some(next) if !may_lack_write(list, end..next)? => scan.continue_at(next),
-            _ => return Ok(end),
+            Some(next) if end < durable.end || !may_lack_write(list, end..next)? => {
+                scan.continue_at(next)
+            }
+            _ => return Ok(end.max(durable.end)),
         }
     }
 }

@@ -175,7 +175,9 @@ impl Seeker<'_> {
         let mut at = end;
         while at > self.min {
             at -= 1;
-            if let Some(seen) = self.next_message(at)?
+            // Otherwise each of many fillers would start a search over those after it.
+            if self.queue.next_entry(at, at + 1)?.is_some()
+                && let Some(seen) = self.next_message(at)?
                 && seen.queue_offset == at
             {
                 return Ok(at);

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::base::offsets::{Position, QueueOffset};
-use crate::directory::check_present;
+use crate::directory::{are_ceilings_void, check_present};
 use crate::engine::bridges::read_bridges;
-use crate::engine::ceilings::read_ceilings;
+use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::ceilings::SavedCeilings;
 use crate::files::{BRIDGES, private_dir};
@@ -19,9 +19,7 @@ use crate::index::consume_queue::placeholders::added_end;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 use crate::recovery::survey::Survey;
 
-/// No more segments are bridged. An opening with an invalid file must not run out of memory.
-const MAX_GAPS: usize = 1024;
-/// Likewise for the placeholders of all queues.
+/// The limit for all queues together. An invalid file must not use up the memory.
 const MAX_PLACEHOLDERS: u64 = 1 << 25;
 
 /// The records that recovery has to pass without reading them.
@@ -46,7 +44,7 @@ impl Bridge {
             return Ok(None);
         }
         let Some(saved) = &survey.watermarks else { return Ok(None) };
-        let Some(ceilings) = read_ceilings(survey.disk.as_ref(), &survey.root)? else {
+        let Some(ceilings) = read_ceilings(&survey.directories)? else {
             return Ok(None);
         };
         let from = restored.unwrap_or_default().max(saved.start);
@@ -57,6 +55,7 @@ impl Bridge {
             && saved.flushed <= ceilings.positions.end
             // Otherwise a RocketMQ broker has continued the log.
             && survey.rocketmq.log_time_ms <= last.map_or(0, |(_, store_ms)| store_ms)
+            && !are_ceilings_void(&survey.directories)
             && abandoned.all(|range| range.end <= from.get());
         // Only a log without a checkpoint is replayed as a whole.
         if !are_current || restored.is_none() && last.is_some() {
@@ -148,16 +147,19 @@ impl Bridge {
         let mut tables = read_bridges(directories)?;
         // An earlier opening may have bridged the same range, and used the following offsets.
         if tables.iter().all(|table| table.position < last) {
-            tables.push(OffsetTable::of_bounds(last, survey.queues.ends()));
+            let ends = OffsetTable::of_bounds(last, survey.queues.ends());
+            tables.push(OffsetTable { start: survey.flushed(), ..ends });
         }
         let bytes: Vec<_> = tables.iter().flat_map(OffsetTable::encode).collect();
         let path = private_dir(&survey.root).join(BRIDGES);
         directories.write_with_reserve(|| survey.disk.replace(&path, &bytes))?;
-        let range = self.gaps[0].start.get()..last.get() + 1;
+        let mut range = self.gaps[0].start.get()..last.get() + 1;
         directories.amend(|registry| {
-            if !registry.bridged.contains(&range) {
-                registry.bridged.push(range);
+            // The placeholders of such a range now stand for the later records too.
+            while let Some(earlier) = registry.bridged.pop_if(|other| range.start < other.end) {
+                range = range.start.min(earlier.start)..range.end.max(earlier.end);
             }
+            registry.bridged.push(range);
             for gap in &self.gaps {
                 let is_prefix = survey.snapshot.prefix_at(gap.start).is_some();
                 if !is_prefix && registry.unsealed.iter().all(|known| known.end != gap.end.get()) {
@@ -192,7 +194,7 @@ fn find_gaps(survey: &Survey, range: Range<Position>) -> Option<Vec<Range<Positi
                 return if is_end { Some(gaps) } else { None };
             }
             let has_failed = sources.iter().any(|&id| saved.has_failed(id, base));
-            if has_failed && sources.len() > 1 || gaps.len() == MAX_GAPS {
+            if has_failed && sources.len() > 1 || gaps.len() as u64 == MAX_MISSING_SEGMENTS {
                 return None;
             }
             gaps.push(at..gap.end.min(base + len));

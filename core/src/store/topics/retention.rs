@@ -10,7 +10,9 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::{ConsumeQueue, has_expired, outdated_expirations};
+use spanlog_engine::index::consume_queue::{
+    ConsumeQueue, end_of_unused, has_expired, outdated_expirations,
+};
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
 use spanlog_engine::maintenance::loss::offline_positions;
@@ -201,6 +203,7 @@ fn end_of_expired(engine: &Engine, first_kept: impl Fn(&ConsumeQueue) -> u64) ->
             continue;
         }
         let kept = first_kept(&queue);
+        let kept = end_of_unused(&queue, kept).unwrap_or(kept);
         if kept >= bounds.max.get() {
             continue;
         }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
@@ -13,7 +14,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, open, options, survivors, try_append,
+    ROOT, TOPIC, append, bare_options, open, options, survivors, try_append,
 };
 
 use super::{abandon, active_directory, copy, trim_all, with_id};
@@ -63,14 +64,52 @@ fn an_id_is_known_although_its_segment_was_unreadable_when_it_was_deleted() {
 }
 
 #[test]
-fn a_kill_and_a_lost_disk_reuse_no_offset() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..21);
-    store.flush().unwrap();
-    let store = abandon(&Arc::new(disk.kill()), &active_directory(&store));
-    let offset = try_append(&store, 21).unwrap().queue_offset.get();
-    known_fault("crash-and-lost-segment-reuse-offsets", offset >= u64::from(21 / QUEUES));
+fn a_failing_root_and_a_lost_disk_reuse_no_offset() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    machine.disk.set_conditions(Conditions { failing: vec![ROOT.into()], ..Conditions::default() });
+    store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
+    let store = abandon(&Arc::new(machine.mem.kill()), &active_directory(&store));
+    let offset = try_append(&store, 0).unwrap().queue_offset.get();
+    known_fault("crash-and-lost-segment-reuse-offsets", offset > 0);
+}
+
+#[test]
+fn unused_offsets_are_not_missed_after_a_rebuild() {
+    let (machine, store, _) = bridged();
+    store.close().unwrap();
+    machine.end_faults();
+    machine.open(options()).close().unwrap();
+    machine.mem.lose(&Path::new(ROOT).join("consumequeue"));
+    let store = machine.open(options());
+    let (_, missed) = finish_jobs(&store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap());
+    known_fault("unused-offsets-count-as-messages", missed == 0);
+}
+
+#[test]
+fn delays_continue_while_the_end_of_a_crash_is_offline() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let message = Message::new(TOPIC, 0, b"later").delay(Duration::from_secs(1));
+    store.append(&message).unwrap();
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    let store = machine.open(options());
+    store.append(&message).unwrap();
+    machine.probe_after(&store, 5000);
+    known_fault("offline-range-stops-later-messages", store.run(Task::Deliver).is_ok());
+}
+
+#[test]
+fn the_end_of_a_crash_returns_in_a_read_only_directory() {
+    let (machine, store, dir) = bridged();
+    store.set_role(&dir, Role::ReadOnly).unwrap();
+    store.close().unwrap();
+    machine.end_faults();
+    let store = machine.open(bare_options());
+    known_fault("unsealed-segment-stays-offline", survivors(&store).errors.is_empty());
+    store.set_role(&dir, Role::Draining).unwrap();
+    machine.probe_after(&store, 1000);
+    assert!(survivors(&store).errors.is_empty());
 }
 
 /// Found by seed 20001000.
@@ -143,7 +182,7 @@ fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
     known_fault("log-ends-in-a-read-only-directory", outcome.is_ok());
 }
 
-/// The missing directory has been read-only for several segments, so it cannot have the end.
+/// Without the option, they do.
 #[test]
 fn appends_continue_after_a_kill_without_the_active_directory() {
     let disk = Arc::new(MemDisk::new());

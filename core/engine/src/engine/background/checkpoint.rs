@@ -10,7 +10,7 @@ use crate::directory::{ChangeGuard, has_manifests, set_manifest_ends};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
-use crate::engine::ceilings::{drop_idle_ceilings, renew_ceilings};
+use crate::engine::ceilings::{lower_ceilings, renew_ceilings};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
@@ -152,7 +152,7 @@ impl<'a> Checkpointer<'a> {
         let path = private_dir(&engine.root).join(OFFSET_TABLE);
         write_metadata(engine, || disk.replace(&path, &offset_table))?;
         checkpoints.offset_table.store(position.get(), Ordering::Release);
-        drop_idle_ceilings(engine, &table);
+        lower_ceilings(engine, Some(&table));
         let durable = position.min(engine.log.durable());
         // This is only a second copy: the table has the offsets of empty queues, and other
         // reservations were saved when they were made.
@@ -386,6 +386,7 @@ pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
         if retries && !engine.queues.has_failures() {
             written = None;
         }
+        lower_ceilings(&engine, None);
         match renew_ceilings(&engine) {
             Ok(true) => written = None,
             Ok(false) => {}

@@ -18,7 +18,7 @@ use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{try_close_bridges, unsealed_file};
-use crate::engine::ceilings::read_ceilings;
+use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
 use crate::engine::deletions::recover_deletions;
 use crate::engine::losses::{
     LossList, assigned_end, load_losses, losses_path, lost_gaps, needs_reopening, read_losses,
@@ -30,7 +30,7 @@ use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
 use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy, take_back_prefix};
 use crate::maintenance::loss::report::report_losses;
-use crate::record::PADDING_BYTES;
+use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 
 /// Removes an empty directory, or an offline one with its segments.
 ///
@@ -347,16 +347,20 @@ fn reserve_ceilings(engine: &Engine) -> Result<Position> {
     if !engine.log.status.is(LogState::EndMissing) {
         return Ok(Position::ZERO);
     }
-    let Some(mut saved) = read_ceilings(engine.disk.as_ref(), &engine.root)? else {
+    let Some(mut saved) = read_ceilings(&engine.directories)? else {
         return Ok(Position::ZERO);
     };
+    let most = engine.segments_end() + MAX_MISSING_SEGMENTS * engine.options.segment_size;
+    saved.positions.end = saved.positions.end.min(most);
     let gaps = engine.log.snapshot().gaps_in(engine.log.start()..saved.positions.end);
     let Some(gap) = gaps.last().filter(|gap| saved.positions.start < gap.end) else {
         return Ok(Position::ZERO);
     };
+    let room = gaps.iter().map(|gap| gap.end - gap.start).sum::<u64>() / MIN_RECORD_BYTES;
     // A later message shows where its queue ends.
-    saved.queues.retain(|(topic, id), _| {
-        let Some(queue) = engine.queues.find(topic, *id) else { return true };
+    saved.queues.retain(|(topic, id), ceiling| {
+        let queue = engine.queues.find_or_create(topic, *id);
+        *ceiling = QueueOffset::new(queue.next() + room).min(*ceiling);
         !queue.first_at(gap.end).is_ok_and(|offset| offset < queue.bounds().max.get())
     });
     Checkpointer::new(engine).reserve_offsets(&saved.queues)?;
@@ -539,7 +543,9 @@ pub fn why_still_needed(engine: &Engine, directory: &Directory) -> Option<&'stat
     for range in engine.directories.registry().unsealed {
         let base = Position::new(range.end.saturating_sub(engine.options.segment_size));
         // The removal of any directory would abandon it.
-        if let Ok(Some(_)) = unsealed_file(&engine.directories, base) {
+        let is_other =
+            |error: Error| !error.path().is_some_and(|at| at.starts_with(&directory.path));
+        if unsealed_file(&engine.directories, base).map_or_else(is_other, |file| file.is_some()) {
             return Some(
                 "a segment that was missing after a crash is back, and has to be completed first: \
                  make its directory writable",

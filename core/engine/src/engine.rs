@@ -57,7 +57,7 @@ use crate::record::{Encoding, UniqueIds};
 ///    or `IndexFile::storing`.
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
 ///    `Log::tail`, `Log::started`, `Acks::state`. Never flush while you hold `tail`.
-/// 6. Saved progress: `Ceilings::table`, or `WatermarksFile::file` and `WatermarksFile::content`.
+/// 6. Saved progress: `Ceilings::state`, or `WatermarksFile::file` and `WatermarksFile::content`.
 /// 7. Directories: `SavedOptions::file`, `Directories::probing`, `Allocator::preallocated`,
 ///    `Drives::state`, `Drive::state`. They come after 5 because appends create segments and
 ///    flushes move them.

@@ -17,6 +17,8 @@ use crate::files::envelope::{self, Kind};
 
 /// On ext4, all attributes of a directory share one block of 4 KiB.
 const MAX_BYTES: usize = 3500;
+/// The slices for which an urgent manifest waits for a change of the directories.
+const LOCK_SLICES: u32 = 5;
 
 /// Copies of files of the root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,12 +109,28 @@ pub(crate) fn set_manifest_ends(directories: &Directories, mut ends: Vec<u8>) {
     directories.drives.state.lock().manifests.ends = Some(ends);
 }
 
-/// Sets whether the next manifest says that the ceilings in the root may be too low.
-pub(crate) fn set_ceilings_void(directories: &Directories, are_void: bool) {
-    directories.drives.state.lock().manifests.voids_ceilings = Some(are_void);
+/// Writes manifests which say that the ceilings in the root may be too low. Returns false if no
+/// directory has one.
+pub(crate) fn void_ceilings(directories: &Directories) -> bool {
+    let drives = &directories.drives;
+    drives.state.lock().manifests.voids_ceilings = Some(true);
+    // The holder of the lock may be waiting for the caller.
+    for _ in 0..LOCK_SLICES {
+        if let Some(locks) = drives.try_lock() {
+            save_manifests_with(directories, &locks);
+            break;
+        }
+        drives.pause();
+    }
+    are_ceilings_void(directories)
 }
 
-/// Returns true if the latest manifest that can be read says that.
+/// Has the next manifest revoke that.
+pub(crate) fn confirm_ceilings(directories: &Directories) {
+    directories.drives.state.lock().manifests.voids_ceilings = Some(false);
+}
+
+/// Returns true if the latest manifest that can be read voids the ceilings.
 pub(crate) fn are_ceilings_void(directories: &Directories) -> bool {
     let latest = read_all(directories).into_values().max_by_key(|(number, _)| *number);
     latest.is_some_and(|(_, manifest)| manifest.voids_ceilings)

@@ -70,8 +70,8 @@ pub(crate) use cut::{apply_cuts, cut_missing, drop_outdated_cuts};
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use manifest::{
-    Manifest, are_ceilings_void, has_manifests, save_manifests, set_ceilings_void,
-    set_manifest_ends,
+    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, save_manifests,
+    set_manifest_ends, void_ceilings,
 };
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

@@ -182,7 +182,7 @@ impl Engine {
                     queue = self.queues.find_or_claim(first.topic, first.queue)?;
                 }
                 if takes_offset {
-                    raise_ceiling(self, &queue, queue.next() + messages.len() as u64);
+                    raise_ceiling(self, &queue, queue.next() + messages.len() as u64)?;
                 }
             }
             let number = if takes_offset { Some(queue.number()) } else { None };
@@ -342,7 +342,7 @@ pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
             appender = limit_unindexed(engine, appender, Purpose::Message)?.make_room(size)?;
         }
         if view.has_index_entry() && queue_offset >= queue.ceiling.load(Ordering::Relaxed) {
-            raise_ceiling(engine, &queue, queue_offset + 1);
+            raise_ceiling(engine, &queue, queue_offset + 1)?;
         }
         let position = appender.end().get();
         stamp(&mut bytes, &Stamp { position, queue_offset, store_ms: view.store_ms() });

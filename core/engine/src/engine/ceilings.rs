@@ -33,11 +33,12 @@ pub(crate) fn read_ceilings(directories: &Directories) -> Result<Option<SavedCei
 
 /// Allows appends to `queue` up to the offset `end`. Requires: the append lock is held.
 #[cold]
-pub(super) fn raise_ceiling(engine: &Engine, queue: &ConsumeQueue, end: u64) {
+pub(super) fn raise_ceiling(engine: &Engine, queue: &ConsumeQueue, end: u64) -> Result<()> {
     let are_frequent = engine.log.gauge.is_fast() && engine.queues.count() > engine.queues.few();
     let by = if are_frequent { WrittenBy::Caller } else { WrittenBy::Pool };
-    let offset = engine.log.ceilings.raise(lowest(engine, queue, end), by);
+    let offset = engine.log.ceilings.raise(lowest(engine, queue, end), by)?;
     queue.ceiling.store(offset, Ordering::Relaxed);
+    Ok(())
 }
 
 /// Replaces the ceilings of an earlier process. The queues have continued from `table`, or were
@@ -76,8 +77,8 @@ pub(crate) fn renew_ceilings(engine: &Engine) -> Result<bool> {
         if !are_wanted(engine) {
             return Ok(false);
         }
-        log.ceilings.start(log.appended()..engine.segments_end(), &[])?;
         queues.all().iter().for_each(|queue| queue.ceiling.store(0, Ordering::Relaxed));
+        log.ceilings.start(log.appended()..engine.segments_end(), &[])?;
         Ok(true)
     })?;
     if has_begun {
@@ -105,7 +106,9 @@ pub(crate) fn lower_ceilings(engine: &Engine, table: Option<&OffsetTable>) {
         !is_idle || !is_saved
     };
     let position = table.map_or(Position::ZERO, |table| table.position);
-    log.between_appends(|| log.ceilings.retain(position, keep));
+    if let Err(error) = log.between_appends(|| log.ceilings.retain(position, keep)) {
+        log::debug!("cannot lower the ceilings: {error}");
+    }
 }
 
 /// Returns true if the log could continue without a directory. A node leaves that to another one.

@@ -287,7 +287,6 @@ impl<'a> Appender<'a> {
             }
         };
         assert_eq!(self.end(), base, "the last segment is padded to its end");
-        log.ceilings.extend_to(segment.end());
         log.segments.write().push(Arc::clone(&segment));
         let full = self.tail.open.replace((Arc::clone(&segment), writer));
         self.tail.refused = None;
@@ -350,6 +349,7 @@ impl<'a> Appender<'a> {
         if self.log.saved.has_failed_anywhere(next.base()) {
             next.sync_name()?;
         }
+        self.log.ceilings.extend_to(next.end())?;
         self.tail.pad(&self.log.gauge, self.log.directories.drives())?;
         Ok(writer)
     }

@@ -5,6 +5,7 @@
 //! durable. It is a few seconds ahead of its queue, so most appends and flushes do neither.
 //!
 //! A sick root stops no append. The file is given up instead, and recovery then needs all disks.
+//! Only if no disk can record that do appends and flushes fail.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -14,9 +15,9 @@ use serde::Serialize;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::directory::{Directories, save_manifests, set_ceilings_void};
+use crate::directory::{Directories, confirm_ceilings, void_ceilings};
 use crate::disk::{Access, File};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::files::ceilings::{SECTOR_BYTES, encode_sector};
 use crate::files::{CEILINGS, private_dir};
 
@@ -91,8 +92,17 @@ pub(crate) enum WrittenBy {
 pub(crate) struct Ceilings {
     directories: Arc<Directories>,
     path: PathBuf,
-    /// `None` while no ceilings are kept.
-    table: Mutex<Option<Table>>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+enum State {
+    /// Recovery would use no ceilings of this process.
+    #[default]
+    Off,
+    Kept(Table),
+    /// The file can no longer be written, and recovery would still use it.
+    Outdated,
 }
 
 /// The file and its content.
@@ -108,38 +118,43 @@ struct Table {
 impl Ceilings {
     pub(super) fn new(directories: &Arc<Directories>) -> Self {
         let path = private_dir(directories.drives().root()).join(CEILINGS);
-        Self { directories: Arc::clone(directories), path, table: Mutex::default() }
+        Self { directories: Arc::clone(directories), path, state: Mutex::default() }
     }
 
     pub(crate) fn are_kept(&self) -> bool {
-        self.table.lock().is_some()
+        matches!(*self.state.lock(), State::Kept(_))
     }
 
     /// Replaces the file. Requires: no thread appends, and `rows` cover all records in `positions`.
     pub(crate) fn start(&self, positions: Range<Position>, rows: &[Ceiling]) -> Result<()> {
-        let mut table = self.table.lock();
-        let created = self.create(positions, rows).inspect_err(|_| self.discard_file())?;
-        *table = Some(created);
-        set_ceilings_void(&self.directories, false);
+        let mut state = self.state.lock();
+        // A failure may leave the old file or the new one.
+        *state = State::Outdated;
+        *state = State::Kept(self.create(positions, rows)?);
+        confirm_ceilings(&self.directories);
         Ok(())
     }
 
     /// Keeps no further ceilings, and removes the file durably.
     pub(crate) fn stop(&self) -> Result<()> {
-        let mut table = self.table.lock();
-        *table = None;
-        self.directories.drives().call_root(self.removal())
+        let mut state = self.state.lock();
+        if let State::Kept(_) = *state {
+            *state = State::Outdated;
+        }
+        self.directories.drives().call_root(self.removal())?;
+        *state = State::Off;
+        Ok(())
     }
 
     /// Closes the file, which stays valid. Requires: no record follows.
     pub(super) fn close(&self) {
-        *self.table.lock() = None;
+        *self.state.lock() = State::Off;
         self.directories.drives().wait_for_root();
     }
 
     /// Writes a ceiling above the `lowest` one, and returns its offset. Without ceilings, that is
     /// `u64::MAX`. Requires: the append lock is held.
-    pub(crate) fn raise(&self, lowest: Ceiling, by: WrittenBy) -> u64 {
+    pub(crate) fn raise(&self, lowest: Ceiling, by: WrittenBy) -> Result<u64> {
         let raised = self.change(|table| {
             let at = lowest.number as usize % table.buckets.len();
             let bucket = &mut table.buckets[at];
@@ -152,28 +167,33 @@ impl Ceilings {
             }
             Ok(offset)
         });
-        raised.unwrap_or(u64::MAX)
+        Ok(raised?.unwrap_or(u64::MAX))
     }
 
     /// Allows records up to `end`. Requires: the append lock is held.
-    pub(super) fn extend_to(&self, end: Position) {
+    pub(super) fn extend_to(&self, end: Position) -> Result<()> {
         self.change(|table| {
             table.positions.end = end;
             let bytes = first_sector(&table.positions, &table.buckets);
             self.write(table, 0, bytes, WrittenBy::Pool)
-        });
+        })?;
+        Ok(())
     }
 
     /// Returns true if a queue that has become idle may have offsets to spare.
     pub(crate) fn has_old(&self, now_ms: i64) -> bool {
-        let table = self.table.lock();
-        let mut rows = table.iter().flat_map(|table| table.buckets.iter().flatten());
+        let State::Kept(table) = &*self.state.lock() else { return false };
+        let mut rows = table.buckets.iter().flatten();
         rows.any(|row| row.is_old(now_ms) && row.end < row.offset)
     }
 
     /// Lets `keep` lower or remove each ceiling. Those of the records before `position` are no
     /// longer needed. Requires: the append lock is held.
-    pub(crate) fn retain(&self, position: Position, keep: impl Fn(&mut Ceiling) -> bool) {
+    pub(crate) fn retain(
+        &self,
+        position: Position,
+        keep: impl Fn(&mut Ceiling) -> bool,
+    ) -> Result<()> {
         self.change(|table| {
             let before = encode(&table.positions, &table.buckets);
             table.buckets.iter_mut().for_each(|bucket| bucket.retain_mut(&keep));
@@ -183,43 +203,52 @@ impl Ceilings {
             table.positions.start = table.positions.start.max(position);
             let bytes = encode(&table.positions, &table.buckets).expect("no bucket has grown");
             self.write(table, 0, bytes, WrittenBy::Pool)
-        });
+        })?;
+        Ok(())
     }
 
     /// Makes the ceilings durable that were written before the call. Requires: the flush lock is
     /// held.
-    pub(super) fn flush(&self) {
-        let mut guard = self.table.lock();
-        let Some(table) = guard.as_mut().filter(|table| !table.is_durable) else { return };
-        table.is_durable = true;
-        let file = Arc::clone(&table.file);
+    pub(super) fn flush(&self) -> Result<()> {
+        let unflushed = self.change(|table| {
+            let was_durable = std::mem::replace(&mut table.is_durable, true);
+            Ok(if was_durable { None } else { Some(Arc::clone(&table.file)) })
+        })?;
+        let Some(file) = unflushed.flatten() else { return Ok(()) };
         // Appends continue meanwhile.
-        drop(guard);
         let outcome = self.directories.drives().call_root(move || file.sync());
-        self.change(|_| outcome);
+        self.change(|_| outcome).map(drop)
+    }
+
+    /// Returns true if one of these methods has returned `error`. The call may then be repeated.
+    pub(super) fn have_caused(&self, error: &Error) -> bool {
+        error.path() == Some(&self.path)
     }
 
     /// Calls `change` if ceilings are kept. Gives them up if that fails.
-    fn change<T>(&self, change: impl FnOnce(&mut Table) -> Result<T>) -> Option<T> {
-        let mut table = self.table.lock();
-        let error = match change(table.as_mut()?) {
-            Ok(value) => return Some(value),
-            Err(error) => error,
+    fn change<T>(&self, change: impl FnOnce(&mut Table) -> Result<T>) -> Result<Option<T>> {
+        let drives = self.directories.drives();
+        let mut state = self.state.lock();
+        let removed = match &mut *state {
+            State::Off => return Ok(None),
+            State::Outdated => drives.call_root(self.removal()),
+            State::Kept(table) => match change(table) {
+                Ok(value) => return Ok(Some(value)),
+                Err(error) => {
+                    log::warn!("for now, the store needs all its disks after a crash: {error}");
+                    // Also if a call hangs, because a disk that is only busy still removes a name.
+                    drives.ask_root(self.removal())
+                }
+            },
         };
-        log::warn!("for now, the store needs all its disks after a crash: {error}");
-        *table = None;
-        self.discard_file();
-        None
-    }
-
-    /// Keeps recovery from using the file.
-    fn discard_file(&self) {
-        // Also if a call hangs, because a disk that is only busy still removes a name.
-        if let Err(error) = self.directories.drives().ask_root(self.removal()) {
-            log::debug!("cannot remove the outdated ceilings yet: {error}");
-            set_ceilings_void(&self.directories, true);
-            save_manifests(&self.directories);
+        *state = State::Outdated;
+        if let Err(error) = removed
+            && !void_ceilings(&self.directories)
+        {
+            return Err(error.at(&self.path));
         }
+        *state = State::Off;
+        Ok(None)
     }
 
     fn write(&self, table: &mut Table, sector: usize, bytes: Vec<u8>, by: WrittenBy) -> Result<()> {

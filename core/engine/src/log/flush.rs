@@ -139,6 +139,7 @@ impl Flusher<'_> {
         log.counters.add_flush(time);
         if let Err(error) = &outcome
             && !is_out_of_resources(error)
+            && !log.ceilings.have_caused(error)
         {
             log.status.poison(&format!("a flush failed: {error}"));
         }
@@ -177,7 +178,7 @@ impl Flusher<'_> {
             log.status.check_not(LogState::Poisoned)?;
         }
         log.suspect_tail.store(false, Ordering::Relaxed);
-        log.ceilings.flush();
+        log.ceilings.flush()?;
         log.flushed.publish(extent.end);
         log.acks.note_flushed();
         Ok(())

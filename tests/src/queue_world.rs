@@ -256,8 +256,10 @@ impl QueueWorld {
             drop(outcome);
             power |= again;
         }
+        let copy = self.mem.kill();
         let queue = self.try_open().map_err(|error| format!("open: {error}"))?;
         let stat = queue.stat().unwrap();
+        self.check_lost_disk(copy, stat.pushed)?;
         let len = self.options.segment_size;
         self.backlog_segments = stat.end.get().div_ceil(len) - stat.start.get() / len;
         self.queue = Some(queue);
@@ -334,6 +336,8 @@ impl QueueWorld {
         let stat = self.queue().stat().unwrap();
         let capacity = self.options.capacity / self.options.segment_size;
         let most = capacity.max(self.backlog_segments);
+        // A disk that has failed keeps its files until it works again.
+        let count = if self.note_faults() && self.dirs.len() > 1 { stat.segments } else { count };
         ensure!(count <= most, "{count} segment files, the capacity is {capacity}");
         ensure!(stat.start <= stat.end && stat.flushed <= stat.end.max(stat.start), "{stat:?}");
         let below = self.disk.below_mount_point();

@@ -6,12 +6,15 @@
 //! be repeated, and each push does so first: see [`RecordQueue::repeat_failed_flush`].
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::QueueFiles;
 use spanlog_engine::disk::{File, GAUGE_PERIOD_MS, Presence, is_out_of_resources, vanished};
 use spanlog_engine::engine::background::{Next, keep_pace};
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::files::segment::Segment;
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
 
@@ -19,6 +22,7 @@ use crate::queue::frame::RecordBoundary;
 use crate::queue::meta::Meta;
 use crate::queue::options::QueueDurability;
 use crate::queue::record_queue::RecordQueue;
+use crate::queue::tail::QueueTail;
 
 /// Interval at which the meta page is written if the durability has no interval.
 const META_INTERVAL_MS: u64 = 1000;
@@ -112,15 +116,39 @@ impl RecordQueue {
     /// # Errors
     /// Same as [`RecordQueue::flush_before`].
     pub fn wait_flushed(&self, position: Position) -> Result<()> {
-        self.flushed.wait_or_run(position, || self.flush_before(self.end_boundary()))
+        self.flushed.wait_or_run(position, || self.flush_before(self.end_boundary(), None))
     }
 
-    /// Makes all records before `boundary` durable. Requires: they are written.
+    /// Makes all records before `boundary` durable. Requires: they are written, and the caller
+    /// passes the `tail` if it holds that lock.
     ///
     /// # Errors
-    /// Any error of the disk. It poisons the queue, unless the process only lacks a resource such
-    /// as a file descriptor, or a directory is not mounted: then the flush can be repeated.
-    pub fn flush_before(&self, boundary: RecordBoundary) -> Result<()> {
+    /// Any error of a disk that the segments cannot leave. It poisons the queue, unless the process
+    /// only lacks a resource, or a directory is not mounted: then the flush can be repeated.
+    pub fn flush_before(
+        &self,
+        boundary: RecordBoundary,
+        tail: Option<&mut QueueTail>,
+    ) -> Result<()> {
+        // They remember their failed flushes, which no other thread may repeat meanwhile.
+        let mut failed = Vec::new();
+        let Err(error) = self.try_flush(boundary, &mut failed) else { return Ok(()) };
+        let flush = |_: &mut QueueTail| self.try_flush(boundary, &mut failed);
+        let outcome = match tail {
+            Some(tail) => self.fail_over(tail, error, flush),
+            None => self.fail_over(&mut self.tail.lock(), error, flush),
+        };
+        if let Err(error) = &outcome {
+            if is_out_of_resources(error) || error.kind() == ErrorKind::Offline {
+                self.note_failed_flush();
+            } else if error.kind() != ErrorKind::Poisoned {
+                self.fail(&format!("flush failed: {error}"));
+            }
+        }
+        outcome
+    }
+
+    fn try_flush(&self, boundary: RecordBoundary, failed: &mut Vec<Arc<Segment>>) -> Result<()> {
         let _guard = self.flushing.lock();
         // Checked under the lock: a flush that failed in the meantime may have lost these records.
         self.status.check_not(LogState::Poisoned)?;
@@ -129,19 +157,17 @@ impl RecordQueue {
         // flush.
         let from = self.flushed.load().max(free);
         self.throttle.begin_flush(boundary.position.since(from));
-        let outcome = self.flush_locked(from, boundary);
+        let outcome = self.flush_locked(from, boundary, failed);
         self.throttle.end_flush(self.appended.load().since(self.first_unflushed()));
-        if let Err(error) = &outcome {
-            if is_out_of_resources(error) || error.kind() == ErrorKind::Offline {
-                self.note_failed_flush();
-            } else {
-                self.fail(&format!("flush failed: {error}"));
-            }
-        }
         outcome
     }
 
-    fn flush_locked(&self, from: Position, boundary: RecordBoundary) -> Result<()> {
+    fn flush_locked(
+        &self,
+        from: Position,
+        boundary: RecordBoundary,
+        failed: &mut Vec<Arc<Segment>>,
+    ) -> Result<()> {
         if boundary.position <= self.flushed.load() {
             return Ok(());
         }
@@ -152,7 +178,11 @@ impl RecordQueue {
         let segments = || (ring.number_of(from)..=last).filter_map(|number| ring.get(number));
         for segment in segments() {
             let part = from.max(segment.base())..boundary.position.min(segment.end());
-            segment.sync_bytes(part)?;
+            if let Err(error) = segment.sync_bytes(part) {
+                let error = error.at(segment.path());
+                failed.push(segment);
+                return Err(error);
+            }
             if segment.end() <= boundary.position {
                 segment.close_file();
             }
@@ -227,7 +257,7 @@ impl RecordQueue {
     /// Poisons the queue because of `cause`, and records that in the meta page if possible. After a
     /// failed flush the operating system may treat lost pages as written, so the next open has to
     /// write them again.
-    fn fail(&self, cause: &str) {
+    pub fn fail(&self, cause: &str) {
         self.status.poison(cause);
         if let Err(error) = self.write_meta(&mut self.meta.lock(), false) {
             log::warn!("cannot record the failed flush in the meta page: {error}");
@@ -282,6 +312,7 @@ impl RecordQueue {
         let elapsed_ms = now_ms.abs_diff(self.probed_ms.load(Ordering::Relaxed));
         if elapsed_ms >= PROBE_INTERVAL_MS && self.directories.drives().has_several() {
             self.probed_ms.store(now_ms, Ordering::Relaxed);
+            QueueFiles::of(&self.directories).adopt_returned(|id| self.ring.has_file_in(id));
             self.directories.probe_and_recover();
         }
     }

@@ -5,9 +5,9 @@
 //! every reader has acknowledged all records of a segment, its file is renamed and reused, or
 //! removed if it is not needed.
 //!
-//! `RecordQueue` is the shared state. `open`, `push`, `preallocate`, `flush`, `shrink`, `read`
-//! and `readers` each add one activity to it. [`LocalQueue`] and [`LocalReader`] are what the
-//! public handles call.
+//! `RecordQueue` is the shared state. `open`, `push`, `preallocate`, `flush`, `failover`,
+//! `shrink`, `read` and `readers` each add one activity to it. [`LocalQueue`] and [`LocalReader`]
+//! are what the public handles call.
 //!
 //! # Lock order
 //!
@@ -19,6 +19,7 @@
 mod batch;
 mod configure;
 mod eviction;
+mod failover;
 mod flush;
 pub(crate) mod frame;
 mod live;

@@ -11,8 +11,8 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::base::watermark::{Published, Watermark};
 use spanlog_engine::directory::{
-    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, Registry, claim_links,
-    create_root, read_registry, refuse_segment_directory,
+    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QueueFiles, Registry,
+    check_present, claim_links, create_root, read_registry, refuse_segment_directory,
 };
 use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
@@ -116,7 +116,7 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
     for segment in &found.segments {
         queue.ring.add_existing(segment.base, segment.directory);
     }
-    queue.recover(&mut recovery)?;
+    queue.recover(&found, &mut recovery)?;
     if !queue.options.read_only {
         match queue.directories.options().save_policy() {
             // A queue may have no reserve, and only opening it lets readers free space.
@@ -276,7 +276,8 @@ impl RecordQueue {
     /// Returns the segment files of the queue. Corrupt files before the start are removed: all
     /// their records are acknowledged, but the files cannot be reused.
     fn collect_inventory(&self) -> Result<Inventory> {
-        let mut inventory = self.directories.inventory(None)?;
+        let start = self.meta.lock().start.position;
+        let mut inventory = QueueFiles::of(&self.directories).inventory(start)?;
         let start = self.current_start()?.position;
         let first = self.ring.base_of(self.ring.number_of(start));
         inventory.check_not_emptied(first..self.flushed_boundary().position)?;
@@ -299,15 +300,24 @@ impl RecordQueue {
 
     /// Finds the end of the queue and removes everything after it. Requires: no other thread uses
     /// the queue yet.
-    fn recover(&self, recovery: &mut QueueRecovery) -> Result<()> {
+    fn recover(&self, found: &Inventory, recovery: &mut QueueRecovery) -> Result<()> {
         assert_eq!(self.appended.load(), Position::ZERO, "recovery precedes all pushes");
         let start = self.find_start(recovery.meta_lost)?;
         let durable = self.flushed_boundary().max(start);
         self.check_segments_exist(start, durable)?;
-        let end = self.find_end(durable)?;
+        let mut frames = ReadBuffer::default();
+        let end = self.find_end(&mut frames, durable)?;
+        // Without a meta page, not even the start is known.
+        if frames.has_met_gap && !recovery.was_clean || self.meta.lock().capacity_segments == 0 {
+            self.require_directories()?;
+        }
+        drop(frames);
         assert!(end >= durable, "recovery keeps every durable record");
         recovery.found_records = end.number - durable.number;
         if !self.options.read_only {
+            let tail = self.ring.number_of(end.position);
+            let unused = self.ring.base_of(tail + u64::from(self.ring.has(tail)));
+            QueueFiles::of(&self.directories).discard_unused(found, unused)?;
             self.clean_tail(start, durable, end)?;
             self.remove_excess_files(start, end)?;
         }
@@ -348,23 +358,8 @@ impl RecordQueue {
         Ok(found.unwrap_or(start))
     }
 
-    /// Returns the end of the last valid record. Reads only records after `durable`, the last
-    /// durable position.
-    fn find_end(&self, durable: RecordBoundary) -> Result<RecordBoundary> {
-        let mut frames = ReadBuffer::default();
-        // The records of one push are recovered together or not at all.
-        let mut end = durable;
-        let mut at = durable;
-        while let Some(head) = self.read_frame(&mut frames, at.position, Published::all())? {
-            if head.number != at.number {
-                break;
-            }
-            at = RecordBoundary::after(&head);
-            if !head.more {
-                end = at;
-            }
-        }
-        Ok(end)
+    fn require_directories(&self) -> Result<()> {
+        check_present(&self.directories.all(), "records of the queue may be there")
     }
 
     /// Fails if a segment between the start and the last durable position is missing.
@@ -378,6 +373,7 @@ impl RecordQueue {
         match missing {
             None => Ok(()),
             Some(number) => {
+                self.require_directories()?;
                 let text = "a segment file is missing; is one of the queue's directories offline?";
                 Err(Error::new(ErrorKind::Offline, text)
                     .at(&self.root)
@@ -414,7 +410,9 @@ impl RecordQueue {
             // durable that these files are free, then remove them.
             meta.file()?.sync()?;
             while ring.remove_oldest(ring.number_of(start.position))? {}
-            ring.sync_names(|_| true)?;
+            let mut present = self.directories.registry().directories;
+            present.retain(|row| !row.is_missing());
+            ring.sync_names(|id| present.iter().any(|row| row.id == id))?;
         } else {
             // An earlier opening may have been killed in `Ring::remove_from`.
             self.directories.sync();

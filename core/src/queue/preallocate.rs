@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use spanlog_engine::directory::QueueFiles;
 use spanlog_engine::disk::Access;
 use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -148,6 +149,7 @@ impl RecordQueue {
     /// faster than the flush of the meta page that frees others.
     fn new_segment(&self, number: u64) -> Result<Arc<Segment>> {
         let ring = &self.ring;
+        self.give_up_avoided_files();
         if let Some(segment) = ring.recycle_mapped(self.free_below(), number)? {
             if self.should_reclaim_files() {
                 self.flush_notifier.notify();
@@ -164,6 +166,7 @@ impl RecordQueue {
         for min_files in [self.reclaim_threshold(), 1] {
             if self.reclaimable_files() >= min_files {
                 self.sync_meta(false)?;
+                self.give_up_avoided_files();
             }
             if let Some(segment) = ring.recycle(self.free_below(), number)? {
                 return Ok(segment);
@@ -174,6 +177,15 @@ impl RecordQueue {
             let _flushing = self.flushing.lock();
             ring.recycle(self.free_below(), number)?.ok_or(error)
         })
+    }
+
+    /// Gives up the free files on disks that are sick or slow.
+    fn give_up_avoided_files(&self) {
+        if self.directories.drives().has_several() {
+            for id in QueueFiles::of(&self.directories).avoided() {
+                self.ring.give_up(id, self.free_below());
+            }
+        }
     }
 
     /// Returns the segment below which files may be reused. It must be durable that they are free:

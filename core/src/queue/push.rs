@@ -105,17 +105,15 @@ impl RecordQueue {
         let end = self.end_after(start, bodies);
         debug_assert!(end > start, "a push has at least one record");
         self.check_space(start, end)?;
-        self.open_segments_to(&mut tail, end)?;
-        if self.live.is_each() || self.live.is_group() {
-            self.prepare_flush(&tail)?;
+        let needs_flush = self.live.is_each() || self.live.is_group();
+        if needs_flush && self.flushed.load() < tail.opened_at {
+            // The segments of an earlier process need descriptors too: see `prepare_flush`.
+            self.flush_before(tail.boundary(), Some(&mut tail))?;
         }
-        if tail.failed_end > start {
-            tail.erase_failed_push()?;
-        }
-        tail.is_fast = self.gauge.count_write(end - tail.end);
-        if let Err(error) = self.write_records(&mut tail, bodies, first_checksum) {
-            tail.discard_failed_push(end);
-            return Err(error);
+        if let Err(error) = self.write_push(&mut tail, bodies, first_checksum, (end, needs_flush)) {
+            self.fail_over(&mut tail, error, move |tail| {
+                self.write_push(tail, bodies, first_checksum, (end, needs_flush))
+            })?;
         }
         if self.live.drops_oldest() {
             self.save_first_records(&mut tail, bodies);
@@ -125,7 +123,7 @@ impl RecordQueue {
         let boundary = tail.boundary();
         if self.live.is_each() {
             // Readers must see only durable records.
-            self.flush_before(boundary)?;
+            self.flush_before(boundary, Some(&mut tail))?;
         }
         self.appended.publish(boundary.position);
         if let Some(first) = tail.open.front()
@@ -134,6 +132,30 @@ impl RecordQueue {
             tail.retire(self.live.is_group());
         }
         Ok((start, boundary))
+    }
+
+    /// Writes records that reach to `end`, without moving the tail.
+    #[inline(always)]
+    fn write_push(
+        &self,
+        tail: &mut QueueTail,
+        bodies: &[&[u8]],
+        first_checksum: u32,
+        (end, needs_flush): (Position, bool),
+    ) -> Result<()> {
+        self.open_segments_to(tail, end)?;
+        if needs_flush {
+            self.prepare_flush(tail)?;
+        }
+        if tail.failed_end > tail.end {
+            tail.erase_failed_push()?;
+        }
+        tail.is_fast = self.gauge.count_write(end - tail.end);
+        if let Err(error) = self.write_records(tail, bodies, first_checksum) {
+            tail.discard_failed_push(end);
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Returns the end of the last body if the first one is written at `at`.
@@ -188,12 +210,8 @@ impl RecordQueue {
     }
 
     /// Opens the file descriptors that the flush will need. If a push failed for lack of one after
-    /// writing its records, a retry would store them twice. Records of an earlier process are
-    /// flushed now, because their segments need descriptors too.
+    /// writing its records, a retry would store them twice.
     fn prepare_flush(&self, tail: &QueueTail) -> Result<()> {
-        if self.flushed.load() < tail.opened_at {
-            self.flush_before(tail.boundary())?;
-        }
         for open in &tail.open {
             open.segment.file()?;
         }

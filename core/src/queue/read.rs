@@ -91,6 +91,7 @@ impl RecordQueue {
     fn load_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
         if let Some((segment, _)) = &frames.current
             && segment.covers(position)
+            && !segment.is_moved()
         {
             return Ok(true);
         }
@@ -101,6 +102,7 @@ impl RecordQueue {
     fn map_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
         frames.current = None;
         let Some(segment) = self.ring.get(self.ring.number_of(position)) else {
+            frames.has_met_gap = true;
             return Ok(false);
         };
         // The process that writes the queue may remove the file, and needs its space then.
@@ -137,6 +139,27 @@ impl RecordQueue {
             at += FRAME_ALIGN_BYTES;
         }
         Ok(None)
+    }
+
+    /// Returns the end of the last valid record. Reads only records after `durable`.
+    pub fn find_end(
+        &self,
+        frames: &mut ReadBuffer,
+        durable: RecordBoundary,
+    ) -> Result<RecordBoundary> {
+        // The records of one push are recovered together or not at all.
+        let mut end = durable;
+        let mut at = durable;
+        while let Some(head) = self.read_frame(frames, at.position, Published::all())? {
+            if head.number != at.number {
+                break;
+            }
+            at = RecordBoundary::after(&head);
+            if !head.more {
+                end = at;
+            }
+        }
+        Ok(end)
     }
 
     /// Returns the first valid record at or after `from`, or the end of the queue.

@@ -14,6 +14,8 @@ pub struct ReadBuffer {
     /// Offset of the last body in the mapping. None if it was copied to `gathered`.
     pub body_at: Option<u64>,
     pub gathered: Vec<u8>,
+    /// A read has needed a segment without a file.
+    pub has_met_gap: bool,
 }
 
 impl ReadBuffer {

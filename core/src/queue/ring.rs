@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::directory::Directories;
+use spanlog_engine::directory::{Directories, Removal};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::name::segment_name;
@@ -154,6 +154,36 @@ impl Ring {
         let mut files = self.files.lock();
         files.push(number, directory);
         files.activate(number, segment);
+    }
+
+    /// Makes `copy` the file of its segment. Requires: the caller holds the old one.
+    pub fn replace(&self, copy: &Arc<Segment>) {
+        let number = self.number_of(copy.base());
+        let directory = self.index_of(copy.directory());
+        let mut files = self.files.lock();
+        files.directories.insert(number, directory);
+        files.activate(number, copy);
+    }
+
+    /// Returns true if the directory `id` has one of the files.
+    #[must_use]
+    pub fn has_file_in(&self, id: u64) -> bool {
+        let directory = self.index_of(id);
+        self.files.lock().directories.values().any(|other| *other == directory)
+    }
+
+    /// Leaves the unused files before `below` in the directory `id` to the next check of that
+    /// directory, which removes them. Files elsewhere can take their part of the capacity.
+    pub fn give_up(&self, id: u64, below: u64) {
+        let directory = self.index_of(id);
+        let mut files = self.files.lock();
+        while let Some(number) =
+            files.oldest_unused(below, |at| files.directories[&at] == directory)
+        {
+            let path = self.location(number, directory).path;
+            self.owner.drives().remove_later(id, &path, Removal::Incomplete);
+            files.remove(number);
+        }
     }
 
     fn index_of(&self, directory: u64) -> u16 {

@@ -1,12 +1,13 @@
 //! Faults of a whole disk, which last until they are ended or the queue is reopened.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use spanlog::ErrorKind;
-use spanlog::internal::disk::Disk;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::{ErrorKind, Queue};
 
 use super::{Checked, QueueWorld, ROOT, UNLIMITED_BYTES, ensure};
-use crate::fault_disk::Conditions;
+use crate::fault_disk::{Conditions, FaultDisk};
 use crate::scheduler::Delay;
 use crate::simulation::{describe, open_all, random_sector};
 
@@ -70,6 +71,42 @@ impl QueueWorld {
             LastingFault::ReadOnly => self.mem.set_read_only(&mount, true),
         }
         self.disk.set_conditions(self.conditions.clone());
+        Ok(())
+    }
+
+    /// Takes a disk from a `copy` of the closed queue, before its opening or after it. Checks that
+    /// it continues after its `pushed` records, and has all of them when the disk is back.
+    pub(super) fn check_lost_disk(&self, copy: MemDisk, pushed: u64) -> Checked {
+        if self.dirs.len() == 1 {
+            return Ok(());
+        }
+        // A clone, so that the rest of the run does not depend on this check.
+        let mut rng = self.rng.clone();
+        let dir = &self.dirs[rng.usize(..self.dirs.len())];
+        let options = self.options.clone().capacity(64 * self.options.segment_size).max_maps(64);
+        let open =
+            |disk: Arc<dyn Disk>| Queue::open_on(disk, self.clock.clone(), ROOT, options.clone());
+        let mem = Arc::new(copy);
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let unmounted = rng.bool().then(|| dir.clone());
+        disk.set_conditions(Conditions { unmounted: unmounted.clone(), ..Conditions::default() });
+        let queue = match open(disk.clone()) {
+            Err(error) if error.kind() == ErrorKind::Offline && unmounted.is_some() => {
+                return Ok(());
+            }
+            opened => opened.map_err(|error| format!("open a copy: {error}"))?,
+        };
+        let push = |len| queue.push(&vec![7; len]).and_then(|_| queue.flush());
+        push(1).map_err(|error| format!("push to a copy: {error}"))?;
+        disk.kill_disk(dir);
+        for _ in 0..4 {
+            push(rng.usize(..6000)).map_err(|error| format!("push without {dir:?}: {error}"))?;
+        }
+        let crashed = Arc::new(mem.crash(&mut || rng.bool()));
+        let whole = open(crashed).map_err(|error| format!("open with {dir:?} again: {error}"))?;
+        let found = whole.stat().unwrap().pushed;
+        ensure!(found == pushed + 5, "without {dir:?}, {pushed} + 5 records became {found}");
+        ensure!(whole.verify().is_ok_and(|report| report.is_sound), "{dir:?} has returned corrupt");
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use super::inventory::{Inventory, holds_records};
 use super::retention::Directory;
 use super::watermarks::SavedWatermarks;
 use crate::base::offsets::Position;
+use crate::directory::registry::NO_QUEUE_FILES;
 use crate::disk::{Access, Disk, EntryKind, HEAD_BYTES};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentLocation;
@@ -95,7 +96,9 @@ fn apply_cut(directories: &Directories, change: &ChangeGuard<'_>, row: Directory
         return Err(drive.offline_error());
     }
     let disk = directories.drives.disk_of(id);
-    drive.call(move || remove_cut_files(disk.as_ref(), &row))?;
+    // The recovery of a record queue saves nothing after its end either.
+    let saves = directories.registry().queue_file_len != NO_QUEUE_FILES;
+    drive.call(move || remove_cut_files(disk.as_ref(), &row, saves))?;
     change.save_registry(|registry| {
         for row in registry.directories.iter_mut().filter(|row| row.id == id) {
             row.cut = None;
@@ -105,7 +108,7 @@ fn apply_cut(directories: &Directories, change: &ChangeGuard<'_>, row: Directory
     Ok(())
 }
 
-fn remove_cut_files(disk: &dyn Disk, row: &Directory) -> Result<()> {
+fn remove_cut_files(disk: &dyn Disk, row: &Directory, saves_records: bool) -> Result<()> {
     for entry in disk.list(&row.path)? {
         let Some(base) = parse_segment_file(&entry.name) else { continue };
         if entry.kind != EntryKind::File || !row.is_cut(base) {
@@ -115,7 +118,8 @@ fn remove_cut_files(disk: &dyn Disk, row: &Directory) -> Result<()> {
         if row.role == Role::ReadOnly {
             return Err(Error::new(ErrorKind::Invalid, "the directory is read-only").at(&path));
         }
-        if entry.len > 0
+        if saves_records
+            && entry.len > 0
             && holds_records(disk, &SegmentLocation::of(&entry, base, path.clone(), row.id))?
         {
             let saved = set_aside(disk, &path)?;

@@ -89,8 +89,7 @@ impl Directories {
     /// them unless the options are read-only.
     ///
     /// # Errors
-    /// See [`resolve`]; `Offline` if a record queue lacks a directory;
-    /// `Locked` if another process uses one.
+    /// See [`resolve`]; `Locked` if another process uses one.
     pub fn find(
         disk: &Arc<dyn Disk>,
         clock: &Arc<Clock>,
@@ -519,11 +518,6 @@ fn lock(
     found: &[Directory],
     requested_count: usize,
 ) -> Result<BTreeMap<u64, Lock>> {
-    // For a store, recovery decides.
-    let is_queue = options.queue_file_size == NO_QUEUE_FILES;
-    if !options.allow_offline && is_queue {
-        check_present(found, "")?;
-    }
     if options.read_only {
         return Ok(BTreeMap::new());
     }

@@ -236,37 +236,6 @@ fn a_record_queue_avoids_a_frozen_disk() {
     known_fault("frozen-disk-stops-a-record-queue", waited_ms <= PATIENCE_MS);
 }
 
-/// Without reserved blocks, as on btrfs, a write to an existing segment can find no space.
-#[test]
-fn a_record_queue_leaves_a_full_disk() {
-    let machine = Machine::default();
-    machine.disk.set_sparse(true);
-    let options = QueueOptions::new().segment_size(64 << 10).background(false);
-    let queue = machine.open_queue(options.directory("/d0").directory("/d1"));
-    queue.push(b"first").unwrap();
-    let over_quota = vec!["/d0".into()];
-    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
-    known_fault("full-disk-stops-a-record-queue", queue.push(&[7; 8000]).is_ok());
-}
-
-#[test]
-fn a_record_queue_avoids_a_slow_disk() {
-    let machine = Machine::default();
-    let options = QueueOptions::new().segment_size(4096).background(false);
-    let queue = machine.open_queue(options.directory("/d0").directory("/d1"));
-    machine.disk.set_latency(&machine.clock, &["/d0"], 500);
-    let mut slow_flushes = 0;
-    for round in 0..100 {
-        queue.push(&[7; 1000]).unwrap();
-        let start_ms = machine.clock.now_ms();
-        queue.flush().unwrap();
-        slow_flushes += u32::from(round >= 50 && machine.clock.now_ms() > start_ms);
-        queue.ack_up_to(queue.pop(Duration::ZERO).unwrap().unwrap().end).unwrap();
-        queue.run().unwrap();
-    }
-    known_fault("slow-disk-keeps-a-record-queue", slow_flushes == 0);
-}
-
 #[test]
 fn a_disk_that_was_only_busy_is_not_called_slow() {
     let machine = Machine::default();
@@ -446,7 +415,7 @@ fn a_new_root_knows_the_ends_of_many_expired_queues() {
 fn a_record_queue_opens_without_a_disk() {
     let machine = Machine::default();
     let options = QueueOptions::new().segment_size(4096).directory("/d0").directory("/d1");
-    machine.open_queue(options.clone()).close().unwrap();
+    machine.open_queue(options.clone()).push(&[7; 8000]).unwrap();
     machine.set_unmounted(Some(Path::new("/d1")));
     let opened = spanlog::Queue::open_on(machine.disk, machine.clock, ROOT, options);
     known_fault("missing-disk-stops-a-record-queue", opened.is_ok());

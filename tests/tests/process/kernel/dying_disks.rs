@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::OsDisk;
-use spanlog::{Cursor, CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{
+    Cursor, CursorOptions, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store,
+};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::fixed_clock;
@@ -124,4 +126,29 @@ fn the_active_disk_may_die_together_with_the_program() {
         disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
         disk.fail_from(1);
     }
+}
+
+#[test]
+fn a_record_queue_outlives_all_disks_but_one() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
+    let dirs = disks.iter().map(|disk| disk.dir().join("queue"));
+    let options = dirs.fold(QueueOptions::new().segment_size(256 << 10), QueueOptions::directory);
+    let queue = Queue::open(top.path().join("root"), options.clone()).unwrap();
+    for disk in &disks[1..] {
+        for number in 0..3 * ROUND {
+            if number == ROUND {
+                disk.shut_down().unwrap();
+            }
+            queue.push(&body(number)).unwrap();
+            if number % 100 == 0 {
+                queue.flush().unwrap();
+            }
+            let record = queue.pop(Duration::ZERO).unwrap().unwrap();
+            assert_eq!(*record.body, body(number));
+            queue.ack_up_to(record.end).unwrap();
+        }
+    }
+    queue.close().unwrap();
+    Queue::open(top.path().join("root"), options).unwrap().push(b"next").unwrap();
 }

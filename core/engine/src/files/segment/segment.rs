@@ -192,7 +192,9 @@ impl Segment {
     }
 
     /// Returns true if a copy has replaced the segment.
-    pub(crate) fn is_moved(&self) -> bool {
+    #[inline]
+    #[must_use]
+    pub fn is_moved(&self) -> bool {
         self.moved_to.get().is_some()
     }
 

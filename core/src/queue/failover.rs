@@ -1,0 +1,96 @@
+//! Failover: moves the segments that are not durable yet off a disk that fails or is full.
+//!
+//! As in a store, a file is never flushed again after a failure, and its copy is only used if all
+//! records that were not durable are valid. Older segments stay where they are.
+
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::QueueFiles;
+use spanlog_engine::disk::is_out_of_resources;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::LogState;
+
+use crate::queue::read_buffer::ReadBuffer;
+use crate::queue::record_queue::RecordQueue;
+use crate::queue::tail::QueueTail;
+
+impl RecordQueue {
+    /// Repeats `work`, which has failed with `error`, as long as the end of the queue can leave the
+    /// disk that is to blame.
+    #[cold]
+    pub fn fail_over(
+        &self,
+        tail: &mut QueueTail,
+        mut error: Error,
+        mut work: impl FnMut(&mut QueueTail) -> Result<()>,
+    ) -> Result<()> {
+        let mut directories = self.directories.registry().directories;
+        while directories.len() > 1 && is_of_disk(&error) && !self.status.is(LogState::Poisoned) {
+            let Some(path) = error.path() else { break };
+            let Some(at) = directories
+                .iter()
+                .position(|row| path == row.path || path.parent() == Some(&row.path))
+            else {
+                break;
+            };
+            let directory = directories.swap_remove(at);
+            if !QueueFiles::of(&self.directories).leave(directory.id, &error) {
+                break;
+            }
+            log::warn!("the queue leaves {}: {error}", directory.path.display());
+            // A target that is never reached, so that no segment is preallocated meanwhile.
+            let moved = self
+                .allocated
+                .wait_or_run(Position::MAX_STORED, || Err(self.move_segments(tail, directory.id)));
+            if let Err(Err(cause)) = moved {
+                log::warn!("cannot move the end of the queue: {cause}");
+                break;
+            }
+            let Err(again) = work(tail) else { return Ok(()) };
+            error = again;
+        }
+        Err(error)
+    }
+
+    /// Replaces the files of the directory `id` that the next flushes would need.
+    fn move_segments(&self, tail: &mut QueueTail, id: u64) -> Result<()> {
+        let _flushing = self.flushing.lock();
+        let ring = &self.ring;
+        let start = self.meta.lock().start;
+        // The copies lack the records that are acknowledged, which may be unreadable.
+        self.sync_meta(false)?;
+        let durable = self.flushed_boundary().max(start);
+        let later = (ring.number_of(durable.position)..ring.end()).filter_map(|at| ring.get(at));
+        let segments: Vec<_> = later.filter(|segment| segment.directory() == id).collect();
+        // Another thread may have had the same error.
+        let Some((first, last)) = segments.first().zip(segments.last()) else { return Ok(()) };
+        let files = QueueFiles::of(&self.directories);
+        let mut copies = Vec::new();
+        for segment in &segments {
+            self.evict_for(segment);
+            copies.push(files.copy(segment, start.position..tail.end)?);
+        }
+        // After a failed flush, the system may drop pages. They never become valid again.
+        let found = self.find_end(&mut ReadBuffer::default(), durable)?.position;
+        if found < tail.end {
+            return Err(self.corrupt(found));
+        }
+        files.mark(id, first.base()..=last.base(), ring.base_of(ring.number_of(start.position)))?;
+        tail.open.retain(|open| open.segment.directory() != id);
+        let mut outcome = tail.erase_failed_push();
+        tail.open.clear();
+        self.preallocated.lock().clear();
+        self.allocated.reset(ring.base_of(ring.number_of(tail.end)));
+        for (old, copy) in segments.iter().zip(&copies) {
+            outcome = outcome.and_then(|()| files.replace(old, copy)).map(|()| ring.replace(copy));
+        }
+        outcome.inspect_err(|error| self.fail(&format!("cannot move a segment: {error}")))
+    }
+}
+
+fn is_of_disk(error: &Error) -> bool {
+    match error.kind() {
+        _ if is_out_of_resources(error) => false,
+        ErrorKind::Full => error.raw_os_error().is_some(),
+        kind => matches!(kind, ErrorKind::Io | ErrorKind::Offline),
+    }
+}

@@ -96,12 +96,7 @@ impl Trial<'_> {
         self.mem.lose(&self.world.root);
         let paths = expected.0.iter().map(|(path, _)| path);
         let options = paths.fold(options(self.world).adopt(true), Options::directory);
-        let keeps_files = expected.0.iter().any(|(_, role)| *role == Role::ReadOnly);
-        let store = match self.world.open_on(&self.disk, options) {
-            // A read-only directory keeps expired segments: `expired-segment-stops-an-opening`.
-            Err(error) if error.range().is_some() && keeps_files => return Ok(()),
-            opened => opened?,
-        };
+        let store = self.world.open_on(&self.disk, options)?;
         let found = (roles(&store)?, store.options().retention);
         ensure!(Survival, found == expected, "a new root has {found:?}, expected {expected:?}");
         for queue in queues {

@@ -11,6 +11,7 @@ use spanlog::report::Usage;
 use spanlog::{CursorOptions, ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{append, bare_options, check, files, numbers, open, options};
 
@@ -307,4 +308,24 @@ fn a_store_that_may_be_a_backup_gets_its_snapshot_with_the_next_append() {
     append(&open(&mem, bare_options()).unwrap(), next..next + 1);
     mem.lose(Path::new("/store/.spanlog/journal"));
     assert_eq!(open(&mem, bare_options()).unwrap().state("vote").unwrap().unwrap(), b"1");
+}
+
+/// Seed 20001000. The disk has kept a segment just before the start, or further from it.
+#[test]
+fn expired_segments_stay_deleted_without_the_saved_start() {
+    for deleted in [1, 3] {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        append(&store, 0..100);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        let start = store.segments().unwrap()[deleted].base;
+        machine.mem.set_read_only(Path::new("/d0"), true);
+        assert_eq!(store.trim(start).unwrap(), start);
+        store.close().unwrap();
+        machine.mem.set_read_only(Path::new("/d0"), false);
+        assert!(machine.mem.stat(Path::new("/d0/00000000000000000000")).unwrap().is_some());
+        machine.mem.lose(Path::new("/store/.spanlog/marks"));
+        assert_eq!(machine.open(options()).watermarks().unwrap().start, start);
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive, Machine, SLICE};
 use crate::directory::health::{RootHealth, Symptom};
@@ -54,6 +55,8 @@ pub(super) struct Manifests {
     pub(super) ends: Option<Vec<u8>>,
     /// Whether the ceilings may be too low. `None` until they are written or given up.
     pub(super) voids_ceilings: Option<bool>,
+    /// The saved start of the log.
+    pub(super) start: Position,
     /// What each directory has, by id, without its number.
     pub(super) written: BTreeMap<u64, Vec<u8>>,
 }

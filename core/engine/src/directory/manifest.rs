@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::offsets::Position;
 use crate::directory::directories::Directories;
 use crate::directory::drive::{CALL_LIMIT, Drive};
 use crate::directory::drives::HeldLocks;
 use crate::directory::registry::{NO_QUEUE_FILES, Registry};
+use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::Disk;
 use crate::error::{ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
@@ -30,6 +32,8 @@ pub(crate) struct Manifest {
     pub(crate) ends: Vec<u8>,
     /// The root has failed, and may still have ceilings that the log has passed.
     voids_ceilings: bool,
+    /// The start of the log if a directory may have kept earlier segments, or else 0.
+    start: Position,
 }
 
 impl Manifest {
@@ -62,8 +66,14 @@ impl Manifest {
             row.cut = None;
         }
         let policy = directories.options.encode();
+        let is_tidy = registry.directories.iter().all(|row| row.is_online())
+            && directories.drives.expired_files().is_empty();
+        // Otherwise each deletion would write to all disks.
+        let start =
+            if is_tidy { Position::ZERO } else { directories.drives.state.lock().manifests.start };
         let voids_ceilings = directories.drives.state.lock().manifests.voids_ceilings == Some(true);
-        let mut manifest = Self { registry: registry.encode(), policy, ends, voids_ceilings };
+        let mut manifest =
+            Self { registry: registry.encode(), policy, ends, voids_ceilings, start };
         if manifest.len_bytes() <= MAX_BYTES {
             return (manifest, true);
         }
@@ -132,8 +142,24 @@ pub(crate) fn confirm_ceilings(directories: &Directories) {
 
 /// Returns true if the latest manifest that can be read voids the ceilings.
 pub(crate) fn are_ceilings_void(directories: &Directories) -> bool {
-    let latest = read_all(directories).into_values().max_by_key(|(number, _)| *number);
-    latest.is_some_and(|(_, manifest)| manifest.voids_ceilings)
+    read_latest(directories).is_some_and(|manifest| manifest.voids_ceilings)
+}
+
+/// Sets the start of the log for the next manifest. Requires: the root has saved it.
+pub(crate) fn set_manifest_start(directories: &Directories, start: Position) {
+    directories.drives.state.lock().manifests.start = start;
+}
+
+/// Returns watermarks that only have the start of the log, if the latest manifest has that.
+pub(crate) fn manifest_watermarks(directories: &Directories) -> Option<SavedWatermarks> {
+    let start = read_latest(directories)?.start;
+    let is_set = Position::ZERO < start && start <= Position::MAX_STORED;
+    is_set.then(|| SavedWatermarks { start, ..SavedWatermarks::default() })
+}
+
+fn read_latest(directories: &Directories) -> Option<Manifest> {
+    let (_, latest) = read_all(directories).into_values().max_by_key(|(number, _)| *number)?;
+    Some(latest)
 }
 
 /// Brings the manifests up to date, unless the directories are being changed. Those that cannot be

@@ -72,8 +72,8 @@ pub(crate) use cut::{apply_cuts, cut_missing, drop_outdated_cuts};
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use manifest::{
-    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, save_manifests,
-    set_manifest_ends, void_ceilings,
+    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_watermarks,
+    save_manifests, set_manifest_ends, set_manifest_start, void_ceilings,
 };
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

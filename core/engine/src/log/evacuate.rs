@@ -110,11 +110,21 @@ pub fn end_incomplete_segment(log: &Log) -> Result<()> {
 
 /// Has the next append end the open segment if its disk is slow. Filling it could take hours.
 pub(crate) fn leave_slow_disk(log: &Log) {
-    let Some(id) = log.snapshot().last().map(|last| last.directory()) else { return };
+    let Some(last) = log.snapshot().last().cloned() else { return };
+    if !log.directories.drives().is_avoided(last.directory()) {
+        return;
+    }
+    // A follower must not end a segment early, so it moves it.
+    if log.status.is(LogState::Following) {
+        let mut flusher = log.flusher();
+        let is_last = log.snapshot().last().is_some_and(|current| Arc::ptr_eq(current, &last));
+        if is_last && log.flushed() < last.end() && log.admit(Purpose::Copy).is_ok() {
+            flusher.try_move(&last, Extent::durable(log, &last), MoveReason::Draining);
+        }
+        return;
+    }
     // An append may hang with the lock. The next probe tries again.
-    if log.directories.drives().is_avoided(id)
-        && let Some(mut tail) = log.tail.try_lock()
-    {
+    if let Some(mut tail) = log.tail.try_lock() {
         tail.limit = tail.limit.min(tail.end + PADDING_BYTES);
     }
 }

@@ -28,7 +28,7 @@ use crate::record::PADDING_BYTES;
 pub(super) enum MoveReason {
     /// Its disk has failed or hangs. The directory is taken offline.
     Failed(Error),
-    /// The directory is drained, and a follower must not end the segment with a padding.
+    /// The directory is drained or slow, and a follower must not end the segment with a padding.
     Draining,
     /// Its disk has no space for the next write. The segment avoids the directories with these
     /// ids, among them its own. They stay online.
@@ -67,7 +67,7 @@ pub(super) fn fail_over(
     match &reason {
         MoveReason::Failed(cause) if is_out_of_resources(cause) => return Err(cause.duplicate()),
         MoveReason::Failed(cause) => log::warn!("moving {path} to another directory: {cause}"),
-        MoveReason::Draining => log::info!("moving {path} out of its draining directory"),
+        MoveReason::Draining => log::info!("moving {path} to another directory"),
         MoveReason::Full(_) => log::warn!("moving {path} to another directory: its disk is full"),
     }
     let copy = match relocate_readable(log, segment, extent, &mut reason) {

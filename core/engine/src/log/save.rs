@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
+use crate::directory::set_manifest_start;
 use crate::error::Result;
 use crate::log::{Log, LogState};
 
@@ -54,7 +55,7 @@ impl Log {
         if had_forgotten && written.is_err() {
             self.saved.has_forgotten_failed.store(true, Ordering::Release);
         }
-        written
+        written.map(|()| set_manifest_start(&self.directories, start))
     }
 
     /// Saves that the log is poisoned, if possible: the system may show lost pages as written, and

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    drop_outdated_cuts, holds_segments, is_lost, read_registry, refuse_dledger_root,
-    refuse_segment_directory, split_lists, with_reserve,
+    drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks, read_registry,
+    refuse_dledger_root, refuse_segment_directory, split_lists, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -244,14 +244,15 @@ impl Survey {
         // Before the segments are listed: those below it are never replaced.
         let acknowledged = read_acknowledged(disk.as_ref(), &private_dir(root).join(ACKNOWLEDGED))?;
         let watermarks = read_watermarks(disk.as_ref(), root)?;
-        let mut inventory = directories.inventory(watermarks.as_ref())?;
+        let known = watermarks.clone().or_else(|| manifest_watermarks(&directories));
+        let mut inventory = directories.inventory(known.as_ref())?;
         if let Some(saved) = &watermarks
             && drop_outdated_cuts(&directories, &inventory, saved)?
         {
             inventory = directories.inventory(Some(saved))?;
         }
         if directories.settle_doubts(&inventory) {
-            inventory = directories.inventory(watermarks.as_ref())?;
+            inventory = directories.inventory(known.as_ref())?;
         }
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
         let has_log = watermarks.is_some() || !inventory.segments.is_empty();

@@ -112,45 +112,6 @@ fn the_end_of_a_crash_returns_in_a_read_only_directory() {
     assert!(survivors(&store).errors.is_empty());
 }
 
-/// Found by seed 20001000.
-#[test]
-fn the_start_of_the_log_outlives_one_file() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..100);
-    let first = store.segments().unwrap().remove(0).path;
-    let bytes = disk.read(&first).unwrap().unwrap();
-    trim_all(&store);
-    drop(store);
-    // A disk that is offline during the deletion keeps the file.
-    disk.write(&first, &bytes);
-    open(&Arc::new(disk.kill()), options()).unwrap();
-
-    disk.lose(&Path::new(ROOT).join(".spanlog/marks"));
-    let refusal = open(&disk, options()).err().map(|error| error.kind());
-    assert!(matches!(refusal, None | Some(ErrorKind::Offline)), "{refusal:?}");
-    known_fault("expired-segment-stops-an-opening", refusal.is_none());
-
-    open(&Arc::new(disk.kill()), options().allow_offline(true)).unwrap();
-    disk.lose(&first);
-    open(&disk, options()).unwrap();
-}
-
-#[test]
-fn an_expired_segment_stays_deleted_without_the_saved_start() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..100);
-    let segments = store.segments().unwrap();
-    let bytes = disk.read(&segments[0].path).unwrap().unwrap();
-    let start = store.trim(segments[1].base).unwrap();
-    drop(store);
-    disk.write(&segments[0].path, &bytes);
-    disk.lose(&Path::new(ROOT).join(".spanlog/marks"));
-    let store = open(&disk, options()).unwrap();
-    known_fault("expired-segment-returns", store.watermarks().unwrap().start == start);
-}
-
 #[test]
 fn reserved_offsets_outlive_one_file() {
     let disk = Arc::new(MemDisk::new());

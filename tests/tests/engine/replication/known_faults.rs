@@ -8,7 +8,7 @@ use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC};
 
-use super::{Machine, pair, wait_for, wait_for_followers};
+use super::{Machine, pair, wait_for_followers};
 
 /// The clock of the standby stands still, so the power fails before its next checkpoint. Reporting
 /// the corruption would be right too.
@@ -41,25 +41,4 @@ fn a_crashed_standby_keeps_acknowledged_messages_after_a_corrupt_one() {
         }
     };
     known_fault("crashed-follower-truncates-at-damage", is_right);
-}
-
-#[test]
-fn a_follower_leaves_a_slow_disk() {
-    let [first, second] = pair();
-    let leader = first.with(&[("min_followers", "1")]).open();
-    let machine = spanlog_tests::machine::Machine::default();
-    let follower = machine.open(second.options.directory("/d0").directory("/d1"));
-    wait_for_followers(&leader, 1);
-    let append = || leader.append(&Message::new(TOPIC, 0, b"paid")).unwrap();
-    append();
-    let path = follower.segments().unwrap().remove(0).path;
-    machine.disk.set_latency(&machine.clock, &[path.parent().unwrap().to_str().unwrap()], 500);
-    // No more, because a slow flush would move the clock during the trial of the other disk.
-    for _ in 0..3 {
-        append();
-    }
-    machine.disk.set_latency(&machine.clock, &[], 0);
-    wait_for(&follower, |_| follower.disks().unwrap().iter().any(|disk| disk.slow.is_some()));
-    append();
-    known_fault("slow-disk-keeps-a-follower", follower.segments().unwrap()[0].path != path);
 }

@@ -11,6 +11,7 @@ mod policy;
 mod raw;
 mod roles;
 mod simulation;
+mod slow_disk;
 mod strangers;
 mod unacknowledged;
 

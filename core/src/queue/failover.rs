@@ -4,9 +4,11 @@
 //! records that were not durable are valid. Older segments stay where they are.
 
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::QueueFiles;
 use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::StoreFile;
 use spanlog_engine::log::LogState;
 
 use crate::queue::read_buffer::ReadBuffer;
@@ -62,7 +64,9 @@ impl RecordQueue {
         let later = (ring.number_of(durable.position)..ring.end()).filter_map(|at| ring.get(at));
         let segments: Vec<_> = later.filter(|segment| segment.directory() == id).collect();
         // Another thread may have had the same error.
-        let Some((first, last)) = segments.first().zip(segments.last()) else { return Ok(()) };
+        if segments.is_empty() {
+            return Ok(());
+        }
         let files = QueueFiles::of(&self.directories);
         let mut copies = Vec::new();
         for segment in &segments {
@@ -70,11 +74,12 @@ impl RecordQueue {
             copies.push(files.copy(segment, start.position..tail.end)?);
         }
         // After a failed flush, the system may drop pages. They never become valid again.
-        let found = self.find_end(&mut ReadBuffer::default(), durable)?.position;
+        let mut frames = ReadBuffer { is_wary: true, ..ReadBuffer::default() };
+        let found = self.find_end(&mut frames, durable, Published::until(tail.end))?.position;
         if found < tail.end {
             return Err(self.corrupt(found));
         }
-        files.mark(id, first.base()..=last.base(), ring.base_of(ring.number_of(start.position)))?;
+        files.mark(id, &copies)?;
         tail.open.retain(|open| open.segment.directory() != id);
         let mut outcome = tail.erase_failed_push();
         tail.open.clear();
@@ -90,7 +95,8 @@ impl RecordQueue {
 fn is_of_disk(error: &Error) -> bool {
     match error.kind() {
         _ if is_out_of_resources(error) => false,
-        ErrorKind::Full => error.raw_os_error().is_some(),
+        // Not a threshold, which names no file.
+        ErrorKind::Full => error.path().and_then(StoreFile::of).is_some(),
         kind => matches!(kind, ErrorKind::Io | ErrorKind::Offline),
     }
 }

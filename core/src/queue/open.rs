@@ -11,8 +11,8 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::base::watermark::{Published, Watermark};
 use spanlog_engine::directory::{
-    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QueueFiles, Registry,
-    check_present, claim_links, create_root, read_registry, refuse_segment_directory,
+    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QueueFiles, Registry, claim_links,
+    create_root, read_registry, refuse_segment_directory,
 };
 use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
@@ -306,18 +306,20 @@ impl RecordQueue {
         let durable = self.flushed_boundary().max(start);
         self.check_segments_exist(start, durable)?;
         let mut frames = ReadBuffer::default();
-        let end = self.find_end(&mut frames, durable)?;
+        let end = self.find_end(&mut frames, durable, Published::all())?;
         // Without a meta page, not even the start is known.
         if frames.has_met_gap && !recovery.was_clean || self.meta.lock().capacity_segments == 0 {
-            self.require_directories()?;
+            QueueFiles::of(&self.directories).require_directories()?;
         }
         drop(frames);
         assert!(end >= durable, "recovery keeps every durable record");
         recovery.found_records = end.number - durable.number;
         if !self.options.read_only {
-            let tail = self.ring.number_of(end.position);
-            let unused = self.ring.base_of(tail + u64::from(self.ring.has(tail)));
-            QueueFiles::of(&self.directories).discard_unused(found, unused)?;
+            if !self.directories.drives().offline().is_empty() {
+                // A power failure must not bring back the need for a missing file.
+                self.meta.lock().file()?.sync()?;
+            }
+            QueueFiles::of(&self.directories).discard_unused(found)?;
             self.clean_tail(start, durable, end)?;
             self.remove_excess_files(start, end)?;
         }
@@ -358,10 +360,6 @@ impl RecordQueue {
         Ok(found.unwrap_or(start))
     }
 
-    fn require_directories(&self) -> Result<()> {
-        check_present(&self.directories.all(), "records of the queue may be there")
-    }
-
     /// Fails if a segment between the start and the last durable position is missing.
     fn check_segments_exist(&self, start: RecordBoundary, durable: RecordBoundary) -> Result<()> {
         let ring = &self.ring;
@@ -373,7 +371,7 @@ impl RecordQueue {
         match missing {
             None => Ok(()),
             Some(number) => {
-                self.require_directories()?;
+                QueueFiles::of(&self.directories).require_directories()?;
                 let text = "a segment file is missing; is one of the queue's directories offline?";
                 Err(Error::new(ErrorKind::Offline, text)
                     .at(&self.root)

@@ -111,7 +111,8 @@ impl RecordQueue {
             return Ok(());
         }
         let file = segment.file()?;
-        let is_empty = segment.base() >= self.appended.load();
+        // After a failover, one with a durable name may have a push that is not published yet.
+        let is_empty = segment.base() >= self.appended.load() && !segment.is_name_durable();
         if !file.is_reserved() {
             let reserved = file.reserve();
             if reserved.is_err()

@@ -46,7 +46,10 @@ impl RecordQueue {
         // The record after the next one, if they are as long as this one.
         map.prefetch(from + 2 * head.frame_bytes(), head.len + FRAME_HEAD_BYTES as u32);
         // In a read-only queue, the file may be reused at any time: only a copy stays valid.
-        let bytes = if self.options.zero_copy && body.end <= segment_len && !self.options.read_only
+        let bytes = if self.options.zero_copy
+            && body.end <= segment_len
+            && !self.options.read_only
+            && !frames.is_wary
         {
             frames.body_at = Some(body.start);
             let bytes = map.bare_bytes(body, visible.relative_to(segment.base()));
@@ -112,8 +115,10 @@ impl RecordQueue {
             self.evict_for(&segment);
             segment.map()?
         };
-        let resident = map.populate(0..segment.len_bytes(), Access::Read);
-        resident.map_err(|error| error.at(segment.path()))?;
+        if !frames.is_wary {
+            let resident = map.populate(0..segment.len_bytes(), Access::Read);
+            resident.map_err(|error| error.at(segment.path()))?;
+        }
         frames.current = Some((segment, map));
         Ok(true)
     }
@@ -146,11 +151,12 @@ impl RecordQueue {
         &self,
         frames: &mut ReadBuffer,
         durable: RecordBoundary,
+        visible: Published,
     ) -> Result<RecordBoundary> {
         // The records of one push are recovered together or not at all.
         let mut end = durable;
         let mut at = durable;
-        while let Some(head) = self.read_frame(frames, at.position, Published::all())? {
+        while let Some(head) = self.read_frame(frames, at.position, visible)? {
             if head.number != at.number {
                 break;
             }

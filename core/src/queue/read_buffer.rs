@@ -16,6 +16,8 @@ pub struct ReadBuffer {
     pub gathered: Vec<u8>,
     /// A read has needed a segment without a file.
     pub has_met_gap: bool,
+    /// A disk has failed, so only the bytes of the records are touched, and only by a copy.
+    pub is_wary: bool,
 }
 
 impl ReadBuffer {

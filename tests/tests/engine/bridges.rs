@@ -207,7 +207,7 @@ fn a_cursor_holds_the_jobs_that_it_has_skipped() {
     let workers = store.cursor(TOPIC, "workers", holding).unwrap();
     finish_jobs(&workers);
     machine.probe_after(&store, 3_600_000);
-    store.run(Task::Clean).unwrap();
+    store.clean(None).unwrap();
     assert!(store.watermarks().unwrap().start.get() > 0, "finished segments are deleted");
     bring_back(&machine, &store);
     assert_eq!(finish_jobs(&workers), (1, 0));

@@ -137,9 +137,15 @@ fn a_missing_last_segment_is_detected_and_can_be_abandoned() {
 fn an_offline_directory_can_be_removed() {
     for (is_closed, dir) in [true, false].into_iter().flat_map(|c| DIRS.map(|dir| (c, dir))) {
         println!("closed: {is_closed}, without {dir}");
-        let original = TestStore::new(is_closed);
+        let mut original = TestStore::new(is_closed);
         let dir = Path::new(dir);
         let readable = readable_without(&original, dir);
+        for last in MESSAGES - QUEUES..MESSAGES {
+            if !is_closed && (original.last.starts_with(dir) || !readable.contains(&last)) {
+                // The first message of the queue has reserved 16 more offsets.
+                original.next_offsets[(last % QUEUES) as usize] = 17;
+            }
+        }
         assert!(!readable.is_empty() && readable.len() < MESSAGES as usize);
         let remaining = original.without(dir);
         let store = open(&remaining, bare_options().allow_offline(true)).unwrap();

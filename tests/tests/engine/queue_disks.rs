@@ -160,6 +160,7 @@ fn pushes_and_readers_continue_when_the_active_disk_dies() {
         let queue = open(&machine, options().durability(durability).capacity(4 * 4096));
         // The reader now has the old file.
         assert_eq!(pop_lengths(&queue), [5, 6]);
+        queue.flush().unwrap();
         machine.shut_down(Path::new(DIRS[0]));
         for len in 1000..1040 {
             queue.push(&vec![7; len]).unwrap();

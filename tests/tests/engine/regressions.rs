@@ -239,7 +239,8 @@ fn padding_without_a_following_record_is_flushed() {
     let store = open(&faults, options()).unwrap();
     let large = vec![7; 3500];
     store.append_durable(&Message::new(TOPIC, 0, &large)).unwrap();
-    fail_writes(&faults, 2);
+    // The ceiling of the new segment and the padding come first.
+    fail_writes(&faults, 3);
     store.append(&Message::new(TOPIC, 0, &large)).unwrap_err();
     faults.heal();
     assert_eq!(store.watermarks().unwrap().appended.get(), 4096);

@@ -21,7 +21,7 @@ impl Published {
 
     /// Permits reading below a position that another process has published in a file.
     #[must_use]
-    pub(crate) const fn until(end: Position) -> Self {
+    pub const fn until(end: Position) -> Self {
         Self(end)
     }
 

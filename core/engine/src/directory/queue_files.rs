@@ -1,7 +1,7 @@
 //! What a record queue does with the files of a disk that is sick or missing. As in a store, a file
 //! that a copy replaces gets a mark in the file `marks`, and a missing directory gets a cut.
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use crate::directory::cut::{apply_cuts, cut_missing};
 use crate::directory::directories::{Directories, check_present};
 use crate::directory::inventory::Inventory;
 use crate::directory::leftovers::Removal;
+use crate::directory::registry::{Abandoned, Registry};
 use crate::directory::retention::Directory;
 use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::slots::Slots;
-use crate::disk::{Entry, lacks_space};
+use crate::disk::{Entry, HEAD_BYTES, lacks_space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::segment::name::parse_segment_name;
@@ -40,23 +41,33 @@ impl<'a> QueueFiles<'a> {
     /// # Errors
     /// `Offline` if a missing directory may have the copy of one of them.
     pub fn inventory(&self, start: Position) -> Result<Inventory> {
-        let saved = self.read_marks()?;
-        let inventory = self.directories.inventory(saved.as_ref())?;
-        let Some(saved) = saved else { return Ok(inventory) };
-        let mut files = inventory.segments.iter().chain(&inventory.stale);
-        if files.any(|one| start < one.base + one.len && saved.has_failed(one.directory, one.base))
-        {
-            check_present(&self.directories.all(), "a segment may have moved there")?;
+        let Some(mut saved) = self.read_marks()? else { return self.directories.inventory(None) };
+        // Gaps between free files are normal, so no file counts as truncated.
+        saved.flushed = Position::MAX_STORED;
+        let Registry { directories, segment_len, .. } = self.directories.registry();
+        let disk = self.directories.disk.as_ref();
+        let none = Abandoned::default();
+        let found = Inventory::collect(disk, &directories, Some(segment_len), Some(&saved), &none)?;
+        let mut needed = found.segments.iter().filter(|one| start < one.base + one.len);
+        if needed.any(|one| saved.has_failed(one.directory, one.base)) {
+            self.require_directories()?;
         }
-        Ok(inventory)
+        Ok(found)
     }
 
-    /// Keeps the files that were replaced, and those of missing directories from `end` on, out of
-    /// the queue. Requires: it is being opened for writing, and needs none of them.
-    pub fn discard_unused(&self, inventory: &Inventory, end: Position) -> Result<()> {
+    /// Fails with `Offline` if a directory is missing, unless an earlier opening has done without.
+    pub fn require_directories(&self) -> Result<()> {
+        let mut directories = self.directories.all();
+        directories.retain(|row| row.cut.is_none());
+        check_present(&directories, "records of the queue may be there")
+    }
+
+    /// Keeps the files that were replaced, and those of missing directories, out of the queue.
+    /// Requires: it is being opened for writing, and durably needs none of them.
+    pub fn discard_unused(&self, inventory: &Inventory) -> Result<()> {
         let directories = self.directories;
         if !directories.drives.offline().is_empty() {
-            cut_missing(directories, end);
+            cut_missing(directories, Position::ZERO);
             directories.write_with_reserve(|| directories.persist())?;
         }
         apply_cuts(directories);
@@ -127,11 +138,13 @@ impl<'a> QueueFiles<'a> {
     /// Returns a durable file without a name in another directory, with the `bytes` of `old`.
     pub fn copy(&self, old: &Arc<Segment>, bytes: Range<Position>) -> Result<Arc<Segment>> {
         let base = old.base();
-        let saved = self.read_marks()?.unwrap_or_default();
-        let mut avoided: Vec<_> = self.directories.drives.by_id().into_keys().collect();
-        avoided.retain(|&id| id == old.directory() || saved.has_failed(id, base));
+        let avoided = [old.directory()];
         let copy = self.directories.allocator.create_copy(base, old.len_bytes(), &avoided)?;
         let file = copy.file()?;
+        if base < bytes.start {
+            // Without the marks, an opening would take the copy for an empty file.
+            file.write_at(0, &[0xFF; HEAD_BYTES])?;
+        }
         let end = bytes.end.min(old.end()).since(base);
         for at in (bytes.start.since(base)..end).step_by(CHUNK_BYTES as usize) {
             file.write_at(at, &old.map()?.read_chunk(at..end.min(at + CHUNK_BYTES))?)?;
@@ -140,12 +153,16 @@ impl<'a> QueueFiles<'a> {
         Ok(copy)
     }
 
-    /// Saves that copies take precedence over the files of the directory `id` at these `bases`.
-    /// Forgets that about the files before `free`.
-    pub fn mark(&self, id: u64, bases: RangeInclusive<Position>, free: Position) -> Result<()> {
+    /// Saves that `copies`, which are in order, take precedence over the files of directory `id`.
+    pub fn mark(&self, id: u64, copies: &[Arc<Segment>]) -> Result<()> {
+        let Some((first, last)) = copies.first().zip(copies.last()) else { return Ok(()) };
+        let entry = (id, first.base()..=last.base());
         let mut saved = self.read_marks()?.unwrap_or_default();
-        let entry = (id, bases);
-        saved.failed_segments.retain(|other| free <= *other.1.end() && *other != entry);
+        // A directory takes segments only after its old files were removed.
+        let is_clean = |id| {
+            self.directories.drives.is_ready(id) || copies.iter().any(|one| one.directory() == id)
+        };
+        saved.failed_segments.retain(|other| *other != entry && !is_clean(other.0));
         if saved.failed_segments.len() == SavedWatermarks::MAX_FAILED {
             let error = Error::new(ErrorKind::Full, "too many segments of the queue have moved");
             return Err(error.with_limit(SavedWatermarks::MAX_FAILED as u64));
@@ -159,6 +176,8 @@ impl<'a> QueueFiles<'a> {
     pub fn replace(&self, old: &Segment, copy: &Arc<Segment>) -> Result<()> {
         let drives = &self.directories.drives;
         drives.link_durably(copy)?;
+        // The flush of records that are already written must not lack a descriptor.
+        copy.file()?;
         old.forward_to(copy, false);
         old.release_file();
         drives.remove_later(old.directory(), old.path(), Removal::Incomplete);

@@ -9,7 +9,7 @@ use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
     drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks, read_registry,
-    refuse_dledger_root, refuse_segment_directory, split_lists, with_reserve,
+    refuse_dledger_root, refuse_segment_directory, set_manifest_start, split_lists, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -244,8 +244,14 @@ impl Survey {
         // Before the segments are listed: those below it are never replaced.
         let acknowledged = read_acknowledged(disk.as_ref(), &private_dir(root).join(ACKNOWLEDGED))?;
         let watermarks = read_watermarks(disk.as_ref(), root)?;
-        let known = watermarks.clone().or_else(|| manifest_watermarks(&directories));
+        let mut known = watermarks.clone().or_else(|| manifest_watermarks(&directories));
         let mut inventory = directories.inventory(known.as_ref())?;
+        // Such a manifest is about an earlier log.
+        if inventory.segments.is_empty() && known != watermarks {
+            known = None;
+            inventory = directories.inventory(None)?;
+        }
+        set_manifest_start(&directories, known.as_ref().map_or(Position::ZERO, |one| one.start));
         if let Some(saved) = &watermarks
             && drop_outdated_cuts(&directories, &inventory, saved)?
         {

@@ -2,8 +2,9 @@
 //! segments durable up to there, and then publishes that position. The meta page is flushed
 //! separately.
 //!
-//! A failure that may have lost written bytes poisons the queue. After any other one the flush can
-//! be repeated, and each push does so first: see [`RecordQueue::repeat_failed_flush`].
+//! A failure that may have lost written bytes poisons the queue, unless a failover succeeds. After
+//! any other one the flush can be repeated, and each push does so first: see
+//! [`RecordQueue::repeat_failed_flush`].
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -74,7 +74,15 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Losses => return losses(path, survey, log.end),
         // The key audit decodes the catalogue. The others only have to be readable.
         FileKind::Catalogue | FileKind::Label | FileKind::Lock => drop(disk.read(path)?),
-        FileKind::Ceilings | FileKind::Bridges => drop(disk.read(path)?),
+        // An open store overwrites it in place, and each opening replaces it.
+        FileKind::Ceilings => drop(disk.read(path)?),
+        FileKind::Bridges => {
+            let bytes = disk.read(path)?.unwrap_or_default();
+            let tables = OffsetTable::decode_all(&bytes);
+            if tables.iter().map(|table| table.encode().len()).sum::<usize>() != bytes.len() {
+                return Err(Error::new(ErrorKind::Corrupt, "an offset table is corrupt").at(path));
+            }
+        }
         FileKind::Acknowledged => drop(read_acknowledged(disk, path)?),
         // These are compared with the log while it is read.
         FileKind::Segment | FileKind::ConsumeQueue | FileKind::KeyIndex => {}

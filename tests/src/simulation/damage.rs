@@ -132,9 +132,10 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     world.note(format!("the disk of {} is replaced", dir.display()));
     world.erase(&dir);
-    if world.past_faults.is_empty()
-        && world.mem.stat(&world.root.join(".spanlog/ceilings"))?.is_some()
-    {
+    let options = world.options.clone().shared(false);
+    let opened = world.open_on(&world.healthy_disk(), options.clone());
+    // A store that continues by itself has to know all offsets.
+    if opened.is_ok() {
         world.unsaved = u64::MAX;
     }
     // After a kill, the store also abandons a segment that may have been created there.
@@ -142,8 +143,7 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     for segment in segments.iter().filter(|segment| segment.path.starts_with(&dir)) {
         world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
     }
-    let options = world.options.clone().shared(false);
-    let is_reported = match world.open_on(&world.healthy_disk(), options.clone()) {
+    let is_reported = match opened {
         Ok(store) => store.disks()?.iter().any(|disk| disk.path == dir && disk.offline.is_some()),
         Err(error) => error.kind() == ErrorKind::Offline,
     };

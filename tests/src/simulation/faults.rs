@@ -217,6 +217,7 @@ fn crash(world: &mut World, fault: Fault) -> Checked {
     super::missing::check_missing_disk(world, loses_power)?;
     super::active_disk::check_active_disk(world)?;
     while world.rng.u32(..4) == 0 {
+        super::missing::allow_bridges(world)?;
         let disk = world.new_disk();
         disk.fail_from(world.rng.u64(1..150));
         let outcome = world.open_on(&disk, world.options.clone());

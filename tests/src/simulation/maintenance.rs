@@ -84,7 +84,9 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
         lost.extend(bases.map(|base| base..base + len));
     }
     lost.retain(|old| old.start >= start && after.iter().all(|new| new.base != old.start));
-    lost.extend(lost_parts(world)?.into_iter().filter(|one| !earlier.contains(one)));
+    let mut abandoned = lost_parts(world)?;
+    abandoned.retain(|part| before.iter().all(|old| *part != (old.base..old.base + len)));
+    lost.extend(abandoned.into_iter().filter(|part| !earlier.contains(part)));
     if lost.is_empty() {
         return Ok(outcome);
     }

@@ -39,7 +39,11 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     // The caller opens the store next, and judges such a failure.
     let Ok(whole) = world.open_on(&whole_disk, options.clone()) else { return Ok(()) };
     let store = FailingDisk.require("open without a disk", opened)?;
-    if !is_bridged(&disk, &world.root)? {
+    let end = store.recovery().end.get();
+    ensure!(Survival, end >= world.model.durable, "without a disk, the log ends at {end}");
+    // A power failure may lose the ceiling of a segment that was never flushed.
+    let may_be_shorter = has_lost_power && end.is_multiple_of(options.segment_size);
+    if !may_be_shorter && !is_bridged(&disk, &world.root)? {
         check_same_history(&store, &whole, dir)?;
     }
     let mut expected = messages(&whole)?;
@@ -84,23 +88,33 @@ fn is_bridged(disk: &dyn Disk, root: &Path) -> Checked<bool> {
     Ok(String::from_utf8_lossy(&registry).contains("\nbridged "))
 }
 
+/// Returns true if an opening has continued without the end of the log. Offsets are skipped then,
+/// and what a power failure has taken is no longer at the end.
+pub fn allow_bridges(world: &mut World) -> Checked<bool> {
+    if !is_bridged(&world.healthy_disk(), &world.root)? {
+        return Ok(false);
+    }
+    let durable = world.model.durable;
+    world.unsaved = durable;
+    if world.lost_power {
+        world.lose(durable..u64::MAX);
+        world.model.allow_older_journal();
+    } else {
+        world.lose(0..0);
+    }
+    world.model.durable = durable;
+    Ok(true)
+}
+
 /// Brings the disks back if the owner has opened the store without the end of its log. The rest of
 /// the run then has queues with unused offsets.
 pub fn close_bridges(world: &mut World) -> Checked {
-    if !is_bridged(&world.healthy_disk(), &world.root)? {
+    if !allow_bridges(world)? {
         return Ok(());
     }
     world.end_faults();
     world.crash(false);
-    FailingDisk.require("open with the disk again", world.spawn(world.options.clone()))?;
-    let end = world.owner().watermarks()?.appended.get();
-    let kept = if world.lost_power { world.model.durable.min(end) } else { end };
-    world.unsaved = kept;
-    world.lose(kept..end);
-    if world.lost_power {
-        world.model.allow_older_journal();
-    }
-    Ok(())
+    FailingDisk.require("open with the disk again", world.spawn(world.options.clone()))
 }
 
 fn messages(store: &Store) -> Checked<Messages> {

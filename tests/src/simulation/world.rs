@@ -342,7 +342,9 @@ impl World {
     /// Opens the closed store, and checks it. If faults prevent that, they end.
     pub fn open(&mut self) -> Checked {
         self.past_faults.clone_from(&self.faults);
+        super::missing::allow_bridges(self)?;
         if let Err(error) = self.spawn_owner() {
+            super::missing::allow_bridges(self)?;
             self.check_error_has_cause(&error)?;
             self.check_sick_disk_opens(&error)?;
             self.end_faults();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::repair::Verification;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::machine::Machine;
@@ -122,6 +123,7 @@ fn a_power_failure_may_interrupt_the_opening_without_the_disk() {
     store.flush().unwrap();
     let dir = active_directory(&store);
     for nth in 1.. {
+        assert!(nth < 10_000, "the store never opens and closes");
         let machine = without(first.mem.kill(), &dir);
         machine.disk.fail_from(nth);
         let is_done = open(&machine.disk, options()).is_ok_and(|store| store.close().is_ok());
@@ -142,6 +144,7 @@ fn a_power_failure_may_interrupt_the_opening_without_the_disk() {
 fn a_power_failure_may_interrupt_the_return() {
     let (first, _store, _) = bridged();
     for nth in 1.. {
+        assert!(nth < 10_000, "the store never opens and closes");
         let mem = Arc::new(first.mem.crash(&mut || true));
         let disk = Arc::new(FaultDisk::new(mem.clone()));
         disk.fail_from(nth);
@@ -323,4 +326,17 @@ fn ceilings_that_a_failing_root_has_kept_are_not_used() {
     store.append_durable(&Message::new("new", 0, b"paid")).unwrap();
     let machine = without(machine.mem.kill(), &active_directory(&store));
     assert_eq!(open(&machine.disk, options()).unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn a_corrupt_list_of_bridges_is_reported_and_costs_no_message() {
+    let (machine, store, _) = bridged();
+    store.close().unwrap();
+    let path = Path::new("/store/.spanlog/bridges");
+    machine.mem.write(path, b"corrupt");
+    let mut verification =
+        Verification::on(machine.mem.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.findings().iter().any(|found| found.path == path));
+    check_whole(&machine.mem, &open(&machine.mem, options()).unwrap(), ALL);
 }

@@ -1,6 +1,6 @@
 //! A store opens and appends without a disk, unless it cannot know what that disk had.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::Role;
@@ -15,9 +15,7 @@ use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{append, bare_options, check, files, numbers, open, options};
 
-fn active_directory(store: &Store) -> PathBuf {
-    store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
-}
+use crate::active_disk::active_directory;
 
 /// Appends from `next` on until the active segment is in `dir`. Returns the next number.
 fn append_until(store: &Store, mut next: u32, dir: &str) -> u32 {

@@ -235,7 +235,8 @@ fn a_record_queue_leaves_a_full_disk() {
     queue.push(b"first").unwrap();
     let over_quota = vec!["/d0".into()];
     machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
-    assert!(queue.push(&[7; 8000]).is_ok());
+    queue.push(&[7; 8000]).unwrap();
+    assert_eq!(pop_lengths(&queue), [5, 8000]);
 }
 
 #[test]

@@ -315,6 +315,7 @@ fn the_table_lists_exactly_the_files_that_exist() {
     let found = subjects.iter().flat_map(Subject::files).map(|(_, file)| file.kind);
     // These exist only for a time, or on other file systems.
     let others = [FileKind::Abort, FileKind::Socket, FileKind::Destroying, FileKind::Label];
+    // So do these, which `bridges.rs` corrupts.
     let others = others.into_iter().chain([FileKind::Ceilings, FileKind::Bridges]);
     // These exist only after a loss and in a group. The tests of those corrupt them.
     let others = others.chain([FileKind::Losses, FileKind::Acknowledged]);

@@ -492,8 +492,7 @@ fn root_directory(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Dir
     })
 }
 
-/// Fails with `Offline`, and names the directories, if any is missing. `why` they are needed may be
-/// empty.
+/// Fails with `Offline`, and names the directories, if any is missing. `why` says what needs them.
 pub fn check_present(directories: &[Directory], why: &str) -> Result<()> {
     let mut missing = directories.iter().filter(|directory| directory.is_missing());
     let Some(first) = missing.next() else { return Ok(()) };
@@ -502,9 +501,7 @@ pub fn check_present(directories: &[Directory], why: &str) -> Result<()> {
     for other in missing {
         text += &format!("; so is {}", other.path.display());
     }
-    if !why.is_empty() {
-        text += &format!("; {why}");
-    }
+    text += &format!("; {why}");
     let advice = "mount its disk, or open the store with the option allow_offline";
     Err(Error::new(ErrorKind::Offline, text).at(&first.path).with_advice(advice))
 }

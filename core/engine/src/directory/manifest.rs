@@ -124,14 +124,16 @@ pub(crate) fn set_manifest_ends(directories: &Directories, mut ends: Vec<u8>) {
 pub(crate) fn void_ceilings(directories: &Directories) -> bool {
     let drives = &directories.drives;
     drives.state.lock().manifests.voids_ceilings = Some(true);
-    // The holder of the lock may be waiting for the caller.
+    // Another thread may be writing older ones. If it keeps the lock for long, it is doing
+    // something else, such as waiting for the caller.
+    let mut locks = drives.try_lock();
     for _ in 0..LOCK_SLICES {
-        if let Some(locks) = drives.try_lock() {
-            save_manifests_with(directories, &locks);
-            break;
+        if locks.is_none() {
+            drives.pause();
+            locks = drives.try_lock();
         }
-        drives.pause();
     }
+    write_manifests(directories);
     are_ceilings_void(directories)
 }
 
@@ -174,6 +176,10 @@ pub(crate) fn save_manifests(directories: &Directories) {
 
 /// Like [`save_manifests`], during a change of the directories.
 pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<'_>) {
+    write_manifests(directories);
+}
+
+fn write_manifests(directories: &Directories) {
     let drives = outdated_drives(directories);
     // Another store may have taken the place of this one.
     if drives.is_empty() || directories.drives.check_root().is_err() {

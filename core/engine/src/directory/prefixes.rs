@@ -35,7 +35,9 @@ pub(super) fn take_prefixes(
             || saved.is_some_and(|saved| missing.any(|row| saved.has_failed(row.id, copy.base)));
         let marker = match read_marker(disk, &copy) {
             // No file depends on the answer, and whoever reads the segment reports the error.
-            Err(error) if !may_have_old_file && !is_out_of_resources(&error) => None,
+            Err(error) if !may_have_old_file && !is_out_of_resources(&error) => {
+                lost_prefix(&copy, abandoned)
+            }
             outcome => outcome.map_err(|error| error.at(&copy.path))?,
         };
         let Some(mut prefix) = marker else { continue };
@@ -55,6 +57,14 @@ pub(super) fn take_prefixes(
         prefixes.push(FoundPrefix { prefix, old_file: old_files.pop() });
     }
     Ok(prefixes)
+}
+
+/// Returns the prefix of a file according to the lost ranges, if one ends within it.
+fn lost_prefix(found: &SegmentLocation, abandoned: &Abandoned) -> Option<Prefix> {
+    let lost = abandoned.lost.iter().find(|range| range.contains(&found.base.get()))?;
+    let range = found.base..Position::new(lost.end);
+    let is_part = range.end < found.base + found.len;
+    is_part.then_some(Prefix { range, source: None, state: PrefixState::Lost })
 }
 
 /// Returns the files that may have a marker. Reading all of them would slow down each opening.

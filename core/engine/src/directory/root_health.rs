@@ -81,7 +81,7 @@ impl Drives {
             drop(machine.disk.remove(&machine.root.join(UNUSED_NAME)));
             Ok(())
         };
-        self.ask_root(remove).is_err()
+        self.run_on_root(ROOT_ANSWER_SLICES, remove).is_err()
     }
 
     /// Returns the path of the root.
@@ -102,14 +102,6 @@ impl Drives {
             return Err(self.hanging_root_error());
         }
         self.run_on_root(ROOT_WRITE_SLICES, work)
-    }
-
-    /// Like [`Drives::call_root`], for brief `work` that may overtake a call that hangs.
-    pub(crate) fn ask_root(
-        &self,
-        work: impl FnOnce() -> Result<()> + Send + 'static,
-    ) -> Result<()> {
-        self.run_on_root(ROOT_ANSWER_SLICES, work)
     }
 
     fn run_on_root<T: Send + 'static>(

@@ -113,10 +113,6 @@ fn seal_file(
     durable: Range<Position>,
     ends: Option<OffsetTable>,
 ) -> Result<()> {
-    if !segment.is_writable() {
-        let text = "the directory of the segment is read-only";
-        return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
-    }
     // A power failure can keep a record that was not flushed, and lose its ceiling.
     let conflicts = move |view: &MessageView<'_>| {
         let Some(ends) = &ends else { return false };
@@ -129,8 +125,10 @@ fn seal_file(
     let disk = drives.disk_of(segment.directory());
     let sealed = Arc::clone(segment);
     drives.call(segment.directory(), move || {
-        seal(&sealed, durable, &conflicts, (root.as_ref(), &dir))?;
-        disk.sync_dir(sealed.path().parent().expect("a segment file is in a directory"))
+        let parent = sealed.path().parent().expect("a segment file is in a directory");
+        let is_writable = sealed.is_writable() && !disk.is_read_only(parent);
+        seal(&sealed, is_writable, durable, &conflicts, (root.as_ref(), &dir))?;
+        if is_writable { disk.sync_dir(parent) } else { Ok(()) }
     })
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn open_ceilings(engine: &Engine, table: Option<&OffsetTable>) -> Res
         return Ok(());
     }
     if !are_wanted(engine) {
-        return log.ceilings.stop();
+        return log.ceilings.remove();
     }
     let mut rows = Vec::new();
     for queue in engine.queues.all() {
@@ -61,7 +61,7 @@ pub(crate) fn open_ceilings(engine: &Engine, table: Option<&OffsetTable>) -> Res
     let start = table.map_or(log.start(), |table| table.position);
     let Err(error) = log.ceilings.start(start..engine.segments_end(), &rows) else { return Ok(()) };
     log::debug!("cannot write the ceilings yet: {error}");
-    log.ceilings.stop()
+    log.ceilings.remove()
 }
 
 /// Begins or ends keeping ceilings, after a failure or a change of the store. Returns true if they
@@ -72,6 +72,9 @@ pub(crate) fn renew_ceilings(engine: &Engine) -> Result<bool> {
         return Ok(false);
     }
     log.ceilings.stop()?;
+    if engine.directories.drives().root_failure().is_some() {
+        return Ok(false);
+    }
     let queues = &engine.queues;
     let has_begun = log.between_appends(|| -> Result<bool> {
         if !are_wanted(engine) {

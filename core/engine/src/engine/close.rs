@@ -95,8 +95,8 @@ fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
     engine.disk.remove(&engine.root.join(ABORT))?;
     engine.disk.sync_dir(&engine.root)?;
     // Another program may continue the log.
-    if engine.log.ceilings.are_kept() {
-        engine.log.ceilings.stop()?;
+    if !engine.log.status.is(LogState::EndMissing) {
+        engine.log.ceilings.remove()?;
     }
     // Refill the reserve: the next open needs an inode.
     engine.directories.reserve().refill();

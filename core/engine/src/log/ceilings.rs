@@ -8,7 +8,7 @@
 //! Only if no disk can record that do appends and flushes fail.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -135,18 +135,25 @@ impl Ceilings {
         Ok(())
     }
 
-    /// Keeps no further ceilings, and removes the file durably.
+    /// Keeps no further ceilings.
     pub(crate) fn stop(&self) -> Result<()> {
         let mut state = self.state.lock();
-        if let State::Kept(_) = *state {
-            *state = State::Outdated;
+        if let State::Off = *state {
+            return Ok(());
         }
-        self.directories.drives().call_root(self.removal())?;
-        *state = State::Off;
-        Ok(())
+        self.give_up(&mut state)
     }
 
-    /// Closes the file, which stays valid. Requires: no record follows.
+    /// Removes the file of any process, however long the root takes. Requires: no thread appends.
+    pub(crate) fn remove(&self) -> Result<()> {
+        self.close();
+        if self.directories.root_disk().stat(&self.path)?.is_none() {
+            return Ok(());
+        }
+        remove_file(&self.directories, &self.path)
+    }
+
+    /// Closes the file, which stays valid. Requires: no record follows, or it is removed.
     pub(super) fn close(&self) {
         *self.state.lock() = State::Off;
         self.directories.drives().wait_for_root();
@@ -227,37 +234,41 @@ impl Ceilings {
 
     /// Calls `change` if ceilings are kept. Gives them up if that fails.
     fn change<T>(&self, change: impl FnOnce(&mut Table) -> Result<T>) -> Result<Option<T>> {
-        let drives = self.directories.drives();
         let mut state = self.state.lock();
-        let removed = match &mut *state {
+        match &mut *state {
             State::Off => return Ok(None),
-            State::Outdated => drives.call_root(self.removal()),
+            State::Outdated => {}
             State::Kept(table) => match change(table) {
                 Ok(value) => return Ok(Some(value)),
-                Err(error) => {
-                    log::warn!("for now, the store needs all its disks after a crash: {error}");
-                    // Also if a call hangs, because a disk that is only busy still removes a name.
-                    drives.ask_root(self.removal())
-                }
+                Err(error) => log::warn!("a crash would now need all disks: {error}"),
             },
-        };
+        }
+        self.give_up(&mut state).map(|()| None)
+    }
+
+    /// Keeps recovery from using the file, durably.
+    fn give_up(&self, state: &mut State) -> Result<()> {
         *state = State::Outdated;
+        let directories = Arc::clone(&self.directories);
+        let path = self.path.clone();
+        let removed = self.directories.drives().call_root(move || remove_file(&directories, &path));
         if let Err(error) = removed
             && !void_ceilings(&self.directories)
         {
             return Err(error.at(&self.path));
         }
         *state = State::Off;
-        Ok(None)
+        Ok(())
     }
 
     fn write(&self, table: &mut Table, sector: usize, bytes: Vec<u8>, by: WrittenBy) -> Result<()> {
         table.is_durable = false;
         let file = Arc::clone(&table.file);
         let write = move || file.write_at((sector * SECTOR_BYTES) as u64, &bytes);
+        let drives = self.directories.drives();
         match by {
-            WrittenBy::Pool => self.directories.drives().call_root(write),
-            WrittenBy::Caller => write(),
+            WrittenBy::Caller if drives.root_failure().is_none() => write(),
+            _ => drives.call_root(write),
         }
     }
 
@@ -284,21 +295,16 @@ impl Ceilings {
         })?;
         Ok(Table { file, is_durable: true, positions, buckets })
     }
+}
 
-    /// Returns the work that removes the file.
-    fn removal(&self) -> impl FnOnce() -> Result<()> + use<> {
-        let directories = Arc::clone(&self.directories);
-        let path = self.path.clone();
-        move || {
-            let disk = directories.root_disk();
-            if disk.stat(&path)?.is_none() {
-                return Ok(());
-            }
-            directories.drives().check_root()?;
-            disk.remove(&path)?;
-            disk.sync_dir(path.parent().expect("the file is in the root"))
-        }
+fn remove_file(directories: &Directories, path: &Path) -> Result<()> {
+    let disk = directories.root_disk();
+    directories.drives().check_root()?;
+    if disk.stat(path)?.is_some() {
+        disk.remove(path)?;
     }
+    // Also if there was none: an earlier attempt may have ended before this.
+    disk.sync_dir(path.parent().expect("the file is in the root"))
 }
 
 fn first_sector(positions: &Range<Position>, buckets: &[Vec<Ceiling>]) -> Vec<u8> {

@@ -108,7 +108,7 @@ pub fn end_incomplete_segment(log: &Log) -> Result<()> {
     Ok(())
 }
 
-/// Has the next append end the open segment if its disk is slow. Filling it could take hours.
+/// Moves the open segment off a slow disk, or has the next append end it. Filling it takes hours.
 pub(crate) fn leave_slow_disk(log: &Log) {
     let Some(last) = log.snapshot().last().cloned() else { return };
     if !log.directories.drives().is_avoided(last.directory()) {

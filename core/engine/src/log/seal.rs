@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::disk::Disk;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::recover::{Scan, may_lack_write};
 use crate::log::salvage::{as_precaution, rewrite, salvage, truncate_log};
@@ -21,13 +21,23 @@ use crate::record::{MessageView, PADDING_BYTES, padding};
 /// The call may be repeated after an error or a crash.
 pub(crate) fn seal(
     segment: &Arc<Segment>,
+    is_writable: bool,
     durable: Range<Position>,
     conflicts: &dyn Fn(&MessageView<'_>) -> bool,
     (root, dir): (&dyn Disk, &Path),
 ) -> Result<()> {
-    let file = segment.file()?;
     let mut list = SegmentList::new(vec![Arc::clone(segment)]);
     let end = end_of_records(&list, durable.clone(), conflicts)?.min(segment.end());
+    if !is_writable {
+        let mut rest = Scan::new(list, end);
+        rest.run(&mut |_| Ok(()))?;
+        if rest.position() == segment.end() && rest.last().is_none() {
+            return Ok(());
+        }
+        let text = "the segment needs a padding, but its directory is read-only";
+        return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
+    }
+    let file = segment.file()?;
     if let Some((records, path)) = salvage(root, &list, end, dir)? {
         log::warn!("saved {records} records found after the end of a segment: {}", path.display());
     }

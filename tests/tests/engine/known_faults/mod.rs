@@ -5,7 +5,7 @@ mod damage;
 mod disks;
 mod size;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::internal::disk::{Clock, MemDisk};
@@ -13,6 +13,8 @@ use spanlog::repair::StoreCopy;
 use spanlog::{Message, Result, Store};
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{NOW_MS, TOPIC, bare_options, open};
+
+use crate::active_disk::active_directory;
 
 fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
     let options = bare_options().deliver(false);
@@ -27,10 +29,6 @@ fn copy(source: &Store, target: &Store) -> Result<()> {
 
 fn trim_all(store: &Store) {
     store.trim(store.watermarks().unwrap().appended).unwrap();
-}
-
-fn active_directory(store: &Store) -> PathBuf {
-    store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
 }
 
 /// Loses a directory of the closed store, and returns the store that has abandoned it.

@@ -33,9 +33,7 @@ impl<'a> RawLog<'a> {
         if is_fenced {
             self.log.status.enter(LogState::Following);
             // The records of another log would pass them.
-            if self.log.ceilings.are_kept()
-                && let Err(error) = self.log.ceilings.stop()
-            {
+            if let Err(error) = self.log.ceilings.stop() {
                 log::warn!("cannot remove the ceilings: {error}");
             }
         } else {

@@ -535,8 +535,9 @@ fn numbers(ranges: &[Range<Position>]) -> Vec<Range<u64>> {
     ranges.iter().map(|range| range.start.get()..range.end.get()).collect()
 }
 
-/// Returns why a directory is needed even without segments: the opening has passed over one of its
-/// files in favor of a copy that is still offline, and a crash may have prevented that copy.
+/// Returns why a directory cannot be removed even without segments: a file in any directory has yet
+/// to be sealed, or the opening has passed over one of its own for an offline copy that may not
+/// exist.
 #[must_use]
 pub fn why_still_needed(engine: &Engine, directory: &Directory) -> Option<&'static str> {
     let log = &engine.log;

@@ -340,3 +340,12 @@ fn a_corrupt_list_of_bridges_is_reported_and_costs_no_message() {
     assert!(verification.findings().iter().any(|found| found.path == path));
     check_whole(&machine.mem, &open(&machine.mem, options()).unwrap(), ALL);
 }
+
+#[test]
+fn an_unwritten_duplicate_does_not_keep_the_disk_offline() {
+    let (machine, store, dir) = bridged();
+    let segments = store.segments().unwrap();
+    machine.mem.write(&dir.join(segments[0].path.file_name().unwrap()), &[0; 4096]);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}

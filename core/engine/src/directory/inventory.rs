@@ -414,7 +414,7 @@ fn select_duplicate(
     }
 }
 
-pub(super) fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<bool> {
+pub(crate) fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<bool> {
     let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
     let mut buffer = RecordBuffer::default();
     let first = buffer.classify(&map, 0..map.len_bytes(), found.base.get())?;

@@ -71,6 +71,7 @@ pub(crate) use change::ChangeGuard;
 pub(crate) use cut::{apply_cuts, cut_missing, drop_outdated_cuts};
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};
+pub(crate) use inventory::holds_records;
 pub(crate) use manifest::{
     Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_watermarks,
     save_manifests, set_manifest_ends, set_manifest_start, void_ceilings,

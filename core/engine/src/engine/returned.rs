@@ -8,7 +8,7 @@ use super::Engine;
 use super::background::Checkpointer;
 use super::losses::{announce_return, offline_gaps};
 use crate::directory::retention::Directory;
-use crate::directory::{Removal, apply_cuts, read_marker};
+use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
 use crate::disk::{Entry, EntryKind};
 use crate::files::segment::name::{is_moving, parse_segment_file};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
@@ -103,7 +103,12 @@ fn unknown_segments(
             None if is_unlisted && fits_gap(engine, &found) => {
                 unknown.push(with_prefix(engine, found)?)
             }
-            _ => return None,
+            // The disk has died while the file was created, and another one has got the segment.
+            Some(_) if is_unlisted && is_unwritten(engine, &found) => unknown.push((found, None)),
+            _ => {
+                log::debug!("only an opening can check {}", found.path.display());
+                return None;
+            }
         }
     }
     let mut expected = snapshot.segments().iter().filter(|segment| segment.directory() == id);
@@ -111,10 +116,20 @@ fn unknown_segments(
     if is_complete { Some(unknown) } else { None }
 }
 
+fn is_unwritten(engine: &Engine, found: &SegmentLocation) -> bool {
+    // The directory is not identified yet.
+    let disk = engine.directories.unmonitored_disk();
+    let file = found.clone();
+    let check = move || Ok(file.len == 0 || !holds_records(disk.as_ref(), &file)?);
+    engine.directories.drives().call(found.directory, check).unwrap_or(false)
+}
+
 /// Returns true if a file is the segment that the queues expect in a gap of the log.
 fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
     let registry = engine.directories.registry();
     let base = found.base.get();
+    let may_have_copy = engine.log.saved.has_failed(found.directory, found.base)
+        && registry.missing_with(found.base) != [found.directory];
     !engine.checkpoints.built_with_gaps()
         && !engine.options.read_only
         && !engine.log.acks.are_required()
@@ -122,7 +137,7 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && base.is_multiple_of(found.len)
         && found.base + found.len <= engine.log.flushed()
         && !is_moving(&found.path)
-        && !engine.log.saved.has_failed(found.directory, found.base)
+        && !may_have_copy
         && registry.doubtful.is_empty()
 }
 

@@ -468,7 +468,10 @@ impl Mover {
             let prefix = self.engine.log.snapshot().prefix_at(planned.base).cloned();
             if prefix.as_ref().is_some_and(|prefix| !prefix.is_lost()) {
                 let text = "the first records of the segment are still on a disk that has failed";
-                let error = Error::new(ErrorKind::Offline, text).at(source.path());
+                let registry = self.engine.directories.registry();
+                let failed = prefix.and_then(|prefix| registry.find(prefix.source?));
+                let path = failed.map_or(source.path(), |row| &row.path);
+                let error = Error::new(ErrorKind::Offline, text).at(path);
                 work.fail_segment(planned.base, error.with_advice("bring it back, or remove it"));
                 return true;
             }

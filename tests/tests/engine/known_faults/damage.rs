@@ -411,3 +411,25 @@ fn the_segments_of_an_interrupted_restore_are_only_offline_without_their_disk() 
     open(&disk, bare_options()).unwrap().restore("/backup").unwrap();
     assert!(is_only_offline());
 }
+
+/// Seed 28004415.
+#[test]
+fn expired_messages_stay_hidden_from_readers_of_a_full_disk() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    for topic in ["first", "second"] {
+        store.set_topic_limits(topic, Some(Duration::from_secs(60)), 0).unwrap();
+        store.append(&Message::new(topic, 0, b"old")).unwrap();
+    }
+    machine.clock.advance(120_000);
+    store.clean(None).unwrap();
+    let is_hidden = || {
+        let reader = open(&machine.mem, options().read_only(true)).unwrap();
+        reader.read("second", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().is_empty()
+    };
+    assert!(is_hidden());
+    let over_quota = vec![Path::new(ROOT).join(".spanlog/expired")];
+    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    store.delete_topic("first").unwrap();
+    known_fault("full-disk-shows-expired-messages", is_hidden());
+}

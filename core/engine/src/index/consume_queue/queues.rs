@@ -308,6 +308,8 @@ impl Queues {
         let Err(error) = outcome else { return Ok(()) };
         let disk = self.storage.disk.as_ref();
         let is_unreadable = error.path().is_some_and(|path| is_unreadable(disk, path));
+        // If the whole disk fails, the file may be intact when that ends.
+        let is_unreadable = is_unreadable && disk.list(&self.dir).is_ok();
         self.lose_file_if(is_unreadable || is_inaccessible(&error), error)
     }
 

@@ -86,9 +86,10 @@ pub(crate) fn resolve(
         if !new.is_filler() {
             next = Some(new);
         }
-        steps.push([entry, halfway(entry, new), new]);
+        steps.push([halfway(entry, new), new]);
     }
-    if steps.iter().all(|[entry, _, new]| entry == new) {
+    // Otherwise they are written even without a change: an earlier flush may have failed.
+    if steps.is_empty() {
         return Ok(());
     }
     if end > queue.written.load(Ordering::Acquire) {
@@ -96,7 +97,7 @@ pub(crate) fn resolve(
         return Err(Error::new(ErrorKind::Io, text).at(&queue.files.dir));
     }
     queue.min_until.store(0, Ordering::Release);
-    for step in 1..=2 {
+    for step in 0..2 {
         let bytes: Vec<_> = steps.iter().rev().flat_map(|entries| entries[step].encode()).collect();
         queue.files.write_durably(old[0].0, &bytes)?;
     }

@@ -204,6 +204,11 @@ fn write_manifests(directories: &Directories) {
         let is_current = found.get(&id).is_some_and(|one| one.0 == number && one.1 == manifest);
         let bytes = manifest.encode(number);
         let disk = Arc::clone(&drive);
+        // The ceilings may have been voided without the lock, while this thread waited for a disk.
+        if directories.drives.state.lock().manifests.voids_ceilings != Some(manifest.voids_ceilings)
+        {
+            break;
+        }
         let write = move || if is_current { Ok(()) } else { disk.set_manifest(&disk.path, &bytes) };
         calls.push((id, drive.start(write)));
     }

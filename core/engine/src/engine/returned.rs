@@ -138,6 +138,7 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && found.base + found.len <= engine.log.flushed()
         && !is_moving(&found.path)
         && !may_have_copy
+        && engine.log.stale_files.iter().all(|&(_, stale)| stale != found.base)
         && registry.doubtful.is_empty()
 }
 

@@ -32,7 +32,8 @@ pub(crate) fn seal(
         let mut rest = Scan::new(list, end);
         rest.run(&mut |_| Ok(()))?;
         if rest.position() == segment.end() && rest.last().is_none() {
-            return Ok(());
+            let is_durable = segment.end() <= durable.end;
+            return if is_durable { Ok(()) } else { segment.file_to_read()?.sync() };
         }
         let text = "the segment needs a padding, but its directory is read-only";
         return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));

@@ -11,7 +11,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::repair::{FindingKind, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
@@ -428,8 +428,9 @@ fn expired_messages_stay_hidden_from_readers_of_a_full_disk() {
         reader.read("second", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().is_empty()
     };
     assert!(is_hidden());
-    let over_quota = vec![Path::new(ROOT).join(".spanlog/expired")];
-    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
-    store.delete_topic("first").unwrap();
+    // The list of deleted topics is replaced first.
+    let operation = Some(Operation::Replace);
+    machine.disk.fail(Fault { operation, nth: 2, failure: Failure::Full, persistent: true });
+    store.delete_topic("first", false).unwrap();
     known_fault("full-disk-shows-expired-messages", is_hidden());
 }

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use super::Engine;
 use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::disk::Disk;
 use crate::error::Result;
 use crate::files::ceilings::SavedCeilings;
 use crate::files::{CEILINGS, private_dir};

@@ -179,7 +179,8 @@ impl RecordQueue {
         let segments = || (ring.number_of(from)..=last).filter_map(|number| ring.get(number));
         for segment in segments() {
             let part = from.max(segment.base())..boundary.position.min(segment.end());
-            if let Err(error) = segment.sync_bytes(part) {
+            let flushed = Arc::clone(&segment);
+            if let Err(error) = ring.calls.call(segment.directory(), move || flushed.sync_bytes(part)) {
                 let error = error.at(segment.path());
                 failed.push(segment);
                 return Err(error);

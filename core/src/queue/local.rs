@@ -218,7 +218,10 @@ impl LocalQueue {
             return Ok(());
         }
         // Waits for a push that started before the queue was closed.
-        queue.tail.lock().close();
+        let mut tail = queue.tail.lock();
+        queue.ring.calls.wait();
+        tail.close();
+        drop(tail);
         queue.readable.close(|reader| reader.raise());
         queue.space.close(|_| {});
         queue.directories.space().close();
@@ -231,6 +234,8 @@ impl LocalQueue {
             queue.persist().and_then(|()| queue.sync_meta(true))
         };
         queue.meta.lock().close();
+        // No call may change the files of the next opening.
+        queue.ring.calls.wait();
         if let Err(error) = queue.shrink() {
             log::warn!("cannot remove a free segment file: {error}");
         }

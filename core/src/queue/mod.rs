@@ -27,6 +27,7 @@ mod local;
 mod local_reader;
 mod meta;
 mod open;
+mod open_segment;
 mod options;
 mod preallocate;
 mod push;

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spanlog_engine::directory::QueueFiles;
-use spanlog_engine::disk::Access;
+use spanlog_engine::directory::{FreezeCheck, may_map_unreserved, QueueFiles};
+use spanlog_engine::disk::{MapWriter, Access};
 use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 
 use crate::queue::record_queue::RecordQueue;
-use crate::queue::tail::OpenSegment;
+use crate::queue::open_segment::{OpenSegment, PoolWriter, Writer};
 
 /// Maximum number of segments that are preallocated at a time.
 const MAX_PREALLOCATED: u64 = 16;
@@ -84,23 +84,44 @@ impl RecordQueue {
             None => self.new_segment_on_healthy_disk(number)?,
         };
         self.reserve(&segment, number)?;
+        let writer = self.writer(&segment)?;
+        let end = segment.end();
+        self.preallocated.lock().push_back(OpenSegment { segment, writer });
+        self.allocated.publish(end);
+        Ok(())
+    }
+
+    fn writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
+        let drives = self.directories.drives();
+        let may_leave = drives.can_work_without(segment.directory());
         let map = if segment.is_allocated() {
-            self.evict_for(&segment);
-            let map = segment.map_for_writing()?;
-            let writer = map.writer().expect("a segment has a single writer");
-            // Pages that are loaded for writing are dirty, and a slow writer would fill them only
-            // after the disk has received them.
-            let access = if self.gauge.is_fast() { Access::Write } else { Access::Read };
-            map.populate(0..segment.len_bytes(), access)?;
+            let map = self.map_and_populate(segment)?;
             segment.close_file();
-            Some(writer)
+            Some(map)
+        } else if may_leave && may_map_unreserved(segment.file()?.as_ref()) {
+            self.map_and_populate(segment).ok()
         } else {
             None
         };
-        let end = segment.end();
-        self.preallocated.lock().push_back(OpenSegment { segment, map });
-        self.allocated.publish(end);
-        Ok(())
+        if !may_leave {
+            return Ok(map.map_or(Writer::File, Writer::Map));
+        }
+        let calls = self.ring.calls.clone();
+        Ok(Writer::Pool(Box::new(PoolWriter { calls, check: FreezeCheck::new(drives), map })))
+    }
+
+    fn map_and_populate(&self, segment: &Arc<Segment>) -> Result<MapWriter> {
+        self.evict_for(segment);
+        let map = segment.map_for_writing()?;
+        let writer = map.writer().expect("a segment has a single writer");
+        // Pages that are loaded for writing are dirty, and a slow writer would fill them only after
+        // the disk has received them.
+        if self.gauge.is_fast() {
+            self.directories.drives().prefault(segment.directory(), map, 0..segment.len_bytes())?;
+        } else {
+            map.populate(0..segment.len_bytes(), Access::Read)?;
+        }
+        Ok(writer)
     }
 
     /// Reserves the disk blocks of a segment if the file system supports it. If the disk is full
@@ -113,17 +134,19 @@ impl RecordQueue {
         let file = segment.file()?;
         // After a failover, one with a durable name may have a push that is not published yet.
         let is_empty = segment.base() >= self.appended.load() && !segment.is_name_durable();
-        if !file.is_reserved() {
-            let reserved = file.reserve();
-            if reserved.is_err()
-                && is_empty
-                && let Err(error) = self.ring.remove_from(number)
-            {
-                log::debug!("cannot remove a segment file without disk space: {error}");
+        let reserved = self.ring.calls.try_call(segment.directory(), move || {
+            if !file.is_reserved() {
+                file.reserve()?;
             }
-            reserved?;
+            Ok(file.is_reserved())
+        })?;
+        if reserved.is_err()
+            && is_empty
+            && let Err(error) = self.ring.remove_from(number)
+        {
+            log::debug!("cannot remove a segment file without disk space: {error}");
         }
-        if file.is_reserved() {
+        if reserved? {
             segment.set_allocated();
         }
         Ok(())

@@ -23,7 +23,8 @@ use crate::queue::meta::{Meta, closed};
 use crate::queue::options::QueueOptions;
 use crate::queue::reader::Reader;
 use crate::queue::ring::Ring;
-use crate::queue::tail::{OpenSegment, QueueTail};
+use crate::queue::open_segment::OpenSegment;
+use crate::queue::tail::QueueTail;
 
 /// The state of one queue. Its locks are listed in their order, from `tail` on.
 #[derive(Debug)]

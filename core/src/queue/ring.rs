@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::directory::{Directories, Removal};
+use spanlog_engine::directory::{QueueCalls, QueueFiles, Directories, Removal};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::name::segment_name;
@@ -23,6 +23,7 @@ pub struct Ring {
     budget: Arc<Budget>,
     segment_len: u64,
     owner: Arc<Directories>,
+    pub calls: QueueCalls,
     files: Mutex<Files>,
     /// The id, the path and the disk of each directory. Locked after `files`.
     directories: Mutex<Vec<RingDirectory>>,
@@ -96,7 +97,7 @@ impl Ring {
     #[must_use]
     pub fn new(owner: &Arc<Directories>, budget: Arc<Budget>, segment_len: u64) -> Self {
         let directories = Mutex::new(directories_of(owner));
-        Self { budget, segment_len, owner: Arc::clone(owner), directories, files: Mutex::default() }
+        Self { budget, segment_len, owner: Arc::clone(owner), calls: QueueCalls::new(owner), directories, files: Mutex::default() }
     }
 
     /// Returns the number of the segment that contains `position`.
@@ -244,7 +245,7 @@ impl Ring {
     /// file can be recycled.
     ///
     /// # Errors
-    /// If the file cannot be renamed. It is unchanged then.
+    /// If the file cannot be renamed. It is unchanged then, or given up if its disk hangs.
     pub fn recycle(&self, below: u64, to: u64) -> Result<Option<Arc<Segment>>> {
         let mut files = self.files.lock();
         let mut found = files.oldest_unused_mapped(below, |number| self.is_ready(&files, number));
@@ -268,12 +269,36 @@ impl Ring {
         let old = self.segment(files, number).expect("the segment has a file");
         let location = self.location(to, directory);
         old.close_file();
-        self.disk(directory).rename(old.path(), &location.path)?;
+        let disk = self.disk(directory);
+        let from = old.path().to_owned();
+        let path = location.path.clone();
+        match self.calls.try_call(location.directory, move || disk.rename(&from, &path)) {
+            Ok(renamed) => renamed?,
+            Err(error) => {
+                files.remove(number);
+                self.discard_renamed(&old, &location)?;
+                return Err(error);
+            }
+        }
         let segment = old.recycled(location);
         files.remove(number);
         files.push(to, directory);
         files.activate(to, &segment);
         Ok(segment)
+    }
+
+    /// Gives up the file of `old`, which may still be renamed to `location`.
+    fn discard_renamed(&self, old: &Segment, location: &SegmentLocation) -> Result<()> {
+        let drives = self.owner.drives();
+        for path in [old.path(), &location.path] {
+            drives.remove_later(location.directory, path, Removal::Incomplete);
+        }
+        if QueueFiles::of(&self.owner).mark_late(location).is_ok() {
+            return Ok(());
+        }
+        // An opening could not choose between two files of that segment.
+        self.calls.wait();
+        drives.remove_path(location.directory, &location.path)
     }
 
     /// Removes the oldest unused file before `below`. Returns false if there is none.
@@ -325,7 +350,7 @@ impl Ring {
     /// Makes the file names durable in the directories for whose id `is_needed` returns true.
     pub fn sync_names(&self, is_needed: impl Fn(u64) -> bool) -> Result<()> {
         let directories = self.directories.lock().clone();
-        let mut needed = directories.iter().filter(|(id, ..)| is_needed(*id));
-        needed.try_for_each(|(_, path, disk)| disk.sync_dir(path))
+        let mut needed = directories.into_iter().filter(|(id, ..)| is_needed(*id));
+        needed.try_for_each(|(id, path, disk)| self.calls.call(id, move || disk.sync_dir(&path)))
     }
 }

@@ -1,15 +1,13 @@
 //! The end of a record queue, and the segments that are open for writing there.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::MapWriter;
 use spanlog_engine::error::Result;
-use spanlog_engine::files::segment::Segment;
-use spanlog_engine::log::erase;
 
 use crate::queue::frame::RecordBoundary;
+
+use crate::queue::open_segment::OpenSegment;
 
 /// The end of the queue. Protected by its lock.
 #[derive(Debug, Default)]
@@ -31,38 +29,6 @@ pub struct QueueTail {
     pub is_fast: bool,
     /// Collects the records of a push that may not.
     pub gathered: Vec<u8>,
-}
-
-/// A segment that is open for writing.
-#[derive(Debug)]
-pub struct OpenSegment {
-    pub segment: Arc<Segment>,
-    /// None if the blocks of the file cannot be reserved. It is then written by system calls, so
-    /// that a full disk is not taken for a failed one.
-    pub map: Option<MapWriter>,
-}
-
-impl OpenSegment {
-    #[inline(always)]
-    fn write(&mut self, at: Position, bytes: &[u8], is_fast: bool) -> Result<()> {
-        debug_assert!(at + bytes.len() as u64 <= self.segment.end(), "the bytes fit the segment");
-        let at = at - self.segment.base();
-        match &mut self.map {
-            Some(map) if is_fast => {
-                // A recycled file was mapped under another name.
-                map.put_unordered(at, bytes).map_err(|error| error.at(self.segment.path()))
-            }
-            _ => self.write_to_file(at, bytes),
-        }
-    }
-
-    #[inline(never)]
-    fn write_to_file(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
-        match &mut self.map {
-            Some(map) => map.put_sparingly(self.segment.file(), at, bytes),
-            None => self.segment.file()?.write_at(at, bytes),
-        }
-    }
 }
 
 impl QueueTail {
@@ -120,12 +86,11 @@ impl QueueTail {
     /// of a later, shorter push and be mistaken for a valid record.
     #[cold]
     pub fn erase_failed_push(&mut self) -> Result<()> {
-        for OpenSegment { segment, .. } in &self.open {
+        for open @ OpenSegment { segment, .. } in &self.open {
             let from = self.end.max(segment.base());
             let to = self.failed_end.min(segment.end());
             if from < to {
-                let file = segment.file()?;
-                erase(file.as_ref(), from - segment.base(), (to - from) as usize)?;
+open.erase(from, (to - from) as usize)?;
             }
         }
         self.failed_end = Position::ZERO;
@@ -136,7 +101,7 @@ impl QueueTail {
     #[cold]
     pub fn retire(&mut self, will_flush: bool) {
         while let Some(full) = self.open.front().filter(|open| open.segment.end() <= self.end) {
-            if !will_flush && full.map.is_some() {
+            if !will_flush && full.segment.is_allocated() {
                 full.segment.close_file();
             }
             self.open.pop_front();

@@ -102,8 +102,9 @@ impl Allocator {
         let Some(segment) = self.preallocated.lock().clone() else { return Ok(()) };
         let Some(drive) = self.drives.drive(segment.directory()) else { return Ok(()) };
         // While a frozen disk keeps a page from becoming writable, no thread of the process can map
-        // or unmap anything. Only the disk of the active segment may stop appends.
+        // or unmap anything. Only a disk that appends need anyway may cause that.
         let access = match self.drives.drive(active) {
+            _ if self.drives.can_work_without(segment.directory()) => Access::Read,
             Some(other) if other.device() == drive.device() => Access::Write,
             _ => Access::Read,
         };

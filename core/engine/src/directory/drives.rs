@@ -289,7 +289,8 @@ impl Drives {
 
     /// Returns true if the store has another directory, and its root on another disk than directory
     /// `id`.
-    pub(crate) fn can_work_without(&self, id: u64) -> bool {
+    #[must_use]
+    pub fn can_work_without(&self, id: u64) -> bool {
         self.has_several() && self.drive(id).is_some_and(|drive| drive.is_separate())
     }
 

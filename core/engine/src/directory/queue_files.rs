@@ -1,7 +1,7 @@
 //! What a record queue does with the files of a disk that is sick or missing. As in a store, a file
 //! that a copy replaces gets a mark in the file `marks`, and a missing directory gets a cut.
 
-use std::ops::Range;
+use std::ops::{RangeInclusive, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::slots::Slots;
 use crate::disk::{Entry, HEAD_BYTES, lacks_space};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
+use crate::files::segment::{SegmentLocation, Segment};
 use crate::files::segment::name::parse_segment_name;
 use crate::files::{WATERMARKS, private_dir};
 
@@ -156,7 +156,15 @@ impl<'a> QueueFiles<'a> {
     /// Saves that `copies`, which are in order, take precedence over the files of directory `id`.
     pub fn mark(&self, id: u64, copies: &[Arc<Segment>]) -> Result<()> {
         let Some((first, last)) = copies.first().zip(copies.last()) else { return Ok(()) };
-        let entry = (id, first.base()..=last.base());
+        self.add_mark((id, first.base()..=last.base()), copies)
+    }
+
+    /// Saves that any other file takes precedence over one that may appear at this `location`.
+    pub fn mark_late(&self, location: &SegmentLocation) -> Result<()> {
+        self.add_mark((location.directory, location.base..=location.base), &[])
+    }
+
+    fn add_mark(&self, entry: (u64, RangeInclusive<Position>), copies: &[Arc<Segment>]) -> Result<()> {
         let mut saved = self.read_marks()?.unwrap_or_default();
         // A directory takes segments only after its old files were removed.
         let is_clean = |id| {

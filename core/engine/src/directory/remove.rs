@@ -27,7 +27,7 @@ impl Drives {
     }
 
     /// Like [`Drives::remove_file`], for any file in directory `id`. It need not exist.
-    pub(crate) fn remove_path(&self, id: u64, path: &Path) -> Result<()> {
+    pub fn remove_path(&self, id: u64, path: &Path) -> Result<()> {
         let disk = self.disk_of(id);
         let path = path.to_owned();
         self.call(id, move || {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use super::os::{local_hour, steady_ms, timed, uptime_ms, wall_ms};
+use super::os::{coarse_steady_ms, local_hour, steady_ms, timed, uptime_ms, wall_ms};
 use crate::error::{Error, ErrorKind, Result};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -143,6 +143,12 @@ impl Clock {
             return self.steady_ms_rounded_up();
         }
         (steady_ms() + self.rounding_ms()).saturating_add(self.skipped_ms())
+    }
+
+    /// Returns a number that changes with each tick of the kernel, every 1 to 10 milliseconds.
+    #[inline]
+    pub(crate) fn tick(&self) -> i64 {
+        if self.is_manual() { self.steady_ms() } else { coarse_steady_ms() }
     }
 
     /// Like [`Clock::steady_ms`], but rounded up: a time span that starts now cannot end early.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::directory::{Limit, SegmentReserve};
+use crate::directory::{FreezeCheck, Limit, SegmentReserve};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Segment};
@@ -218,7 +218,7 @@ impl<'a> Appender<'a> {
             }
         };
         match (&*writer, is_reserved) {
-            (Writer::File(_), true) => *writer = reserved_writer(self.log, segment)?,
+            (Writer::File(..), true) => *writer = reserved_writer(self.log, segment)?,
             (Writer::Map(_) | Writer::Stage, false) => {
                 let text = "the file system did not allocate the blocks of the segment";
                 return Err(Error::new(ErrorKind::Io, text).at(segment.path()));
@@ -226,6 +226,7 @@ impl<'a> Appender<'a> {
             _ => {}
         }
         tail.limit = end;
+        tail.freeze_check = FreezeCheck::new(self.log.directories.drives());
         Ok(())
     }
 
@@ -242,7 +243,7 @@ impl<'a> Appender<'a> {
             // The file remembers this answer, which a frozen disk does not give.
             let file = last.file()?;
             let drives = self.log.directories.drives();
-            self.tail.stall.ask(drives, last, move || Ok(file.is_reserved()))?;
+            self.tail.stall.ask(drives, last, move || Ok(file.overwrites_in_place()))?;
             self.tail.open = Some((Arc::clone(last), writer(self.log, last)?));
             return Ok(Arc::clone(last));
         }
@@ -299,7 +300,7 @@ impl<'a> Appender<'a> {
         {
             log::warn!("cannot free the unused space of a segment: {error}");
         }
-        if let Some((full, Writer::Map(_) | Writer::File(_))) = full {
+        if let Some((full, Writer::Map(_) | Writer::File(..))) = full {
             start_flush(log, full);
         }
         Ok(segment)

@@ -4,7 +4,8 @@
 //! segment, another thread makes the system calls of an append. If one of them hangs, the tail
 //! *stalls*: it makes no further call until the segment has moved, or that call has returned.
 //!
-//! Handing a call over takes tens of microseconds, so a fast stream writes its records itself.
+//! Handing a call over takes tens of microseconds, so a fast stream writes most records itself: see
+//! `directory/freeze.rs`.
 
 use std::mem;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::Drives;
+use crate::directory::{FreezeCheck, Drives};
 use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge, reserve_memory};
 use crate::error::Result;
 use crate::files::segment::Segment;
@@ -46,6 +46,7 @@ pub(super) struct Tail {
     /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
     pub(super) torn_len: usize,
     pub(super) stall: Stall,
+    pub(super) freeze_check: FreezeCheck,
     /// The write of a padding was given up. No record may take its place, because another process
     /// may yet read it in the old file.
     pub(super) owes_padding: bool,
@@ -69,7 +70,8 @@ pub(super) struct SpaceSearch {
 #[derive(Debug)]
 pub(super) enum Writer {
     Map(MapWriter),
-    File(Arc<dyn File>),
+    /// The blocks are not reserved. A fast stream tries the mapping first, if there is one.
+    File(Arc<dyn File>, Option<MapWriter>),
     Stage,
 }
 
@@ -87,6 +89,7 @@ impl Tail {
             is_size_checked: false,
             torn_len: 0,
             stall: Stall::None,
+            freeze_check: FreezeCheck::default(),
             owes_padding: false,
         }
     }
@@ -97,7 +100,7 @@ impl Tail {
         if self.torn_len > 0 {
             self.erase_torn_write(drives)?;
         }
-        let is_fast = gauge.count_write(bytes.len() as u64);
+        let is_fast = gauge.count_write(bytes.len() as u64) && !self.freeze_check.selects(bytes.len());
         if let Err(error) = self.write(bytes, is_fast, drives) {
             self.torn_len = bytes.len();
             self.try_erase_torn_write(drives);
@@ -146,7 +149,12 @@ impl Tail {
                 self.write_by_pool(bytes, drives)?;
             }
             Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
-            Writer::File(file) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
+            Writer::File(_, Some(map)) if is_fast => {
+                if map.put(self.end - base, bytes).is_err() {
+                    self.write_by_pool(bytes, drives)?;
+                }
+            }
+            Writer::File(file, _) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
         }
         Ok(())
     }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::directory::may_map_unreserved;
 use crate::error::Result;
-use crate::files::segment::Segment;
+use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::Log;
 use crate::log::tail::{WritePath, Writer};
 
@@ -20,7 +21,13 @@ pub(super) fn writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
     map_for_failover(log, segment);
     // Without reserved blocks, each append writes to the file, so that a full disk is an error of
     // that append.
-    Ok(Writer::File(file))
+    if !log.directories.drives().can_work_without(segment.directory())
+        || log.directories.segment_limit() < MAPPED_BYTES.min(segment.len_bytes())
+        || !may_map_unreserved(file.as_ref())
+    {
+        return Ok(Writer::File(file, None));
+    }
+    Ok(Writer::File(file, segment.map_for_writing().ok().and_then(|map| map.writer())))
 }
 
 /// Prepares appending to reserved blocks of `segment`.

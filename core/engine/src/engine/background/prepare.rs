@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::disk::{Access, GAUGE_PERIOD_MS, HUGE_PAGE_BYTES};
+use crate::disk::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES};
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
 use crate::error::Result;
@@ -63,7 +63,7 @@ impl Preparation {
         if self.engine.log.gauge.is_fast() {
             // The appender would wait for this if it filled the segment before the next flush. The
             // flush reports a failure.
-            drop(segment.sync_name());
+            drop(self.engine.directories.drives().sync_name(segment));
         }
         // A new segment is listed before the padding of the previous one is published.
         let appended = self.appended.max(segment.base());
@@ -118,20 +118,23 @@ impl Preparation {
         let base = segment.base();
         let to = (target.min(from + STEP_BYTES) - base).next_multiple_of(HUGE_PAGE_BYTES);
         let to = segment.end().min(base + to);
+        let drives = self.engine.directories.drives();
+        let id = segment.directory();
+        let growing = Arc::clone(segment);
         // If the segment cannot grow, the append that needs the space reports it.
-        if segment.grow(appended, to).unwrap_or(false) {
-            segment.map()?.populate(from - base..to - base, Access::Write)?;
+        if drives.call(id, move || growing.grow(appended, to)).unwrap_or(false) {
+            drives.prefault(id, segment.map()?, from - base..to - base)?;
         }
         self.populated = to;
         Ok(to >= target)
     }
 
     /// Preallocates the segment after `active`, and creates its first pages if `target` is in it.
-    fn prepare_next(&mut self, active: &Segment, target: Position, now_ms: i64) -> Result<()> {
+    fn prepare_next(&mut self, active: &Arc<Segment>, target: Position, now_ms: i64) -> Result<()> {
         if now_ms < self.retry_ms {
             return Ok(());
         }
-        active.sync_name()?;
+        self.engine.directories.drives().sync_name(active)?;
         // This is not an error yet: the append that needs the segment reports it.
         if let Err(error) = self.preallocate(active, target) {
             log::debug!("cannot prepare the next segment yet: {error}");

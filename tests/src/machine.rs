@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::{Options, Queue, QueueOptions, Store};
 
@@ -28,16 +29,22 @@ pub struct Machine {
 
 impl Default for Machine {
     fn default() -> Self {
-        let mem = Arc::new(MemDisk::new());
+        Self::with_limits(Limits::DEFAULT)
+    }
+}
+
+impl Machine {
+    /// Creates empty disks, whose stores have these limits.
+    #[must_use]
+    pub fn with_limits(limits: Limits) -> Self {
+        let mem = Arc::new(MemDisk::with_limits(limits));
         for mount in DIRS.into_iter().chain([ROOT]) {
             mem.set_capacity(Path::new(mount), 1 << 30);
         }
         let disk = Arc::new(FaultDisk::new(mem.clone()));
         Self { mem, disk, clock: fixed_clock() }
     }
-}
 
-impl Machine {
     /// Opens the store at [`ROOT`].
     #[must_use]
     pub fn open(&self, options: Options) -> Store {

@@ -1,6 +1,7 @@
 //! [`Engine`], the parts of an open store.
 
 pub mod append;
+pub mod backfill;
 pub mod background;
 pub mod bridges;
 pub(crate) mod ceilings;
@@ -9,6 +10,7 @@ mod close;
 mod configure;
 pub mod deletions;
 pub mod expirations;
+pub mod logged_checkpoint;
 pub mod losses;
 mod returned;
 

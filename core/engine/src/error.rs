@@ -160,6 +160,23 @@ impl Error {
         self
     }
 
+    /// Creates the error for messages that a new root has yet to index.
+    #[cold]
+    pub(crate) fn not_backfilled(path: &Path) -> Self {
+        Self::new(ErrorKind::Offline, "the new root has not indexed the older messages yet")
+            .with_advice("it does so while the store is open for writing")
+            .with_source(io::Error::new(io::ErrorKind::WouldBlock, "try again later"))
+            .at(path)
+    }
+
+    /// Returns true for that error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaits_backfill(&self) -> bool {
+        self.kind() == ErrorKind::Offline
+            && self.io_error().is_some_and(|source| source.kind() == io::ErrorKind::WouldBlock)
+    }
+
     /// Returns a copy, for an error that is reported more than once.
     #[doc(hidden)]
     pub fn duplicate(&self) -> Self {

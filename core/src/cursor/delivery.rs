@@ -6,7 +6,7 @@ use std::slice;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind};
 use spanlog_engine::read::{Batch, ReadLimits, Stored};
 
 use crate::cursor::lease::Lease;
@@ -190,14 +190,6 @@ impl Delivery {
     /// Returns true if there are neither messages nor missed ranges.
     pub(crate) fn has_nothing(&self) -> bool {
         self.is_empty() && self.missed.is_empty()
-    }
-
-    /// Returns the first failure as an error if there is nothing else to return.
-    pub(super) fn or_first_failure(mut self) -> Result<Self> {
-        if self.has_nothing() && !self.failures.is_empty() {
-            return Err(self.failures.swap_remove(0).1);
-        }
-        Ok(self)
     }
 
     pub(super) fn fail(&mut self, queue: u32, error: Error) {

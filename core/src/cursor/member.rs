@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::Watcher;
@@ -299,7 +300,9 @@ impl Member {
     pub fn seek(&self, seek: Seek) -> Result<()> {
         self.engine.check_open()?;
         let term = self.term();
-        let found = targets(&self.entry.view(&self.engine), &self.queues(), seek)?;
+        let found = with_backfill(&self.engine, || {
+            targets(&self.entry.view(&self.engine), &self.queues(), seek)
+        })?;
         let mut state = self.entry.state();
         for target in found {
             target.apply(state.queues.entry(target.queue).or_default());
@@ -314,7 +317,9 @@ impl Member {
 
     pub fn report(&self) -> Result<CursorReport> {
         self.engine.check_open()?;
-        let saved = self.entry.view(&self.engine).report(&self.cursors.count_delayed())?;
+        let saved = with_backfill(&self.engine, || {
+            self.entry.view(&self.engine).report(&self.cursors.count_delayed())
+        })?;
         let settings = self.settings();
         Ok(CursorReport {
             visibility_ms: settings.visibility_ms(),

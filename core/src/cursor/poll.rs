@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::disk::Deadline;
+use spanlog_engine::engine::backfill::advance_for;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
@@ -39,6 +40,7 @@ impl Member {
         let deadline = LazyCell::new(|| Deadline::after(timeout));
         let mut attempts = Attempts::All;
         let mut batches = 0;
+        let mut backfill_ms = None;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
@@ -49,8 +51,12 @@ impl Member {
             let has_jobs = delivery.is_incomplete || !delivery.exhausted.is_empty();
             let has_more = has_written || has_jobs;
             attempts = self.move_dead_letters(&mem::take(&mut delivery.exhausted), attempts);
-            if !delivery.has_nothing() || !delivery.failures().is_empty() {
-                return delivery.or_first_failure();
+            if !delivery.has_nothing() {
+                return Ok(delivery);
+            }
+            if let Some((_, error)) = delivery.failures().first() {
+                advance_for(&self.engine, error.duplicate(), &mut backfill_ms)?;
+                continue;
             }
             let left = deadline.remaining();
             // A timeout of zero checks all messages, but does not write all letters.

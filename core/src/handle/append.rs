@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
+use spanlog_engine::engine::backfill::finish_backfill;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
 
@@ -236,6 +237,7 @@ impl Store {
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
         let store = self.local()?;
+        finish_backfill(&store.engine)?;
         store.parking.lock().hand_over()?;
         store.cleaner.hand_over()
     }

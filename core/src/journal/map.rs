@@ -775,9 +775,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes the whole map to the log, for a follower that lacks its start. Returns the end of the
-    /// log.
-    #[cfg(feature = "replication")]
+    /// Writes the whole map to the log, for those that lack its start. Returns the end of the log.
     pub fn publish_all(&self) -> Result<Position> {
         if self.is_usable() {
             self.set_all_unlogged()?;
@@ -785,7 +783,6 @@ impl Journal {
         self.publish()
     }
 
-    #[cfg(feature = "replication")]
     fn set_all_unlogged(&self) -> Result<()> {
         self.with(|state| {
             if next_offset(&self.engine) > 0 || !state.content.values().is_empty() {

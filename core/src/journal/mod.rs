@@ -18,8 +18,8 @@
 //! # Lock order
 //!
 //! `Journal::flushing`, then `Journal::state`, then the locks of the engine. Every append may take
-//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy` or
-//! `Journal::expiring` comes before all of these.
+//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy`,
+//! `Journal::expiring` or `Snapshots::last` comes before all of these.
 
 mod content;
 mod deletions;

@@ -12,7 +12,7 @@ use spanlog_engine::engine::bridges::bridged_end;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::losses::offline_gaps;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::index::consume_queue::end_of_placeholders;
+use spanlog_engine::index::consume_queue::{backfilled_from, end_of_placeholders};
 use spanlog_engine::log::Purpose;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
@@ -152,7 +152,7 @@ impl Incoming {
     /// Returns the position of the next record, if there is one.
     fn position(&self, engine: &Engine) -> Result<Option<Position>> {
         let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) else { return Ok(None) };
-        queue.position_from(QueueOffset::new(self.next))
+        queue.position_from(QueueOffset::new(self.next.max(backfilled_from(&queue))))
     }
 
     /// Calls `apply` with each group that can be read now, and the offset after it. `None` stands
@@ -167,6 +167,8 @@ impl Incoming {
         if let Err(error) = engine.index_queue(queue, u64::MAX) {
             log::debug!("the latest changes of cursors and state are not readable yet: {error}");
         }
+        // A snapshot follows the checkpoint from which a new root has continued.
+        self.next = self.next.max(backfilled_from(queue));
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::new();
         while self.next < end {

@@ -2,15 +2,19 @@
 //!
 //! The log has each change, until retention deletes it. A *snapshot* is a group of changes that
 //! replaces the map. A new one is written before the last one is deleted, and so about once in the
-//! time that the log covers, and after a disk with a part of it is lost.
+//! time that the log covers, after a disk with a part of it is lost, and with each logged
+//! checkpoint.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::Engine;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::logged_checkpoint::{
+    ROW_BYTES, is_logged_checkpoint_due, log_checkpoint,
+};
 use spanlog_engine::error::Result;
 use spanlog_engine::log::Purpose;
 use spanlog_engine::maintenance::cleaner::Hold;
@@ -18,39 +22,105 @@ use spanlog_engine::maintenance::loss::offline_positions;
 
 use crate::journal::content::Content;
 use crate::journal::deletions::{DELETED, FORGOTTEN};
-use crate::journal::map::{COPIED, Journal, SOURCE};
+use crate::journal::map::{COPIED, Journal, SOURCE, source_of};
 use crate::journal::records::{SNAPSHOT, keeps_snapshots};
+use crate::journal::state::State;
 use crate::journal::values::number_at;
 
 /// Entries with these prefixes alone are not worth a snapshot. A store in which everything is
 /// deleted thus stops writing.
 const BOOKKEEPING: [&str; 5] = [SNAPSHOT, SOURCE, COPIED, DELETED, FORGOTTEN];
 
-/// Writes the snapshots of a journal. Thread-safe.
+/// A snapshot of more than half a segment could cause the next deletion, and so the next snapshot.
+/// It waits until the log has grown by this multiple of its length, or for this many milliseconds.
+const LONG_FACTOR: u64 = 4;
+const LONG_PAUSE_MS: i64 = 3_600_000;
+
+/// Writes the snapshots of a journal, and the logged checkpoints. Thread-safe.
 #[derive(Debug)]
 pub struct Snapshots {
     journal: Arc<Journal>,
-    has_warned: AtomicBool,
+    /// The option `deliver`, which is off in the target of a backup.
+    delivers: bool,
+    /// The end of the log and the steady time after the last one. Held while one is written.
+    last: Mutex<Option<(Position, i64)>>,
 }
 
 impl Snapshots {
-    pub fn new(journal: &Arc<Journal>) -> Self {
-        Self { journal: Arc::clone(journal), has_warned: AtomicBool::new(false) }
+    pub fn new(journal: &Arc<Journal>, delivers: bool) -> Self {
+        Self { journal: Arc::clone(journal), delivers, last: Mutex::default() }
+    }
+
+    /// Writes a logged checkpoint if one is due. After a failure, the next call tries again.
+    pub fn step(&self) {
+        self.attempt(|| self.renew_checkpoint(self.journal.engine.log().start()));
+    }
+
+    /// Copies the changes to the log that no append has followed, unless the store may be a backup.
+    pub fn publish_changes(&self) {
+        let engine = &self.journal.engine;
+        self.attempt(|| {
+            let is_own = |state: &mut State| {
+                let content = &state.content;
+                Ok(self.delivers
+                    && source_of(content.values()).is_none()
+                    && !content.is_all_unlogged())
+            };
+            if engine.unlogged().is_set()
+                && is_active_disk_ready(engine)
+                && (engine.unlogged().has_own_records() || self.journal.with(is_own)?)
+            {
+                self.journal.publish()?;
+            }
+            Ok(())
+        });
+    }
+
+    fn attempt(&self, write: impl FnOnce() -> Result<()>) {
+        let engine = &self.journal.engine;
+        // The last room of a full store is for records that free space.
+        if keeps_snapshots(engine)
+            && !engine.directories().is_full()
+            && let Err(error) = engine.log().admit(Purpose::Changes).and_then(|()| write())
+        {
+            log::debug!("cannot copy the content of the root to the log yet: {error}");
+        }
+    }
+
+    /// Writes a checkpoint and a snapshot, if the log needs one without the records before `end`.
+    fn renew_checkpoint(&self, end: Position) -> Result<()> {
+        let engine = &self.journal.engine;
+        if !engine.unlogged().has_own_records() || !is_active_disk_ready(engine) {
+            return Ok(());
+        }
+        let mut last = self.last.lock();
+        let state_bytes = self.journal.with(|state| Ok(state.content.bytes() as u64))?;
+        let bytes = state_bytes + engine.queues().count() as u64 * ROW_BYTES;
+        let is_missing_from = |start| is_missing_from(engine, start);
+        if !is_affordable(engine, *last, bytes)
+            || !is_logged_checkpoint_due(engine, end, bytes, is_missing_from)
+        {
+            return Ok(());
+        }
+        let outcome = log_checkpoint(engine, || self.journal.publish_all().map(drop));
+        *last = Some((engine.log().appended(), engine.clock().steady_ms()));
+        outcome
     }
 
     /// Writes a snapshot if the log would lack one without the records before `end`. In what may be
     /// a backup, leaves that to the next append.
     fn renew(&self, end: Position) -> Result<()> {
         let engine = &self.journal.engine;
-        // The last room of a full store is for records that free space.
-        engine.log().admit(Purpose::Message)?;
         // Without the lock of the journal, because this may wait for a disk.
         if let Some(queue) = engine.queues().find(JOURNAL_TOPIC, 0) {
             engine.index_queue(&queue, u64::MAX)?;
         }
+        let mut last = self.last.lock();
         let is_pending = self.journal.with(|state| {
             let content = &state.content;
-            if !content.is_all_unlogged() && !is_due(engine, content, end)? || !self.suits(content)
+            if !content.is_all_unlogged() && !is_due(engine, content, end)?
+                || is_bookkeeping(content)
+                || !is_affordable(engine, *last, content.bytes() as u64)
             {
                 return Ok(false);
             }
@@ -62,24 +132,35 @@ impl Snapshots {
         })?;
         if is_pending && engine.unlogged().has_own_records() && is_active_disk_ready(engine) {
             engine.log().flush_to(self.journal.publish()?)?;
+            *last = Some((engine.log().appended(), engine.clock().steady_ms()));
             engine.directories().probe();
         }
         Ok(())
     }
+}
 
-    /// Returns true if `content` is worth a snapshot, and not too long for one.
-    fn suits(&self, content: &Content) -> bool {
-        let mut keys = content.values().entries().map(|(key, _)| key);
-        if keys.all(|key| BOOKKEEPING.iter().any(|prefix| key.starts_with(prefix))) {
-            return false;
-        }
-        // A longer one could end a segment each time, and so cause the next deletion.
-        let fits = content.bytes() as u64 <= self.journal.engine.directories().segment_limit() / 2;
-        if !fits && !self.has_warned.swap(true, Ordering::Relaxed) {
-            log::warn!("only the root has all cursors and state: they exceed half a segment");
-        }
-        fits
+fn is_bookkeeping(content: &Content) -> bool {
+    let mut keys = content.values().entries().map(|(key, _)| key);
+    keys.all(|key| BOOKKEEPING.iter().any(|prefix| key.starts_with(prefix)))
+}
+
+/// Returns true if the log can take a snapshot of this length, given the `last` one.
+fn is_affordable(engine: &Engine, last: Option<(Position, i64)>, bytes: u64) -> bool {
+    if bytes <= engine.directories().segment_limit() / 2 {
+        return true;
     }
+    let log = engine.log();
+    let (end, time_ms) = last.unwrap_or((log.start(), i64::MIN));
+    let is_old = engine.clock().steady_ms().saturating_sub(time_ms) >= LONG_PAUSE_MS;
+    log.appended().since(end.max(log.start())) >= LONG_FACTOR * bytes
+        || is_old && !engine.directories().shortage().is_short()
+}
+
+/// Returns true if a part of the log after `start` is offline or lost.
+fn is_missing_from(engine: &Engine, start: Position) -> bool {
+    let mut missing = engine.log().snapshot().gaps_in(start..engine.log().appended());
+    missing.extend(offline_positions(engine));
+    missing.iter().any(|range| start < range.end)
 }
 
 /// Returns true if `content` may follow from the log only with records that are before `end`,
@@ -97,10 +178,7 @@ fn is_due(engine: &Engine, content: &Content, end: Position) -> Result<bool> {
         // A rebuilt queue has no entry for a lost record.
         return Ok(true);
     }
-    let appended = engine.log().appended();
-    let mut missing = engine.log().snapshot().gaps_in(start..appended);
-    missing.extend(offline_positions(engine));
-    Ok(start < end || missing.iter().any(|range| start < range.end))
+    Ok(start < end || is_missing_from(engine, start))
 }
 
 /// Returns false if an append might hang.
@@ -116,14 +194,12 @@ impl Hold for Snapshots {
     }
 
     fn catch_up(&self) {
-        self.expect_deletion(self.journal.engine.log().start());
+        self.attempt(|| self.renew(self.journal.engine.log().start()));
+        self.publish_changes();
     }
 
     fn expect_deletion(&self, end: Position) {
-        if keeps_snapshots(&self.journal.engine)
-            && let Err(error) = self.renew(end)
-        {
-            log::debug!("cannot copy the cursors and the state to the log yet: {error}");
-        }
+        self.attempt(|| self.renew_checkpoint(end));
+        self.attempt(|| self.renew(end));
     }
 }

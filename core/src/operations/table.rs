@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::Result;
 
 use crate::encoding::Bytes;
@@ -81,7 +82,9 @@ macro_rules! operations {
                         stringify!($name) => {
                             let ($($argument,)*) = decode(arguments)?;
                             let response: $response =
-                                self.$name($(Argument::from_sent(&$argument)),*)?;
+                                spanlog_engine::engine::backfill::with_backfill(&self.engine, || {
+                                    self.$name($(Argument::from_sent(&$argument)),*)
+                                })?;
                             encode(&response)
                         }
                     )*
@@ -138,7 +141,7 @@ impl Operation {
         self,
         store: &Store,
         arguments: impl FnOnce() -> Result<Vec<u8>>,
-        implementation: impl FnOnce(&LocalStore) -> Result<T>,
+        implementation: impl Fn(&LocalStore) -> Result<T>,
     ) -> Result<T> {
         match store.backend()? {
             Backend::Remote(remote) => {
@@ -160,7 +163,7 @@ impl Operation {
                         return Ok(response);
                     }
                 }
-                implementation(local)
+                with_backfill(&local.engine, || implementation(local))
             }
         }
     }

@@ -180,7 +180,9 @@ impl RecordQueue {
         for segment in segments() {
             let part = from.max(segment.base())..boundary.position.min(segment.end());
             let flushed = Arc::clone(&segment);
-            if let Err(error) = ring.calls.call(segment.directory(), move || flushed.sync_bytes(part)) {
+            if let Err(error) =
+                ring.calls.call(segment.directory(), move || flushed.sync_bytes(part))
+            {
                 let error = error.at(segment.path());
                 failed.push(segment);
                 return Err(error);

@@ -82,7 +82,8 @@ impl PoolWriter {
         let mut copy = Vec::new();
         reserve_memory(&mut copy, bytes.len())?;
         copy.extend_from_slice(bytes);
-        let outcome = self.calls.try_call(segment.directory(), move || file?.write_at(at, &copy))?;
+        let outcome =
+            self.calls.try_call(segment.directory(), move || file?.write_at(at, &copy))?;
         match (outcome, &mut self.map) {
             (Err(error), Some(map)) if segment.is_allocated() => {
                 map.put_sparingly(Err(error), at, bytes).map_err(|error| error.at(segment.path()))

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spanlog_engine::directory::{FreezeCheck, may_map_unreserved, QueueFiles};
-use spanlog_engine::disk::{MapWriter, Access};
+use spanlog_engine::directory::{FreezeCheck, QueueFiles, may_map_unreserved};
+use spanlog_engine::disk::{Access, MapWriter};
 use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 
-use crate::queue::record_queue::RecordQueue;
 use crate::queue::open_segment::{OpenSegment, PoolWriter, Writer};
+use crate::queue::record_queue::RecordQueue;
 
 /// Maximum number of segments that are preallocated at a time.
 const MAX_PREALLOCATED: u64 = 16;

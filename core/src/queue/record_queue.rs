@@ -20,10 +20,10 @@ use crate::queue::eviction::{EvictionContext, Rank};
 use crate::queue::frame::RecordBoundary;
 use crate::queue::live::LiveOptions;
 use crate::queue::meta::{Meta, closed};
+use crate::queue::open_segment::OpenSegment;
 use crate::queue::options::QueueOptions;
 use crate::queue::reader::Reader;
 use crate::queue::ring::Ring;
-use crate::queue::open_segment::OpenSegment;
 use crate::queue::tail::QueueTail;
 
 /// The state of one queue. Its locks are listed in their order, from `tail` on.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::directory::{QueueCalls, QueueFiles, Directories, Removal};
+use spanlog_engine::directory::{Directories, QueueCalls, QueueFiles, Removal};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::name::segment_name;
@@ -97,7 +97,14 @@ impl Ring {
     #[must_use]
     pub fn new(owner: &Arc<Directories>, budget: Arc<Budget>, segment_len: u64) -> Self {
         let directories = Mutex::new(directories_of(owner));
-        Self { budget, segment_len, owner: Arc::clone(owner), calls: QueueCalls::new(owner), directories, files: Mutex::default() }
+        Self {
+            budget,
+            segment_len,
+            owner: Arc::clone(owner),
+            calls: QueueCalls::new(owner),
+            directories,
+            files: Mutex::default(),
+        }
     }
 
     /// Returns the number of the segment that contains `position`.

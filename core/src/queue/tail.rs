@@ -90,7 +90,7 @@ impl QueueTail {
             let from = self.end.max(segment.base());
             let to = self.failed_end.min(segment.end());
             if from < to {
-open.erase(from, (to - from) as usize)?;
+                open.erase(from, (to - from) as usize)?;
             }
         }
         self.failed_end = Position::ZERO;

@@ -7,6 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Clock;
 use spanlog_engine::engine::append::{Receipt, append_record};
+use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
 use spanlog_engine::maintenance::cleaner::skip_first_segment;
@@ -132,7 +133,10 @@ impl LocalStore {
                 .write_new(messages, |new| with_properties(clock, new, |new| write(new, charge)))
         };
         let topic = messages[0].topic;
-        when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
+        // A quota depends on the older messages of its topic.
+        with_backfill(&self.engine, || {
+            when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
+        })
     }
 
     /// Appends a record of another store. Only its position is changed; its queue continues after

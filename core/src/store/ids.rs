@@ -13,6 +13,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::append::{Receipt, check_batch};
+use spanlog_engine::engine::backfill::are_keys_far_behind;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::key_index::KeyKind;
 use spanlog_engine::log::LogState;
@@ -151,6 +152,11 @@ fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
     check_batch(messages)
 }
 
+/// Returns false if each search for an id would read the whole window of the log.
+fn has_key_index(engine: &Engine) -> bool {
+    engine.options().key_index && !are_keys_far_behind(engine)
+}
+
 /// Returns the first receipt, with the end of all records.
 fn joined(mut receipts: impl Iterator<Item = Receipt>) -> Receipt {
     let mut joined = receipts.next().expect("no batch is empty");
@@ -200,7 +206,7 @@ impl Window {
             offline: Vec::new(),
         };
         let start = position_before(engine, window.start_ms(engine)).min(end);
-        if engine.options().key_index {
+        if has_key_index(engine) {
             window.earlier.start = start;
         } else {
             window.read(engine, start..end)?;
@@ -272,7 +278,7 @@ impl Window {
                     if entry.record.receipt.store_ms <= start_ms {
                         self.earlier.start = self.earlier.start.max(position);
                     }
-                } else if engine.options().key_index && self.order.len() > self.max_recent {
+                } else if self.order.len() > self.max_recent && has_key_index(engine) {
                     self.earlier.end = self.earlier.end.max(entry.record.receipt.end);
                     self.earlier_ms = self.earlier_ms.max(entry.time_ms);
                 } else {

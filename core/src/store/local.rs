@@ -8,6 +8,7 @@ use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::directory::{ROCKETMQ_SEGMENT_BYTES, check_present, with_reserve};
 use spanlog_engine::disk::{Clock, Disk, Lock};
+use spanlog_engine::engine::backfill::{advance_backfill, finish_backfill, is_backfilling};
 use spanlog_engine::engine::background::{
     Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
 };
@@ -48,6 +49,7 @@ pub struct LocalStore {
     pub ids: Arc<Ids>,
     pub limited: Arc<LimitedTopics>,
     pub journal: Arc<Journal>,
+    snapshots: Arc<Snapshots>,
     pub recovery: Recovery,
     /// The role of the store in its replication group.
     pub replica: Replica,
@@ -123,6 +125,9 @@ impl LocalStore {
             if options.replicates() && !options.allow_offline {
                 check_present(&engine.directories().all(), "replication needs the whole log")?;
             }
+            if options.replicates() {
+                finish_backfill(engine)?;
+            }
             let journal = Journal::open(engine, options, is_member)?;
             let cursors = SavedCursors::recover(engine, &journal)?;
             Ok((journal, cursors))
@@ -150,6 +155,7 @@ impl LocalStore {
         let parking = Arc::new(Parking::new(&engine, options.deliver));
         let deleted_ids = Arc::new(DeletedIds::new(&engine, &journal));
         let grants = Arc::new(Grants::new(&engine));
+        let snapshots = Arc::new(Snapshots::new(&journal, options.deliver));
         let mut cursors = None;
         let mut limited = None;
         // Dead letters need the cleaner, which needs the cursors.
@@ -166,7 +172,7 @@ impl LocalStore {
                 cursors.clone(),
                 journal.clone(),
                 deleted_ids.clone(),
-                Arc::new(Snapshots::new(&journal)),
+                snapshots.clone(),
                 limited.clone(),
                 grants.clone(),
             ];
@@ -191,6 +197,7 @@ impl LocalStore {
             ids,
             limited,
             cursors,
+            snapshots,
             journal,
             engine,
         }
@@ -248,9 +255,11 @@ impl LocalStore {
             Task::Index => index_step(engine),
             Task::Checkpoint => {
                 let cleaner = Arc::clone(&self.cleaner);
+                let snapshots = Arc::clone(&self.snapshots);
                 let mut checkpoint = checkpoint_step(engine);
                 Box::new(move |now_ms| {
                     cleaner.note_clock_step();
+                    snapshots.step();
                     checkpoint(now_ms)
                 })
             }
@@ -267,7 +276,18 @@ impl LocalStore {
                     cleaner.with_room(|| deliver(now_ms))
                 })
             }
-            Task::Move => move_step(Arc::clone(&self.mover)),
+            Task::Move => {
+                let mut move_segments = move_step(Arc::clone(&self.mover));
+                Box::new(move |now_ms| {
+                    let next = move_segments(now_ms)?;
+                    match advance_backfill(&engine) {
+                        Ok(()) if is_backfilling(&engine) => return Ok(Next::Again),
+                        Ok(()) => {}
+                        Err(error) => log::debug!("cannot index the older messages yet: {error}"),
+                    }
+                    Ok(next)
+                })
+            }
         }
     }
 
@@ -313,6 +333,7 @@ impl LocalStore {
         {
             log::debug!("cannot reserve room for the places of moved jobs: {error}");
         }
+        self.snapshots.publish_changes();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories().close();

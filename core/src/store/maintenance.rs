@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use spanlog_engine::directory::retention::CleanPlan;
+use spanlog_engine::engine::backfill::finish_backfill;
 use spanlog_engine::error::Result;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
 
@@ -21,7 +22,7 @@ impl LocalStore {
         let log = self.engine.log();
         self.engine.flush_and_index_to(log.acknowledged_end())?;
         self.engine.write_few_entries();
-        Ok(())
+        finish_backfill(&self.engine)
     }
 
     pub(crate) fn wait_keys_indexed(&self) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::disk::Slice;
+use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::index::consume_queue::{Bounds, TagFilter};
@@ -152,10 +153,10 @@ impl LocalStore {
     /// and calls it again if the writer has deleted or moved a file in the meantime.
     pub(super) fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
         self.engine.directories().check_readable()?;
-        match &self.view {
+        with_backfill(&self.engine, || match &self.view {
             None => read(),
-            Some(view) => view.with_refresh(read),
-        }
+            Some(view) => view.with_refresh(&read),
+        })
     }
 
     fn wait_for(&self, target: WaitTarget, seen: u64, timeout: Duration) -> Result<bool> {

@@ -190,9 +190,10 @@ impl LocalStore {
         })
     }
 
-    /// Omits a list that cannot be read while the root is offline, which the report has to show.
+    /// Omits a list that cannot be read while the root is offline or new. Monitoring must go on.
     fn unless_root_fails<T>(&self, list: Result<Vec<T>>) -> Result<Vec<T>> {
         match list {
+            Err(error) if error.awaits_backfill() => Ok(Vec::new()),
             Err(_) if self.engine.directories().drives().root_failure().is_some() => Ok(Vec::new()),
             outcome => outcome,
         }

@@ -111,7 +111,7 @@ impl QueueAudit {
     ) -> Result<()> {
         let position = view.position();
         self.gap_limit.advance(position, position + u64::from(view.size()));
-        if !view.has_index_entry() {
+        if !view.has_index_entry() || position < report.backfill_end {
             return Ok(());
         }
         let known = self.by_topic.get(view.topic());
@@ -264,7 +264,8 @@ impl QueueScan {
         // After lost messages, the entry of an intact record may still be in memory.
         let is_pending = !is_definite && next.is_some() && view.has_record_checksum();
         if matches || is_next || is_pending {
-            let from = next.unwrap_or(covered.start);
+            let first = if report.backfill_end > Position::ZERO { offset } else { covered.start };
+            let from = next.unwrap_or(first);
             // The entries before one that is still in memory may not be written either.
             if matches || is_definite {
                 self.check_between(from..offset, IndexEntry::of(view, &[]), report)?;
@@ -343,7 +344,8 @@ impl QueueScan {
         };
         // A flipped bit in the size of an unused entry makes it point to the start of the log.
         let is_plausible = entry.position > Position::ZERO || offset == 0 || self.is_lmq;
-        let is_expired = entry.position < report.start() && self.next.is_none();
+        let is_expired =
+            entry.position < report.start().max(report.backfill_end) && self.next.is_none();
         let is_missing = is_expired || report.is_unreadable(entry.position);
         if entry.is_filler() || is_missing && is_plausible {
             return;

@@ -22,6 +22,8 @@ pub(super) struct Report {
     pub(super) is_closed: bool,
     /// Entries that point into these ranges may be placeholders, or are being replaced.
     pub(super) bridged: Vec<Range<u64>>,
+    /// A new root has yet to index the records below this position.
+    pub(super) backfill_end: Position,
     /// Retention has deleted the records below this position, or is doing so.
     start: Position,
     /// Ranges of the log without readable records, in order.
@@ -42,6 +44,7 @@ impl Report {
             indexed,
             is_closed,
             bridged: Vec::new(),
+            backfill_end: Position::ZERO,
             start,
             unreadable: Vec::new(),
             latest: HashMap::new(),

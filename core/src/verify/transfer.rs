@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::background::Checkpointer;
+use spanlog_engine::engine::logged_checkpoint::is_checkpoint_part;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{FileKind, StoreFile};
 use spanlog_engine::index::missing::Loss;
@@ -171,6 +172,9 @@ impl<'a> StoreCopy<'a> {
         let source_len = self.source.local()?.engine.options().segment_size;
         let is_shorter = target.engine.options().segment_size < source_len;
         let stopped = self.scan.step(step_bytes, &mut |view| {
+            if is_checkpoint_part(&view) {
+                return Ok(());
+            }
             // Reads cannot show how far an earlier copy got if its last messages were deleted or
             // lost since, or if those that it had to skip were restored.
             if view.has_index_entry()

@@ -1,6 +1,7 @@
 //! The disk of the active segment goes away with nothing cached, and comes back. The store runs on
 //! copies of the disks here, so that any crash of a run can be followed by this.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use fastrand::Rng;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Store};
 
 use super::guarantees::Guarantee::{FailingDisk, Offsets, Survival};
 use super::guarantees::{Checked, ensure};
@@ -85,19 +86,29 @@ impl Trial<'_> {
         self.replace_root()
     }
 
-    /// Checks that a new root has the options, the roles and the queue ends of the old one.
+    /// Checks that a new root has the options, roles, messages and queue ends of the old one.
     fn replace_root(&mut self) -> Checked {
         let roles = |store: &Store| -> Checked<Vec<_>> {
             Ok(store.disks()?.into_iter().map(|row| (row.path, row.role)).collect())
         };
         let expected = (roles(&self.store)?, self.store.options().retention);
+        if self.rng.bool() {
+            self.store.append(&Message::new(TOPIC, 0, b""))?;
+            self.store.run(Task::Checkpoint)?;
+        }
         let queues = self.store.queues()?;
+        let messages = self.messages()?;
         self.store.close()?;
         self.mem.lose(&self.world.root);
         let paths = expected.0.iter().map(|(path, _)| path);
         let options = paths.fold(options(self.world).adopt(true), Options::directory);
-        let store = self.world.open_on(&self.disk, options)?;
-        let found = (roles(&store)?, store.options().retention);
+        self.store = self.world.open_on(&self.disk, options)?;
+        // Otherwise it has read the whole log, whose state may be incomplete.
+        if !self.store.recovery().rebuilt_queues {
+            self.check_backfill(&messages)?;
+        }
+        let store = &self.store;
+        let found = (roles(store)?, store.options().retention);
         ensure!(Survival, found == expected, "a new root has {found:?}, expected {expected:?}");
         for queue in queues {
             let receipt = store.append(&Message::new(&queue.topic, queue.queue, b""));
@@ -105,6 +116,36 @@ impl Trial<'_> {
             ensure!(Offsets, !is_reused, "a new root reuses an offset of {queue:?}");
         }
         Ok(())
+    }
+
+    fn check_backfill(&mut self, expected: &BTreeSet<Position>) -> Checked {
+        for _ in 0..self.rng.u32(..10) {
+            match self.rng.u32(..4) {
+                0 => self.crash()?,
+                1 => drop(self.store.run(Task::Checkpoint)?),
+                _ => drop(self.store.run(Task::Move)?),
+            }
+        }
+        check_sound(self.world, &verify(&self.disk, &self.world.clock, &self.world.root, None)?)?;
+        let found = self.messages()?;
+        ensure!(Survival, found == *expected, "a new root differs in {:?}", &found ^ expected);
+        self.store.wait_indexed()?;
+        self.store.run(Task::Checkpoint)?;
+        check_sound(self.world, &verify(&self.disk, &self.world.clock, &self.world.root, None)?)
+    }
+
+    /// Returns the positions of all messages that the queues lead to.
+    fn messages(&self) -> Checked<BTreeSet<Position>> {
+        let mut positions = BTreeSet::new();
+        for queue in self.store.queues()? {
+            let mut next = queue.bounds.min;
+            while next < queue.bounds.max {
+                let batch = self.store.read(&queue.topic, queue.queue, next, ReadLimits::new())?;
+                positions.extend(batch.iter().map(|stored| stored.position()));
+                next = batch.next().max(next + 1);
+            }
+        }
+        Ok(positions)
     }
 
     fn missing_bytes(&self) -> Checked<u64> {

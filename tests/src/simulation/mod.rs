@@ -53,6 +53,7 @@ pub use coverage::Coverage;
 pub use faults::{Fault, open_all, random_call_failure, random_sector};
 pub use guarantees::Guarantee;
 pub use health::alarm;
+pub use maintenance::verify;
 pub use operations::Operation;
 pub use run::{Run, Violation, simulate};
 pub use summary::Summary;

@@ -589,6 +589,9 @@ fn random_limits(rng: &mut Rng) -> Limits {
     if later.u32(..3) == 0 {
         limits.queue_weight = 1 << later.u32(14..19);
     }
+    if later.u32(..3) == 0 {
+        limits.replay_bytes = later.u64(1..20_000);
+    }
     limits
 }
 

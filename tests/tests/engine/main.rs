@@ -3,6 +3,7 @@
 
 mod active_disk;
 mod adversarial;
+mod backfill;
 mod bridges;
 mod capacity;
 mod clocks;
@@ -11,6 +12,7 @@ mod delay_levels;
 mod descriptor_failures;
 mod failing_disks;
 mod failing_jobs;
+mod frozen_disks;
 mod full_disks;
 mod golden;
 mod handles;

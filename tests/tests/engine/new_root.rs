@@ -13,6 +13,8 @@ use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{ROOT, append, bare_options, check, open, options, survivors};
 
+use crate::known_faults::trim_all;
+
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
 fn running() -> (Machine, Store) {
@@ -112,4 +114,64 @@ fn a_store_on_one_disk_has_no_manifest() {
     let disk = Arc::new(MemDisk::new());
     open(&disk, bare_options()).unwrap().close().unwrap();
     assert_eq!(disk.manifest(&Path::new(ROOT).join("commitlog")).unwrap(), None);
+}
+
+/// Retention has deleted the record of the change.
+#[test]
+fn a_large_state_is_rebuilt_from_the_other_disks() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.set_state("vote", Some(&[1; 3000])).unwrap();
+    append(&store, 0..60);
+    trim_all(&store);
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog"));
+    let value = open(&disk, options().adopt(true)).unwrap().state("vote").unwrap();
+    assert!(value.is_some());
+}
+
+/// Seed 14001507.
+#[test]
+fn state_that_was_set_after_the_last_append_is_rebuilt() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    store.set_state("vote", Some(b"1")).unwrap();
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
+    let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
+    assert!(value.is_some());
+}
+
+#[test]
+fn a_new_root_knows_the_ends_of_many_expired_queues() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    for queue in 0..400 {
+        store.append(&Message::new("rare", queue, b"")).unwrap();
+    }
+    append(&store, 0..60);
+    trim_all(&store);
+    store.close().unwrap();
+    disk.lose(Path::new(ROOT));
+    let store = open(&disk, options().adopt(true)).unwrap();
+    let receipt = store.append(&Message::new("rare", 0, b"")).unwrap();
+    assert!(receipt.queue_offset.get() == 1);
+}
+
+#[test]
+fn more_lost_ranges_return_than_a_manifest_holds() {
+    let (machine, store) = running();
+    append(&store, 60..12_000);
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    machine.shut_down(Path::new("/d1"));
+    store.remove_directory("/d1").unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let lost =
+        |store: &Store| Vec::from_iter(store.losses().unwrap().iter().map(|one| one.messages));
+    assert!(lost(&store).len() > 250);
+
+    let rest = bare_options().directory("/d0").directory("/d2");
+    assert_eq!(lost(&open(&without_root(&machine), rest.adopt(true)).unwrap()), lost(&store));
 }

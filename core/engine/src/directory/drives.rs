@@ -2,6 +2,7 @@
 //! back into use.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,6 +56,8 @@ pub(super) struct Manifests {
     pub(super) ends: Option<Vec<u8>>,
     /// Whether the ceilings may be too low. `None` until they are written or given up.
     pub(super) voids_ceilings: Option<bool>,
+    /// The place of the logged checkpoint. `None` until it is read or written.
+    pub(super) checkpoint: Option<Range<Position>>,
     /// The saved start of the log.
     pub(super) start: Position,
     /// What each directory has, by id, without its number.

@@ -2,6 +2,7 @@
 //! an extended attribute, because RocketMQ 4.9 refuses other files among its segments.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -34,6 +35,8 @@ pub(crate) struct Manifest {
     voids_ceilings: bool,
     /// The start of the log if a directory may have kept earlier segments, or else 0.
     start: Position,
+    /// From the position of the logged checkpoint to the end of its records. Empty without one.
+    checkpoint: Range<Position>,
 }
 
 impl Manifest {
@@ -72,8 +75,10 @@ impl Manifest {
         let start =
             if is_tidy { Position::ZERO } else { directories.drives.state.lock().manifests.start };
         let voids_ceilings = directories.drives.state.lock().manifests.voids_ceilings == Some(true);
+        let checkpoint =
+            directories.drives.state.lock().manifests.checkpoint.clone().unwrap_or_default();
         let mut manifest =
-            Self { registry: registry.encode(), policy, ends, voids_ceilings, start };
+            Self { registry: registry.encode(), policy, ends, voids_ceilings, start, checkpoint };
         if manifest.len_bytes() <= MAX_BYTES {
             return (manifest, true);
         }
@@ -159,6 +164,20 @@ pub(crate) fn manifest_watermarks(directories: &Directories) -> Option<SavedWate
     is_set.then(|| SavedWatermarks { start, ..SavedWatermarks::default() })
 }
 
+/// Sets the place of the logged checkpoint for the next manifest.
+pub(crate) fn set_manifest_checkpoint(directories: &Directories, place: Range<Position>) {
+    directories.drives.state.lock().manifests.checkpoint = Some(place);
+}
+
+/// Returns that place.
+pub(crate) fn manifest_checkpoint(directories: &Directories) -> Range<Position> {
+    if let Some(known) = directories.drives.state.lock().manifests.checkpoint.clone() {
+        return known;
+    }
+    let found = read_latest(directories).map(|manifest| manifest.checkpoint).unwrap_or_default();
+    directories.drives.state.lock().manifests.checkpoint.get_or_insert(found).clone()
+}
+
 fn read_latest(directories: &Directories) -> Option<Manifest> {
     let (_, latest) = read_all(directories).into_values().max_by_key(|(number, _)| *number)?;
     Some(latest)
@@ -191,6 +210,8 @@ fn write_manifests(directories: &Directories) {
     let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
     let were_void = latest.is_some_and(|(_, manifest)| manifest.voids_ceilings);
     directories.drives.state.lock().manifests.voids_ceilings.get_or_insert(were_void);
+    let earlier = latest.map(|(_, manifest)| manifest.checkpoint.clone()).unwrap_or_default();
+    directories.drives.state.lock().manifests.checkpoint.get_or_insert(earlier);
     let (manifest, is_complete) = Manifest::of(directories, ends);
     let number = match latest {
         Some((number, known)) if *known == manifest => *number,

@@ -10,6 +10,7 @@ mod cut;
 mod directories;
 mod drive;
 mod drives;
+mod freeze;
 mod given;
 mod health;
 mod history;
@@ -23,7 +24,6 @@ mod ownership;
 mod policy;
 mod prefixes;
 mod probe;
-mod freeze;
 mod queue_calls;
 mod queue_files;
 mod registry;
@@ -51,13 +51,13 @@ pub use aside::{aside_dirs, set_aside};
 pub use configure::{Joined, SavedOptions, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES, check_present};
 pub use drives::Drives;
+pub use freeze::{FreezeCheck, may_map_unreserved};
 pub use given::{create_root, is_given, select_given};
 pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use leftovers::Removal;
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for, lock_directories};
 pub use policy::{OptionChange, Policy};
-pub use freeze::{FreezeCheck, may_map_unreserved};
 pub use queue_calls::QueueCalls;
 pub use queue_files::QueueFiles;
 pub use registry::{NO_QUEUE_FILES, Registry};
@@ -77,8 +77,9 @@ pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use inventory::holds_records;
 pub(crate) use manifest::{
-    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_watermarks,
-    save_manifests, set_manifest_ends, set_manifest_start, void_ceilings,
+    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_checkpoint,
+    manifest_watermarks, save_manifests, set_manifest_checkpoint, set_manifest_ends,
+    set_manifest_start, void_ceilings,
 };
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

@@ -1,7 +1,7 @@
 //! What a record queue does with the files of a disk that is sick or missing. As in a store, a file
 //! that a copy replaces gets a mark in the file `marks`, and a missing directory gets a cut.
 
-use std::ops::{RangeInclusive, Range};
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::slots::Slots;
 use crate::disk::{Entry, HEAD_BYTES, lacks_space};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{SegmentLocation, Segment};
 use crate::files::segment::name::parse_segment_name;
+use crate::files::segment::{Segment, SegmentLocation};
 use crate::files::{WATERMARKS, private_dir};
 
 /// Bytes that are copied at a time.
@@ -164,7 +164,11 @@ impl<'a> QueueFiles<'a> {
         self.add_mark((location.directory, location.base..=location.base), &[])
     }
 
-    fn add_mark(&self, entry: (u64, RangeInclusive<Position>), copies: &[Arc<Segment>]) -> Result<()> {
+    fn add_mark(
+        &self,
+        entry: (u64, RangeInclusive<Position>),
+        copies: &[Arc<Segment>],
+    ) -> Result<()> {
         let mut saved = self.read_marks()?.unwrap_or_default();
         // A directory takes segments only after its old files were removed.
         let is_clean = |id| {

@@ -20,6 +20,8 @@ pub struct Limits {
     pub recent_ids: usize,
     /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
     pub step_bytes: u64,
+    /// Bytes of the log after which it gets a checkpoint, from which a new root continues.
+    pub replay_bytes: u64,
     /// The throttle counts each byte this many times.
     pub throttle_weight: u64,
     /// Fitting the files of the queues to a capacity counts each of their bytes this many times.
@@ -43,6 +45,8 @@ impl Limits {
         // They take about 40 MB.
         recent_ids: 250_000,
         step_bytes: 8 << 20,
+        // A disk reads them in about a second.
+        replay_bytes: 256 << 20,
         throttle_weight: 1,
         queue_weight: 1,
     };

@@ -317,6 +317,13 @@ pub fn write_notice(engine: &Engine, body: &[u8]) -> Result<()> {
     engine.write_records(&messages, u32::MAX, Purpose::Changes, false).map(drop)
 }
 
+/// Writes a record of the journal's topic that is in no queue.
+pub(super) fn write_unindexed(engine: &Engine, body: &[u8]) -> Result<Receipt> {
+    engine.log.admit(Purpose::Changes)?;
+    let messages = [Message::new(JOURNAL_TOPIC, 0, body).sys_flag(sys_flag::ROLLBACK)];
+    engine.write_records(&messages, u32::MAX, Purpose::Changes, false)
+}
+
 /// Appends a record of another store. Only its position is changed; its queue continues after it.
 /// Requires: the log has admitted a message, and no other thread appends.
 ///

@@ -6,6 +6,7 @@
 use crate::base::offsets::Position;
 use crate::directory::save_manifests;
 use crate::engine::Engine;
+use crate::engine::backfill::{are_keys_far_behind, is_backfilling};
 use crate::engine::background::{Checkpointer, sync_last_name};
 use crate::error::{ErrorKind, Result};
 use crate::files::ABORT;
@@ -38,6 +39,10 @@ impl Engine {
     pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
         assert!(self.is_closed(), "an engine is closed before it is shut down");
         self.log.stop_appends();
+        if is_backfilling(self) {
+            // Waits for a step that a caller is taking.
+            drop(self.losses.restoring.lock());
+        }
         let outcome = if self.options.read_only { Ok(()) } else { persist(self, was_clean, save) };
         if outcome.is_err() {
             // They show the next open which offsets were assigned, even if the disk is lost.
@@ -63,7 +68,9 @@ fn finish_log(engine: &Engine) -> Result<()> {
     engine.log.flush_to(end)?;
     engine.index_to(end)?;
     engine.queues.raise_min(engine.log.start())?;
-    if let Err(error) = engine.wait_keys_indexed() {
+    if !are_keys_far_behind(engine)
+        && let Err(error) = engine.wait_keys_indexed()
+    {
         log::warn!("the key index is incomplete: {error}");
     }
     // An empty last segment was not flushed, so make its file name durable here.

@@ -13,7 +13,7 @@ use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
-use crate::index::consume_queue::ConsumeQueue;
+use crate::index::consume_queue::{ConsumeQueue, backfill_end};
 use crate::index::missing::KnownLosses;
 use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 
@@ -189,11 +189,13 @@ pub(crate) fn describe(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<
         let bytes = gap.end - gap.start;
         ranges.push(MissingRange { positions: gap.clone(), bytes, runs: Vec::new() });
     }
+    // The messages of earlier gaps are described when the backfill has ended.
+    let skipped = gaps.partition_point(|gap| gap.start < backfill_end(&engine.queues));
     for queue in engine.queues.all() {
         let name = Arc::new((queue.topic().to_owned(), queue.id()));
         let end = assigned_end(engine, &queue)?.get();
-        for (at, offsets) in queue.offsets_in(gaps, engine.log.start(), end)? {
-            ranges[at].runs.push((Arc::clone(&name), offsets));
+        for (at, offsets) in queue.offsets_in(&gaps[skipped..], engine.log.start(), end)? {
+            ranges[skipped + at].runs.push((Arc::clone(&name), offsets));
         }
     }
     Ok(ranges)
@@ -217,6 +219,9 @@ pub fn assigned_end(engine: &Engine, queue: &ConsumeQueue) -> Result<QueueOffset
 /// Returns the messages of a range with segments that have no index entry, if there are any.
 /// Those that have one are restored, or are found in the gaps that remain.
 fn remainder(engine: &Engine, range: MissingRange) -> Result<Option<MissingRange>> {
+    if range.positions.start < backfill_end(&engine.queues) {
+        return Ok(Some(range).filter(MissingRange::is_partial));
+    }
     let mut runs = Vec::new();
     let mut positions = range.positions.end..range.positions.start;
     for (name, offsets) in &range.runs {
@@ -265,6 +270,9 @@ fn extend_queues(engine: &Engine, ranges: &[MissingRange]) -> Result<()> {
                 queue.reserve_in_place(end);
             }
         }
+    }
+    if backfill_end(&engine.queues) > Position::ZERO {
+        return Ok(());
     }
     for queue in engine.queues.all() {
         if let Some(&(offset, end)) = firsts.get(&(queue.topic(), queue.id()))

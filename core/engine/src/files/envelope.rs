@@ -53,6 +53,10 @@ pub enum Kind {
     Manifest = 8,
     /// A sector of the ceilings.
     Ceilings = 9,
+    /// What a new root has yet to index.
+    Backfill = 10,
+    /// A checkpoint in the log.
+    LoggedCheckpoint = 11,
 }
 
 /// Returns the envelope of a value.

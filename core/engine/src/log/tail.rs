@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::{FreezeCheck, Drives};
+use crate::directory::{Drives, FreezeCheck};
 use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge, reserve_memory};
 use crate::error::Result;
 use crate::files::segment::Segment;
@@ -100,7 +100,8 @@ impl Tail {
         if self.torn_len > 0 {
             self.erase_torn_write(drives)?;
         }
-        let is_fast = gauge.count_write(bytes.len() as u64) && !self.freeze_check.selects(bytes.len());
+        let is_fast =
+            gauge.count_write(bytes.len() as u64) && !self.freeze_check.selects(bytes.len());
         if let Err(error) = self.write(bytes, is_fast, drives) {
             self.torn_len = bytes.len();
             self.try_erase_torn_write(drives);

@@ -10,7 +10,7 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
-use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry};
+use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, check_backfilled};
 use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
 use crate::log::{LogReader, Suspect};
 use crate::options::OnDamage;
@@ -91,6 +91,7 @@ pub(super) fn read_with(
     }
     let mut batch = Batch::empty(engine, ReadStatus::Found, from, bounds);
     batch.queue = Some(Arc::clone(queue));
+    check_backfilled(queue, from.get())?;
     // Lost messages may precede the first entry.
     let first = queue.entry_bounds().min;
     batch.has_met_loss = from < first && queue.bounds().min <= from;
@@ -358,6 +359,7 @@ impl Batch {
 
 /// Returns the first of the `offsets` whose message is not lost, or their end.
 pub fn end_of_lost(reader: &LogReader, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<u64> {
+    check_backfilled(queue, offsets.start)?;
     let mut at = offsets.start.max(queue.entry_bounds().min.get());
     while let Some((offset, entry)) = queue.next_entry(at, offsets.end)? {
         let Some(lost) = reader.lost_range(entry.position) else { return Ok(offset) };

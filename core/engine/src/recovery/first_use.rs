@@ -19,6 +19,7 @@ impl Survey {
         let is_complete =
             !self.partial && self.lost.iter().all(|lost| lost.end <= table.start.get());
         table.queues.len() > self.queues.few()
+            && table.backfill.is_none()
             && is_latest
             && is_complete
             && table.start >= self.first_base()

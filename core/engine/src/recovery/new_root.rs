@@ -3,14 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::survey::Survey;
+use crate::base::offsets::{NextOffsets, Position};
 use crate::directory::{
-    Manifest, Policy, Registry, is_given, parse_label, read_registry, split_lists, write_registry,
+    Manifest, Policy, Registry, is_given, manifest_checkpoint, parse_label, read_registry,
+    split_lists, write_registry,
 };
 use crate::disk::{Disk, ok_unless_exhausted};
+use crate::engine::logged_checkpoint::LoggedCheckpoint;
+use crate::engine::losses::without;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::{FLOORS, POLICY, private_dir};
+use crate::files::{FLOORS, LOSSES, POLICY, private_dir};
 use crate::index::checkpoint::{Floors, OffsetTable};
-use crate::options::{DirectoryOptions, Options};
+use crate::index::consume_queue::Backfill;
+use crate::options::{DirectoryOptions, OnDamage, Options};
 use crate::recovery::survey::saved_losses;
 
 /// Restores the files of the latest manifest in the directories of `options`, if `root` has no
@@ -105,4 +111,75 @@ fn keep_given(
     log::error!("{text}");
     registry.min_id = next_id;
     Ok(())
+}
+
+/// Gives a new root the files that follow from the logged checkpoint. Returns true if there is one.
+/// The call may be repeated after an interruption.
+pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
+    if !survey.options.adopt || survey.watermarks.is_some() || survey.offset_table.is_some() {
+        return Ok(false);
+    }
+    let place = manifest_checkpoint(&survey.directories);
+    let Some(checkpoint) = LoggedCheckpoint::read(&survey.snapshot, place.clone())? else {
+        return Ok(false);
+    };
+    let table = OffsetTable::decode(&checkpoint.offset_table);
+    let Some(mut table) = table.filter(|table| table.position == place.start) else {
+        return Ok(false);
+    };
+    restore_losses(survey, &checkpoint)?;
+    let mut ends = Vec::from_iter(OffsetTable::decode(&checkpoint.floors));
+    ends.push(table.clone());
+    raise_floors(survey, &ends)?;
+    if !can_backfill(survey, &table)? {
+        return Ok(true);
+    }
+    let firsts = table.queues.iter().map(|(name, bounds)| (name.clone(), bounds.min)).collect();
+    table.backfill = Some(Backfill { end: table.position, firsts });
+    for bounds in table.queues.values_mut() {
+        bounds.min = bounds.max;
+    }
+    survey.disk.replace(&survey.offset_table_path(), &table.encode())?;
+    Ok(true)
+}
+
+/// Returns true if the records before `table` are worth skipping, and all later ones are there.
+fn can_backfill(survey: &Survey, table: &OffsetTable) -> Result<bool> {
+    Ok(table.position.since(survey.first_base()) >= survey.disk.limits().replay_bytes
+        && !survey.partial
+        && survey.acknowledged.is_none()
+        && survey.options.on_damage != OnDamage::Truncate
+        && survey.directories.registry().bridged.is_empty()
+        && survey.snapshot.gaps().iter().all(|gap| gap.end <= table.position)
+        && survey.queues.on_disk()?.is_empty())
+}
+
+fn restore_losses(survey: &Survey, checkpoint: &LoggedCheckpoint) -> Result<()> {
+    let disk = survey.disk.as_ref();
+    let Some(mut registry) = read_registry(disk, &survey.root)? else { return Ok(()) };
+    // Segments may have been restored since.
+    let gaps = survey.snapshot.gaps();
+    let lost = without(&gaps, &without(&gaps, &checkpoint.lost));
+    if lost.is_empty() {
+        return Ok(());
+    }
+    registry.add_lost(&Vec::from_iter(lost.iter().map(|one| one.start.get()..one.end.get())));
+    write_registry(disk, &survey.root, &registry)?;
+    let path = private_dir(&survey.root).join(LOSSES);
+    if disk.stat(&path)?.is_none() {
+        disk.replace(&path, &checkpoint.losses)?;
+    }
+    Ok(())
+}
+
+/// Adds the queue ends of `tables` to those that the manifest has brought.
+fn raise_floors(survey: &Survey, tables: &[OffsetTable]) -> Result<()> {
+    let mut ends = NextOffsets::new();
+    for (name, bounds) in tables.iter().chain(&survey.floors).flat_map(|table| &table.queues) {
+        let end = ends.entry(name.clone()).or_default();
+        *end = bounds.max.max(*end);
+    }
+    let disk = survey.disk.as_ref();
+    let mut floors = Floors::open(disk, private_dir(&survey.root).join(FLOORS))?;
+    floors.write(disk, &OffsetTable::of_ends(Position::ZERO, &ends))
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use super::new_root::restore_checkpoint;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
@@ -29,7 +30,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::{
     ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
 };
-use crate::index::checkpoint::{Checkpoints, Floors};
+use crate::index::checkpoint::{Checkpoints, Floors, OffsetTable};
+use crate::index::consume_queue::backfill;
 use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
@@ -242,6 +244,10 @@ impl Survey {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }
+        if !options.read_only && restore_checkpoint(&survey)? {
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
+        }
         if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;
             if !options.read_only && survey.partial && replace_last_segment(&survey)? {
@@ -312,6 +318,9 @@ impl Survey {
             report.end = bridge.finish(&self, report.end)?;
             let store_ms = last.map_or(clock.now_ms(), |(_, store_ms)| store_ms);
             last = last.max(bridge.last_position().map(|position| (position, store_ms)));
+        }
+        if is_restored && let Some(OffsetTable { backfill: Some(left), .. }) = &self.offset_table {
+            backfill::resume(&self.queues, left);
         }
         self.queues.claim_all()?;
         report.rebuilt_queues = !is_restored && report.records > 0;

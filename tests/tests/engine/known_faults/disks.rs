@@ -175,28 +175,6 @@ fn a_frozen_root_holds_up_no_durable_write() {
     known_fault("frozen-root-stops-writes", waited_ms <= PATIENCE_MS);
 }
 
-/// The frozen disk has no record, so a store would continue without it.
-#[test]
-fn a_record_queue_avoids_a_frozen_disk() {
-    let machine = Machine::default();
-    let scheduler = machine.schedule();
-    let options = QueueOptions::new().segment_size(4096).background(false);
-    let options = options.directory("/d0").directory("/d1");
-    let queue = machine.open_queue(options);
-    queue.push(b"first").unwrap();
-    queue.run().unwrap();
-    queue.flush().unwrap();
-    scheduler.set_delay(Some(Delay::Frozen("/d1".into())));
-    scheduler.begin_step();
-    for _ in 0..20 {
-        queue.push(&[7; 1000]).unwrap();
-        queue.flush().unwrap();
-    }
-    let waited_ms = scheduler.waited_ms();
-    scheduler.set_delay(None);
-    known_fault("frozen-disk-stops-a-record-queue", waited_ms <= PATIENCE_MS);
-}
-
 #[test]
 fn a_disk_that_was_only_busy_is_not_called_slow() {
     let machine = Machine::default();
@@ -224,20 +202,6 @@ fn a_store_without_its_root_leaves_the_options_of_its_successor_alone() {
     known_fault("deleted-root-changes-its-successor", retention != hour);
 }
 
-/// Retention has deleted the record of the change, so only the journal has the value.
-#[test]
-fn a_large_state_is_rebuilt_from_the_other_disks() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    store.set_state("vote", Some(&[1; 3000])).unwrap();
-    append(&store, 0..60);
-    trim_all(&store);
-    store.close().unwrap();
-    disk.lose(&Path::new(ROOT).join(".spanlog"));
-    let value = open(&disk, options().adopt(true)).unwrap().state("vote").unwrap();
-    known_fault("lost-root-forgets-state", value.is_some());
-}
-
 /// Seed 22012179.
 #[test]
 fn a_lease_outlasts_a_kill_although_the_root_has_failed_during_its_poll() {
@@ -260,19 +224,6 @@ fn a_lease_outlasts_a_kill_although_the_root_has_failed_during_its_poll() {
     known_fault("failing-root-loses-a-lease", is_valid);
 }
 
-/// Seed 14001507. Only the next append copies a change to the log.
-#[test]
-fn state_that_was_set_after_the_last_append_is_rebuilt() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..3);
-    store.set_state("vote", Some(b"1")).unwrap();
-    store.close().unwrap();
-    disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
-    let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
-    known_fault("lost-root-forgets-state", value.is_some());
-}
-
 #[test]
 fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
     let disk = Arc::new(MemDisk::new());
@@ -286,19 +237,6 @@ fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
     disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
     let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
     known_fault("lost-root-forgets-state", value.is_some());
-}
-
-/// Such a stream writes without the pool.
-#[test]
-fn a_fast_stream_leaves_a_frozen_disk() {
-    let machine = Machine::default();
-    machine.disk.set_sparse(true);
-    let scheduler = machine.schedule();
-    let store = machine.open(options().segment_size(4 << 20));
-    append(&store, 0..3000);
-    scheduler.set_delay(Some(Delay::Frozen(active_directory(&store))));
-    append(&store, 3000..3001);
-    known_fault("frozen-active-disk-stops-appends", scheduler.waited_ms() < PATIENCE_MS);
 }
 
 #[test]
@@ -354,22 +292,6 @@ fn a_duplicate_stays_in_a_read_only_directory() {
     disk.write(&copy, &disk.read(&path).unwrap().unwrap());
     open(&disk, bare_options()).unwrap();
     known_fault("duplicate-leaves-a-read-only-directory", disk.stat(&copy).unwrap().is_some());
-}
-
-#[test]
-fn a_new_root_knows_the_ends_of_many_expired_queues() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    for queue in 0..400 {
-        store.append(&Message::new("rare", queue, b"")).unwrap();
-    }
-    append(&store, 0..60);
-    trim_all(&store);
-    store.close().unwrap();
-    disk.lose(Path::new(ROOT));
-    let store = open(&disk, options().adopt(true)).unwrap();
-    let receipt = store.append(&Message::new("rare", 0, b"")).unwrap();
-    known_fault("lost-root-forgets-offsets", receipt.queue_offset.get() == 1);
 }
 
 #[test]

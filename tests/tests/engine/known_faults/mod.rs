@@ -21,13 +21,13 @@ fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
     Store::open_on(disk.clone(), Arc::new(Clock::manual(NOW_MS)), root, options).unwrap()
 }
 
-fn copy(source: &Store, target: &Store) -> Result<()> {
+pub fn copy(source: &Store, target: &Store) -> Result<()> {
     let mut copy = StoreCopy::new(source, target)?;
     while copy.step()?.is_some() {}
     Ok(())
 }
 
-fn trim_all(store: &Store) {
+pub fn trim_all(store: &Store) {
     store.trim(store.watermarks().unwrap().appended).unwrap();
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::OsDisk;
 use spanlog::{
     Cursor, CursorOptions, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store,
@@ -151,4 +152,38 @@ fn a_record_queue_outlives_all_disks_but_one() {
     }
     queue.close().unwrap();
     Queue::open(top.path().join("root"), options).unwrap().push(b"next").unwrap();
+}
+
+/// Each disk has the root in turn, beside a log on two others.
+#[test]
+fn the_root_may_die_with_or_without_the_program() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
+    let (logs, roots) = disks.split_at(2);
+    let options = Options::new().segment_size(1 << 20).background(false).adopt(true);
+    let options = logs.iter().map(|disk| disk.dir().join("log")).fold(options, Options::directory);
+    let mut appended = 0;
+    let mut finished = 0;
+    for (round, mount) in roots.iter().enumerate() {
+        let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::default())));
+        disk.set_limits(Limits { replay_bytes: 1 << 20, ..Limits::DEFAULT });
+        let root = mount.dir().join("root");
+        let store = Store::open_on(disk.clone(), fixed_clock(), root, options.clone()).unwrap();
+        assert!(store.recovery().records < 2 * ROUND, "{:?}", store.recovery());
+        assert_eq!(store.state("round").unwrap().unwrap_or_default().len(), round);
+        let cursor = store.cursor("t", "workers", CursorOptions::new()).unwrap();
+        append_round(&store, &mut appended);
+        assert!(!store.read("t", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().is_empty());
+        store.run(Task::Checkpoint).unwrap();
+        finish_jobs(&cursor, &mut finished, appended);
+        store.set_state("round", Some(&vec![0; round + 1])).unwrap();
+
+        mount.shut_down().unwrap();
+        append_round(&store, &mut appended);
+        assert!(store.inspect().unwrap().root_disk.offline.is_some());
+        store.set_state("vote", Some(b"1")).and_then(|()| store.flush()).unwrap_err();
+        if round % 2 == 0 {
+            disk.fail_from(1);
+        }
+    }
 }

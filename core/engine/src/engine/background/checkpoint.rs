@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::index::consume_queue::{IndexEntry, forget, release, shorten};
+use crate::index::consume_queue::{IndexEntry, backfill, backfill_end, forget, release, shorten};
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
 use crate::options::millis;
@@ -92,6 +92,7 @@ impl<'a> Checkpointer<'a> {
     pub(crate) fn omit_forgotten(mut self) -> Result<()> {
         // After the final checkpoint, the files belong to the next process that opens the store.
         self.engine.check_open()?;
+        self.engine.checkpoints.is_logged_outdated.store(true, Ordering::Relaxed);
         self.floors.iter_mut().for_each(Floors::set_stale);
         self.save(Occasion::Running)?;
         if self.floors.as_ref().is_some_and(Floors::is_kept) {
@@ -127,6 +128,7 @@ impl<'a> Checkpointer<'a> {
         let keys = engine.keys.begin_sync(clean);
         drop(indexing);
         let start = engine.queues.start();
+        let backfill = backfill::remaining(&engine.queues);
         let queues = engine.queues.bounds();
         let reservations = engine.queues.reservations();
         engine.flush_behind_appender()?;
@@ -141,7 +143,7 @@ impl<'a> Checkpointer<'a> {
             || checkpoints.built_with_gaps()
             || engine.queues.has_lost_file();
         let known = if needs_rebuild { None } else { last };
-        let table = OffsetTable { position, start, last: known, queues, times };
+        let table = OffsetTable { position, start, last: known, queues, times, backfill };
         let offset_table = table.encode();
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.
@@ -247,6 +249,7 @@ impl<'a> Checkpointer<'a> {
     /// appends.
     pub fn reserve_offsets(mut self, ends: &NextOffsets) -> Result<()> {
         let engine = self.engine;
+        engine.checkpoints.is_logged_outdated.store(true, Ordering::Relaxed);
         for ((topic, id), &end) in ends {
             engine.queues.raise_next(topic, *id, end);
         }
@@ -274,6 +277,7 @@ pub(crate) fn write_metadata(engine: &Engine, write: impl Fn() -> Result<()>) ->
 pub(crate) fn is_log_whole(engine: &Engine) -> bool {
     let log = &engine.log;
     log.snapshot().gaps_in(log.start()..log.appended()).is_empty()
+        && backfill_end(&engine.queues) == Position::ZERO
         && !log.status.is(LogState::EndMissing)
         && !engine.checkpoints.built_with_gaps()
 }
@@ -411,6 +415,7 @@ struct Progress {
     start: Position,
     indexed: Position,
     keys: Position,
+    backfill_end: Position,
     jump: Option<ClockJump>,
     clock_step: Option<ClockStep>,
 }
@@ -422,6 +427,7 @@ impl Progress {
             start: engine.log.start(),
             indexed: engine.indexed(),
             keys: engine.keys.indexed(),
+            backfill_end: backfill_end(&engine.queues),
             jump: times.jump,
             clock_step: times.clock_steps.0.last().copied(),
         }
@@ -441,6 +447,7 @@ fn are_entries_due(engine: &Engine, seconds: u64) -> bool {
 
 fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool {
     if now.start != written.start
+        || now.backfill_end != written.backfill_end
         || now.jump != written.jump
         || now.clock_step != written.clock_step
     {

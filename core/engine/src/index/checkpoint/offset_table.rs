@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{NextOffsets, Position};
 use crate::files::envelope::{self, Kind};
-use crate::index::consume_queue::{Bounds, Times, is_valid_queue};
+use crate::index::consume_queue::{Backfill, Bounds, Times, is_valid_queue};
 
 /// Maximum length of a table that has only bounds, without its queues.
 const MAX_EMPTY_BYTES: usize = 64;
@@ -32,6 +32,9 @@ pub struct OffsetTable {
     pub queues: BTreeMap<(String, u32), Bounds>,
     /// The store times of these records.
     pub times: Times,
+    /// What precedes the minimum offsets, in a new root. It has an envelope of its own.
+    #[serde(skip)]
+    pub backfill: Option<Backfill>,
 }
 
 impl OffsetTable {
@@ -45,7 +48,14 @@ impl OffsetTable {
     /// Creates a table that only contains these bounds.
     #[must_use]
     pub fn of_bounds(position: Position, queues: BTreeMap<(String, u32), Bounds>) -> Self {
-        Self { position, start: Position::ZERO, last: None, queues, times: Times::default() }
+        Self {
+            position,
+            start: Position::ZERO,
+            last: None,
+            queues,
+            times: Times::default(),
+            backfill: None,
+        }
     }
 
     /// Returns true if no queue of `ends` ends earlier in this table.
@@ -65,7 +75,12 @@ impl OffsetTable {
     /// Encodes the table (`FORMAT.md`, section 9).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        envelope::encode(Kind::OffsetTable, self)
+        let mut bytes = envelope::encode(Kind::OffsetTable, self);
+        if let Some(backfill) = &self.backfill {
+            // First, so that a file that is cut short does not hide those messages.
+            bytes.splice(..0, envelope::encode(Kind::Backfill, backfill));
+        }
+        bytes
     }
 
     /// Decodes the valid ones of several tables that follow each other.
@@ -82,7 +97,13 @@ impl OffsetTable {
     /// Decodes a table. Returns `None` if it is corrupt. The log is then replayed.
     #[must_use]
     pub fn decode(from: &[u8]) -> Option<Self> {
-        let mut table: Self = envelope::decode(Kind::OffsetTable, from).ok()?;
+        let first = envelope::first(from)?;
+        let backfill: Option<Backfill> = envelope::decode(Kind::Backfill, first).ok();
+        let from = if backfill.is_some() { &from[first.len()..] } else { from };
+        let mut table = Self { backfill, ..envelope::decode(Kind::OffsetTable, from).ok()? };
+        if table.backfill.as_ref().is_some_and(|backfill| backfill.end > table.position) {
+            return None;
+        }
         if table.position > Position::MAX_STORED || !table.times.is_within_limits() {
             return None;
         }
@@ -117,7 +138,7 @@ mod tests {
         let run =
             TimeRun { start: Position::new(7), end: Position::new(99), low_ms: -3, high_ms: 5 };
         let times = Times::new(position, 8, vec![run]);
-        OffsetTable { position, start: Position::new(7), last, queues, times }
+        OffsetTable { position, start: Position::new(7), last, queues, times, backfill: None }
     }
 
     #[test]

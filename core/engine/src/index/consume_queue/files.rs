@@ -80,9 +80,15 @@ pub(crate) struct QueueStorage {
     pub(super) opener: OnceLock<Weak<dyn Opener>>,
     /// In a read-only store: a queue has begun again since the hidden messages were loaded.
     pub(super) has_begun_again: AtomicBool,
+    /// The records before this position may lack their entries: see `queue/backfill.rs`.
+    pub(super) backfill_end: AtomicU64,
 }
 
 impl QueueStorage {
+    pub(super) fn backfill_end(&self) -> Position {
+        Position::new(self.backfill_end.load(Ordering::Acquire))
+    }
+
     /// Returns the level at which the rebuild of one queue is logged. A read-only store also needs
     /// one if nothing is wrong, after the writing process has deleted the files.
     pub(super) fn rebuild_level(&self) -> log::Level {
@@ -113,6 +119,7 @@ impl QueueStorage {
             access,
             opener,
             has_begun_again,
+            backfill_end: AtomicU64::new(0),
         })
     }
 

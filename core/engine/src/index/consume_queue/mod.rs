@@ -26,10 +26,14 @@ pub use expired::{expire_below, first_undeleted, has_expired, outdated_expiratio
 pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
+pub use queue::backfill::{Backfill, backfill_end, backfilled_from};
 pub use queue::placeholders::{end_of_placeholders, end_of_unused};
 pub use queue::release::last_deleted_position;
 pub use queue::{Bounds, ConsumeQueue};
-pub(crate) use queue::{forget, is_forgotten, is_removed, placeholders, release, shorten};
+pub(crate) use queue::{
+    awaits_backfill, backfill, check_backfilled, forget, is_forgotten, is_removed, placeholders,
+    release, shorten,
+};
 pub use queues::{Queues, needs_rebuild};
 pub(crate) use queues::{file_bytes_before, is_valid_queue};
 pub use sizes::{Sizes, estimate_bytes, sum_bytes};

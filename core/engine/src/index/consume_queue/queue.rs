@@ -1,5 +1,6 @@
 //! A consume queue, which maps queue offsets to records of the log.
 
+pub(crate) mod backfill;
 mod delete;
 mod end;
 pub(crate) mod forget;
@@ -20,7 +21,7 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{CachePadded, Mutex};
 use crate::base::waiting::Interest;
 use crate::disk::Access;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::files::segment::Segment;
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
 use crate::index::consume_queue::files::{EntryFile, EntryFiles};
@@ -66,7 +67,7 @@ pub struct ConsumeQueue {
     /// Messages below this offset have expired by the retention of their topic.
     pub(super) expired_below: AtomicU64,
     /// The first lost message, if it is before `min`: a rebuild finds no trace of it. Otherwise
-    /// `u64::MAX`.
+    /// `u64::MAX`. During a backfill, it is the first message that has yet to be indexed.
     pub(super) lost_from: AtomicU64,
     /// The end of the range of the log that had this message.
     lost_until: AtomicU64,
@@ -361,6 +362,7 @@ impl ConsumeQueue {
         let mut at = from.get();
         while at < to {
             if at < self.written.load(Ordering::Acquire) {
+                check_backfilled(self, at)?;
                 let generation = self.files.generation();
                 self.open()?;
                 let written = self.written.load(Ordering::Acquire).min(to);
@@ -458,14 +460,17 @@ impl ConsumeQueue {
     /// Offsets are never reused: if no message is left, `min` equals `max`.
     pub(super) fn remove_before(&self, start: Position) -> Result<usize> {
         self.raise_min(start)?;
-        if !self.is_open() {
+        if !self.is_open() || awaits_backfill(self) {
             return Ok(0);
         }
         self.files.remove_before(self.entry_bounds().min.get(), start)
     }
 
     /// Raises `min` to the first message at or after `start`, the start of the log.
-    pub(super) fn raise_min(&self, start: Position) -> Result<()> {
+    pub(crate) fn raise_min(&self, start: Position) -> Result<()> {
+        if awaits_backfill(self) {
+            return Ok(());
+        }
         if self.lost_until.load(Ordering::Acquire) <= start.get() {
             self.lost_from.store(u64::MAX, Ordering::Release);
         }
@@ -482,6 +487,9 @@ impl ConsumeQueue {
     /// Returns the first offset whose record is at or after `start`. Uses a binary search that
     /// skips fillers.
     pub fn first_at(&self, start: Position) -> Result<u64> {
+        if start < self.files.storage.backfill_end() {
+            check_backfilled(self, 0)?;
+        }
         Ok(self.search(start)?.0)
     }
 
@@ -505,6 +513,7 @@ impl ConsumeQueue {
         if !self.is_open() || offset >= self.written.load(Ordering::Acquire) {
             return Ok(None);
         }
+        check_backfilled(self, offset)?;
         let outcome = self.files.get_cached(file, offset);
         if self.files.generation() == generation { outcome } else { Ok(None) }
     }
@@ -535,6 +544,22 @@ impl ConsumeQueue {
         let found = self.next_entry(from.max(min).get(), max.get())?;
         Ok(found.map(|(_, entry)| entry.position))
     }
+}
+
+/// Returns true if the queue may have messages before its first entry: see `queue/backfill.rs`.
+#[inline]
+pub(crate) fn awaits_backfill(queue: &ConsumeQueue) -> bool {
+    queue.lost_from.load(Ordering::Acquire) != u64::MAX
+        && queue.files.storage.backfill_end() > Position::ZERO
+}
+
+/// Fails if the message at `offset` may be one of those.
+#[inline]
+pub(crate) fn check_backfilled(queue: &ConsumeQueue, offset: u64) -> Result<()> {
+    if awaits_backfill(queue) && offset < queue.min.load(Ordering::Acquire) {
+        return Err(Error::not_backfilled(&queue.files.dir).with_offset(offset));
+    }
+    Ok(())
 }
 
 /// Returns true if the queue is known to have files, or needs some for its messages.
@@ -603,6 +628,14 @@ fn clear_offsets(queue: &ConsumeQueue, state: &mut Unwritten) {
 }
 
 impl Unwritten {
+    fn add_dirty(&mut self, changed: Vec<Arc<Segment>>) {
+        for segment in changed {
+            if !self.dirty.iter().any(|dirty| Arc::ptr_eq(dirty, &segment)) {
+                self.dirty.push(segment);
+            }
+        }
+    }
+
     fn end(&self) -> u64 {
         debug_assert!(
             self.entries.len().is_multiple_of(INDEX_ENTRY_BYTES as usize),

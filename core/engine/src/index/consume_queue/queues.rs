@@ -207,7 +207,7 @@ impl Queues {
 
     /// Returns the number of queues.
     #[must_use]
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.table.count()
     }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::directory::ChangeGuard;
 use crate::engine::Engine;
+use crate::engine::backfill::finish_backfill;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::require_no_bridge;
 use crate::engine::losses::{LossList, OffsetSet, describe, lost_gaps, without};
@@ -37,6 +38,7 @@ use crate::record::{MessageView, PADDING_BYTES};
 /// `Invalid` if there is no backup, `Foreign` if it belongs to another store, `Full` if no
 /// directory has room, or an error of a disk. The segments restored so far remain.
 pub fn restore_backup(engine: &Engine, path: &Path) -> Result<Restoration> {
+    finish_backfill(engine)?;
     let Some(_restoring) = engine.losses.restoring.try_lock() else {
         return Err(Error::new(ErrorKind::Locked, "another restore is running").at(&engine.root));
     };

@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use super::awaits_backfill;
 use crate::base::offsets::Position;
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
@@ -27,7 +28,7 @@ impl ConsumeQueue {
         let mut at = 0;
         while let Some(gap) = gaps.get(at) {
             let (mut from, next) = self.bracket(gap.start, low)?;
-            if from == first && at == 0 {
+            if from == first && at == 0 && !awaits_backfill(self) {
                 // No message precedes these offsets. Retention may have deleted their messages.
                 let kept = match next {
                     Some((offset, _)) => offset,
@@ -71,7 +72,7 @@ impl ConsumeQueue {
         self.open()?;
         let min = self.entry_bounds().min.get();
         let (first, end) = self.files.covered();
-        Ok(if min <= end { first.min(min) } else { min })
+        Ok(if min <= end && !awaits_backfill(self) { first.min(min) } else { min })
     }
 
     /// Returns the offset after the last message before `position`, or `low` if there is none from

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{has_files, takes_space};
+use super::{awaits_backfill, has_files, takes_space};
 use crate::base::offsets::{Position, QueueOffset};
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, Queues};
@@ -17,7 +17,7 @@ pub(crate) type Unused = (Arc<ConsumeQueue>, u64);
 /// Returns the end of the queue if it has had messages, and none is left in the log.
 pub(super) fn end_if_empty(queue: &ConsumeQueue) -> Option<u64> {
     let bounds = queue.entry_bounds();
-    let is_empty = bounds.min == bounds.max && queue.had_messages();
+    let is_empty = bounds.min == bounds.max && queue.had_messages() && !awaits_backfill(queue);
     if is_empty { Some(bounds.max.get()) } else { None }
 }
 

@@ -101,11 +101,7 @@ impl ConsumeQueue {
             }
         }
         changed.extend(self.files.write(state.first, &state.entries[..count * ENTRY_BYTES])?);
-        for segment in changed {
-            if !state.dirty.iter().any(|dirty| Arc::ptr_eq(dirty, &segment)) {
-                state.dirty.push(segment);
-            }
-        }
+        state.add_dirty(changed);
         state.first_filler = None;
         self.forget_first(state, count);
         Ok(())

@@ -1,0 +1,197 @@
+//! A new root continues from a checkpoint in the log, and indexes the older messages afterwards.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use spanlog::embedding::Task;
+use spanlog::internal::Limits;
+use spanlog::internal::disk::MemDisk;
+use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::machine::Machine;
+use spanlog_tests::simulation::verify;
+use spanlog_tests::small_store::{
+    QUEUES, ROOT, TOPIC, append, check, fixed_clock, open, options, survivors,
+};
+
+use crate::active_disk::active_directory;
+use crate::known_faults::{copy, trim_all};
+
+const OLD: u32 = 200;
+/// The jobs of each queue that are finished.
+const FINISHED: u64 = 40;
+
+/// Returns a store with a little of everything before its last checkpoint.
+fn old_store() -> (Machine, Store) {
+    let limits = Limits { replay_bytes: 8192, journal_half_bytes: 4096, ..Limits::DEFAULT };
+    let machine = Machine::with_limits(limits);
+    let store = machine.open(options());
+    store.append(&Message::new("rare", 0, b"once").id("first")).unwrap();
+    store.append(&Message::new("deleted", 0, b"")).unwrap();
+    store.delete_topic("deleted").unwrap();
+    store.set_state("vote", Some(b"1")).unwrap();
+    append(&store, 0..OLD - 5);
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    let limits = ReadLimits::new().max_messages(FINISHED as usize * QUEUES as usize);
+    for job in &cursor.poll(limits, Duration::ZERO).unwrap() {
+        cursor.ack(job.lease()).unwrap();
+    }
+    store.run(Task::Checkpoint).unwrap();
+    append(&store, OLD - 5..OLD);
+    (machine, store)
+}
+
+fn replace_root(machine: &Machine, store: &Store) -> Store {
+    store.close().unwrap();
+    machine.mem.lose(Path::new(ROOT));
+    let store = machine.open(options().adopt(true));
+    assert!(store.recovery().records < 20, "{:?}", store.recovery());
+    store
+}
+
+fn new_root() -> (Machine, Store) {
+    let (machine, old) = old_store();
+    let store = replace_root(&machine, &old);
+    (machine, store)
+}
+
+fn check_sound(mem: &Arc<MemDisk>) {
+    let found =
+        verify(&FaultDisk::new(mem.clone()), &fixed_clock(), Path::new(ROOT), None).unwrap();
+    assert!(found.is_sound(), "{:?}", found.findings());
+}
+
+fn read_first(store: &Store, topic: &str) -> spanlog::Result<usize> {
+    Ok(store.read(topic, 0, QueueOffset::ZERO, ReadLimits::new().max_messages(1))?.len())
+}
+
+#[test]
+fn a_new_root_has_everything_without_reading_the_log() {
+    let (machine, store) = new_root();
+    append(&store, OLD..OLD + 30);
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"1");
+    assert_eq!(store.topics().unwrap().len(), 2);
+    assert!(store.append(&Message::new("rare", 0, b"").id("first")).unwrap().is_duplicate);
+    store.metrics().unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    assert_eq!(jobs.iter().next().unwrap().queue_offset().get(), FINISHED);
+    assert!(jobs.missed().is_empty());
+    store.close().unwrap();
+    check_sound(&machine.mem);
+
+    let store = machine.open(options());
+    assert_eq!(store.recovery().records, 0);
+    check(&store, 0..OLD + 30);
+    assert_eq!(read_first(&store, "rare").unwrap(), 1);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+}
+
+#[test]
+fn a_reader_follows_the_background_step() {
+    let (machine, store) = new_root();
+    let reader = machine.open(options().read_only(true));
+    assert_eq!(reader.state("vote").unwrap().unwrap(), b"1");
+    assert_eq!(read_first(&reader, TOPIC).unwrap_err().kind(), ErrorKind::Offline);
+    let backup = open(&Arc::new(MemDisk::new()), options()).unwrap();
+    copy(&reader, &backup).unwrap();
+    check(&backup, 0..OLD);
+
+    for _ in store.segments().unwrap() {
+        store.run(Task::Move).unwrap();
+    }
+    store.run(Task::Checkpoint).unwrap();
+    check(&reader, 0..OLD);
+}
+
+#[test]
+fn a_power_failure_may_interrupt_any_step() {
+    let (old, store) = old_store();
+    store.close().unwrap();
+    old.mem.lose(Path::new(ROOT));
+    for nth in (1..).step_by(3) {
+        let mem = Arc::new(old.mem.kill());
+        let failing = Arc::new(FaultDisk::new(mem.clone()));
+        failing.fail_from(nth);
+        let first = open(&failing, options().adopt(true));
+        for task in [Task::Move, Task::Move, Task::Move, Task::Checkpoint].repeat(7) {
+            drop(first.as_ref().map(|store| store.run(task)));
+        }
+        let mut rng = Rng::with_seed(nth);
+        let crashed = Arc::new(mem.crash(&mut || rng.bool()));
+        let store = open(&crashed, options().adopt(true)).unwrap();
+        check(&store, 0..OLD);
+        assert_eq!(read_first(&store, "rare").unwrap(), 1, "call {nth}");
+        assert!(store.state("vote").unwrap().is_some(), "call {nth}");
+        store.close().unwrap();
+        check_sound(&crashed);
+        if failing.fired().is_empty() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn retention_keeps_unfinished_jobs_and_may_pass_the_rest() {
+    let (machine, store) = new_root();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert!(survivors(&store).numbers.contains(&(FINISHED as u32 * QUEUES)));
+
+    store.close().unwrap();
+    check_sound(&machine.mem);
+
+    let (machine, store) = new_root();
+    store.delete_cursor(TOPIC, "workers").unwrap();
+    append(&store, OLD..OLD + 60);
+    trim_all(&store);
+    store.run(Task::Move).unwrap();
+    assert!(store.bounds(TOPIC, 0).unwrap().unwrap().min.get() > u64::from(OLD / QUEUES));
+    assert_eq!(store.append(&Message::new("rare", 0, b"")).unwrap().queue_offset.get(), 1);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+}
+
+#[test]
+fn the_new_root_may_die_too() {
+    let (machine, store) = new_root();
+    append(&store, OLD..OLD + 60);
+    store.run(Task::Move).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    check(&replace_root(&machine, &store), 0..OLD + 60);
+}
+
+#[test]
+fn a_disk_that_dies_meanwhile_is_waited_for_until_it_is_abandoned() {
+    let (machine, store) = new_root();
+    let dead = Path::new(if active_directory(&store) == Path::new("/d1") { "/d2" } else { "/d1" });
+    machine.shut_down(dead);
+    read_first(&store, TOPIC).unwrap_err();
+    store.remove_directory(dead).unwrap();
+    store.wait_indexed().unwrap();
+    let queues = store.losses().unwrap().into_iter().flat_map(|loss| loss.queues);
+    let lost =
+        queues.filter(|lost| lost.topic == TOPIC).map(|lost| lost.offsets.end - lost.offsets.start);
+    assert_eq!(lost.sum::<u64>() + survivors(&store).numbers.len() as u64, u64::from(OLD));
+}
+
+#[test]
+fn a_delayed_message_is_delivered_once() {
+    let (machine, store) = old_store();
+    for seconds in [1, 100] {
+        store.append(&Message::new("later", 0, b"").delay(Duration::from_secs(seconds))).unwrap();
+    }
+    machine.clock.advance(5000);
+    store.run(Task::Deliver).unwrap();
+    append(&store, OLD..OLD + 60);
+    store.run(Task::Checkpoint).unwrap();
+    let store = replace_root(&machine, &store);
+    machine.clock.advance(100_000);
+    for _ in 0..12 {
+        store.run(Task::Move).unwrap();
+        drop(store.run(Task::Deliver));
+    }
+    assert_eq!(store.bounds("later", 0).unwrap().unwrap().max.get(), 2);
+}

@@ -1,0 +1,102 @@
+//! Fast streams and record queues leave a disk that is frozen.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::embedding::Task;
+use spanlog::{Queue, QueueOptions};
+use spanlog_tests::fault_disk::Operation;
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::Delay;
+use spanlog_tests::small_store::{ROOT, append, check, options};
+
+use crate::active_disk::active_directory;
+
+/// The longest time for which a frozen disk may hold up a caller.
+const PATIENCE_MS: i64 = 5000;
+
+#[test]
+fn a_fast_stream_makes_one_system_call_in_each_tick_and_leaves_a_frozen_disk() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(4 << 20));
+    append(&store, 0..3000);
+    let writes = machine.disk.count(Operation::WriteAt);
+    machine.clock.advance(1);
+    append(&store, 3000..3100);
+    // A record in two pages takes two.
+    assert!((1..=2).contains(&(machine.disk.count(Operation::WriteAt) - writes)));
+
+    let frozen = active_directory(&store);
+    scheduler.set_delay(Some(Delay::Frozen(frozen.clone())));
+    machine.clock.advance(1);
+    append(&store, 3100..3101);
+    assert_ne!(active_directory(&store), frozen);
+    assert!(scheduler.waited_ms() < PATIENCE_MS);
+    check(&store, 0..3101);
+    scheduler.set_delay(None);
+}
+
+/// `close` waits for that step.
+#[test]
+fn preparing_pages_does_not_wait_for_a_frozen_disk() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(16 << 20).prefault(4 << 20));
+    append(&store, 0..3000);
+    scheduler.set_delay(Some(Delay::Frozen(active_directory(&store))));
+    drop(store.run(Task::Prepare));
+    assert!((1..PATIENCE_MS).contains(&scheduler.waited_ms()));
+    scheduler.set_delay(None);
+}
+
+/// As on btrfs.
+#[test]
+fn a_fast_stream_without_a_mapping_leaves_a_frozen_disk() {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(4 << 20));
+    append(&store, 0..3000);
+    scheduler.set_delay(Some(Delay::Frozen(active_directory(&store))));
+    append(&store, 3000..3001);
+    known_fault("frozen-active-disk-stops-appends", scheduler.waited_ms() < PATIENCE_MS);
+}
+
+/// The freeze meets a write, a flush, a new file or a recycled one. That call happens after the
+/// thaw, and the process is killed before it can remove the result.
+#[test]
+fn a_record_queue_leaves_a_frozen_disk_at_any_moment() {
+    let options = QueueOptions::new().segment_size(4096).capacity(32 << 10).background(false);
+    let options = options.directory("/d0").directory("/d1");
+    for (frozen_at, after) in (0..120).flat_map(|at| [(at, 1), (at, 40)]) {
+        let machine = Machine::default();
+        let scheduler = machine.schedule();
+        let queue = machine.open_queue(options.clone());
+        let mut pushed = 0_u8;
+        for step in 0..=frozen_at + after {
+            if step == frozen_at {
+                scheduler.set_delay(Some(Delay::Frozen("/d1".into())));
+            }
+            if step % 2 == 1 {
+                queue.flush().unwrap();
+                continue;
+            }
+            if let Some(record) = queue.pop(Duration::ZERO).unwrap() {
+                assert_eq!(*record.body, [pushed; 1000]);
+                queue.ack_up_to(record.end).unwrap();
+            }
+            pushed += 1;
+            queue.push(&[pushed; 1000]).unwrap();
+        }
+        queue.flush().unwrap();
+        assert!(scheduler.waited_ms() < PATIENCE_MS, "frozen at step {frozen_at}");
+        scheduler.set_delay(None);
+
+        let disk = Arc::new(machine.mem.kill());
+        let queue = Queue::open_on(disk, machine.clock.clone(), ROOT, options.clone()).unwrap();
+        assert_eq!(*queue.pop(Duration::ZERO).unwrap().unwrap().body, [pushed; 1000]);
+        assert!(queue.pop(Duration::ZERO).unwrap().is_none());
+    }
+}

@@ -52,6 +52,11 @@ def appends(folder: Path, stack: ExitStack, durable: bool = False, **options: An
     return lambda _: store.append("orders", BODY, durable=durable)
 
 
+def spread(folder: Path, stack: ExitStack, durable: bool = False) -> Step:
+    """All directories are on the measured device, so that the figure is their sum."""
+    return appends(folder, stack, durable, directories=[folder / name for name in "abc"])
+
+
 def keyed(folder: Path, stack: ExitStack, queues: int = 1) -> Step:
     store = stack.enter_context(spanlog.Store(folder / "store"))
 
@@ -148,6 +153,8 @@ WORKLOADS: dict[str, Workload] = {
     "append, default options": appends,
     "durable append": partial(appends, durable=True),
     "group durability": partial(appends, durability="group"),
+    "append with three directories": spread,
+    "durable append with three directories": partial(spread, durable=True),
     "append with a key": keyed,
     "append, ten seconds after a burst": after_burst,
     "the same after reopening and reading": partial(after_burst, reopen=True),

@@ -47,7 +47,7 @@ table::operations! {
     fn flush() -> ();
 
     /// Waits until all messages appended before the call are in their consume queues. Functions
-    /// that read messages do this themselves.
+    /// that read messages do this themselves. In a new root, this includes the older messages.
     ///
     /// # Errors
     /// - `Corrupt`, `Offline`, `Io`: a record cannot be read for indexing.

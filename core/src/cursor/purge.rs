@@ -5,6 +5,7 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::check_backfilled;
 use spanlog_engine::read::{Batch, location_of};
 use spanlog_engine::record::Message;
 
@@ -113,8 +114,15 @@ impl Cursors {
         let ids = entry.view(&self.engine).queue_ids();
         let mut state = entry.state();
         let now_ms = state.time.update(self.engine.clock());
+        let find = |id| self.engine.queues().find(&entry.topic, id);
+        let queues: Vec<_> = ids.into_iter().filter_map(find).collect();
+        // In a new root, the call is repeated until it can count. It must change nothing before.
+        for queue in queues.iter().filter(|_| purged == JobState::Ready) {
+            let next = state.queues.entry(queue.id()).or_default().next();
+            check_backfilled(queue, next.max(queue.bounds().min.get()))?;
+        }
         let mut count = 0;
-        for queue in ids.into_iter().filter_map(|id| self.engine.queues().find(&entry.topic, id)) {
+        for queue in queues {
             let progress = state.queues.entry(queue.id()).or_default();
             let bounds = queue.bounds();
             progress.moved.forget_deleted(&self.engine, (&entry.topic, queue.id()));
@@ -155,7 +163,11 @@ impl Cursors {
         let written = redrive.run(&self.engine);
         entry.state().is_redriving = false;
         self.engine.note_released();
-        unwritten.and(written)?;
+        match unwritten.and(written) {
+            // The call would be repeated, and would then send more than `max`.
+            Err(error) if error.awaits_backfill() && redrive.sent > 0 => {}
+            outcome => outcome?,
+        }
         entry.make_durable()?;
         Ok(redrive.sent)
     }

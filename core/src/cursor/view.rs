@@ -375,6 +375,7 @@ impl CursorView<'_> {
         let mut jobs = Vec::new();
         for (offset, pending) in pending {
             let mut found = match self.read_jobs(id, state, offset..offset + 1, 1) {
+                Err(error) if error.awaits_backfill() => return Err(error),
                 // That may be why it has no letter. It must not hide the others.
                 Err(error) if state == JobState::Dead && is_fault_of_job(error.kind()) => {
                     log::warn!("not listing a dead job of cursor {}: {error}", self.name);

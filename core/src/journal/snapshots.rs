@@ -24,13 +24,14 @@ use crate::journal::content::Content;
 use crate::journal::deletions::{DELETED, FORGOTTEN};
 use crate::journal::map::{COPIED, Journal, SOURCE, source_of};
 use crate::journal::records::{SNAPSHOT, keeps_snapshots};
-use crate::journal::state::State;
 use crate::journal::values::number_at;
 
 /// Entries with these prefixes alone are not worth a snapshot. A store in which everything is
 /// deleted thus stops writing.
 const BOOKKEEPING: [&str; 5] = [SNAPSHOT, SOURCE, COPIED, DELETED, FORGOTTEN];
 
+/// More than a record of changes takes besides its body.
+const RECORD_BYTES: u64 = 256;
 /// A snapshot of more than half a segment could cause the next deletion, and so the next snapshot.
 /// It waits until the log has grown by this multiple of its length, or for this many milliseconds.
 const LONG_FACTOR: u64 = 4;
@@ -60,20 +61,26 @@ impl Snapshots {
     pub fn publish_changes(&self) {
         let engine = &self.journal.engine;
         self.attempt(|| {
-            let is_own = |state: &mut State| {
-                let content = &state.content;
-                Ok(self.delivers
-                    && source_of(content.values()).is_none()
-                    && !content.is_all_unlogged())
-            };
             if engine.unlogged().is_set()
                 && is_active_disk_ready(engine)
-                && (engine.unlogged().has_own_records() || self.journal.with(is_own)?)
+                && self.journal.with(|state| Ok(self.may_publish(&state.content)))?
             {
                 self.journal.publish()?;
             }
             Ok(())
         });
+    }
+
+    fn may_publish(&self, content: &Content) -> bool {
+        let engine = &self.journal.engine;
+        let used = engine.log().appended().get() % engine.options().segment_size;
+        let most = used + 2 * content.image_bytes() as u64 + RECORD_BYTES;
+        // Bookkeeping is not worth another segment.
+        if most > engine.directories().segment_limit() && is_bookkeeping(content) {
+            return false;
+        }
+        engine.unlogged().has_own_records()
+            || self.delivers && source_of(content.values()).is_none() && !content.is_all_unlogged()
     }
 
     fn attempt(&self, write: impl FnOnce() -> Result<()>) {

@@ -6,6 +6,7 @@
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::QueueFiles;
+use spanlog_engine::directory::retention::Directory;
 use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::StoreFile;
@@ -35,22 +36,34 @@ impl RecordQueue {
                 break;
             };
             let directory = directories.swap_remove(at);
-            if !QueueFiles::of(&self.directories).leave(directory.id, &error) {
-                break;
-            }
-            log::warn!("the queue leaves {}: {error}", directory.path.display());
-            // A target that is never reached, so that no segment is preallocated meanwhile.
-            let moved = self
-                .allocated
-                .wait_or_run(Position::MAX_STORED, || Err(self.move_segments(tail, directory.id)));
-            if let Err(Err(cause)) = moved {
-                log::warn!("cannot move the end of the queue: {cause}");
-                break;
+            let was_given_up = self.directories.drives().hangs(directory.id);
+            if !self.leave(tail, &directory, &error) {
+                if !was_given_up {
+                    break;
+                }
+                // The call may still succeed, so a push must not report that it has failed.
+                self.ring.calls.wait_for_disk(directory.id);
+                directories.push(directory);
             }
             let Err(again) = work(tail) else { return Ok(()) };
             error = again;
         }
         Err(error)
+    }
+
+    /// Returns true if the end of the queue has left `directory`.
+    fn leave(&self, tail: &mut QueueTail, directory: &Directory, error: &Error) -> bool {
+        if !QueueFiles::of(&self.directories).leave(directory.id, error) {
+            return false;
+        }
+        log::warn!("the queue leaves {}: {error}", directory.path.display());
+        // A target that is never reached, so that no segment is preallocated meanwhile.
+        let moved = self
+            .allocated
+            .wait_or_run(Position::MAX_STORED, || Err(self.move_segments(tail, directory.id)));
+        let Err(Err(cause)) = moved else { return true };
+        log::warn!("cannot move the end of the queue: {cause}");
+        false
     }
 
     /// Replaces the files of the directory `id` that the next flushes would need.
@@ -82,6 +95,11 @@ impl RecordQueue {
         files.mark(id, &copies)?;
         tail.open.retain(|open| open.segment.directory() != id);
         let mut outcome = tail.erase_failed_push();
+        while outcome.is_err()
+            && tail.open.iter().any(|open| ring.calls.wait_for_disk(open.segment.directory()))
+        {
+            outcome = tail.erase_failed_push();
+        }
         tail.open.clear();
         self.preallocated.lock().clear();
         self.allocated.reset(ring.base_of(ring.number_of(tail.end)));

@@ -218,10 +218,7 @@ impl LocalQueue {
             return Ok(());
         }
         // Waits for a push that started before the queue was closed.
-        let mut tail = queue.tail.lock();
-        queue.ring.calls.wait();
-        tail.close();
-        drop(tail);
+        queue.tail.lock().close();
         queue.readable.close(|reader| reader.raise());
         queue.space.close(|_| {});
         queue.directories.space().close();

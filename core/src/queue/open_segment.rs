@@ -72,11 +72,16 @@ impl OpenSegment {
 impl PoolWriter {
     #[inline]
     fn write(&mut self, segment: &Segment, at: u64, bytes: &[u8], is_fast: bool) -> Result<()> {
-        if is_fast && !self.check.selects(bytes.len()) {
-            let Some(map) = &mut self.map else { return segment.file()?.write_at(at, bytes) };
-            if map.put_unordered(at, bytes).is_ok() {
-                return Ok(());
-            }
+        // Writing no bytes would not reach the disk, and so would not notice a freeze.
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        if is_fast
+            && let Some(map) = &mut self.map
+            && !self.check.selects(bytes.len())
+            && map.put_unordered(at, bytes).is_ok()
+        {
+            return Ok(());
         }
         let file = segment.file();
         let mut copy = Vec::new();

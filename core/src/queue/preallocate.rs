@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spanlog_engine::directory::{FreezeCheck, QueueFiles, may_map_unreserved};
+use spanlog_engine::directory::{FreezeCheck, QueueFiles};
 use spanlog_engine::disk::{Access, MapWriter};
 use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -98,7 +98,7 @@ impl RecordQueue {
             let map = self.map_and_populate(segment)?;
             segment.close_file();
             Some(map)
-        } else if may_leave && may_map_unreserved(segment.file()?.as_ref()) {
+        } else if may_leave && segment.file()?.reserves_on_fault() {
             self.map_and_populate(segment).ok()
         } else {
             None

@@ -313,7 +313,14 @@ impl Ring {
         let mut files = self.files.lock();
         let found = files.oldest_unused(below, |number| self.is_ready(&files, number));
         let Some(number) = found else { return Ok(false) };
-        self.remove(&mut files, number)?;
+        let segment = self.segment(&mut files, number).expect("the segment has a file");
+        let id = segment.directory();
+        let path = segment.path().to_owned();
+        match self.calls.try_call(id, move || segment.remove()) {
+            Ok(removed) => removed?,
+            Err(_) => self.owner.drives().remove_later(id, &path, Removal::Incomplete),
+        }
+        files.remove(number);
         Ok(true)
     }
 
@@ -325,15 +332,10 @@ impl Ring {
             let last = files.end() - 1;
             let directory = usize::from(files.directories[&last]);
             let id = self.directories.lock()[directory].0;
-            self.remove(&mut files, last)?;
+            self.segment(&mut files, last).expect("the segment has a file").remove()?;
+            files.remove(last);
             self.sync_names(|other| other == id)?;
         }
-        Ok(())
-    }
-
-    fn remove(&self, files: &mut Files, number: u64) -> Result<()> {
-        self.segment(files, number).expect("the segment has a file").remove()?;
-        files.remove(number);
         Ok(())
     }
 

@@ -65,7 +65,7 @@ impl LocalStore {
         let id = messages[0].id.unwrap_or(new_id.as_str());
         let term = self.engine.log().acks().term();
         let receipt = self.write_new(&messages, |messages, charge| {
-            let receipt = match self.find_prepared(&messages[0]) {
+            let receipt = match self.find_prepared(&messages[0])? {
                 Some(receipt) => receipt,
                 None => prepare(&self.engine, &messages[0], id, |half| charge.write(half, false))?,
             };
@@ -77,12 +77,15 @@ impl LocalStore {
 
     /// Finds an open transaction with the id of `message`, which may be older than the window. An
     /// unreadable transaction must not prevent all others.
-    fn find_prepared(&self, message: &Message<'_>) -> Option<Receipt> {
-        let id = message.id?;
-        self.parking.lock().find_prepared(message.topic, id).unwrap_or_else(|error| {
-            log::debug!("cannot search the open transactions for {id:?}: {error}");
-            None
-        })
+    fn find_prepared(&self, message: &Message<'_>) -> Result<Option<Receipt>> {
+        let Some(id) = message.id else { return Ok(None) };
+        match self.parking.lock().find_prepared(message.topic, id) {
+            Err(error) if !error.awaits_backfill() => {
+                log::debug!("cannot search the open transactions for {id:?}: {error}");
+                Ok(None)
+            }
+            outcome => outcome,
+        }
     }
 
     pub(crate) fn wait_space(&self, timeout: Duration) -> Result<bool> {

@@ -13,8 +13,9 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::append::{Receipt, check_batch};
-use spanlog_engine::engine::backfill::are_keys_far_behind;
+use spanlog_engine::engine::backfill::{are_keys_far_behind, is_backfilling};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::check_backfilled;
 use spanlog_engine::index::key_index::KeyKind;
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
@@ -124,6 +125,7 @@ impl Ids {
             let found = window.find(&self.engine, message.topic, id)?;
             match found.or_else(|| self.deleted.find(message.topic, key(message.topic, id))) {
                 Some(mut first) => {
+                    check_deletions_are_known(&self.engine, message.topic)?;
                     first.is_duplicate = true;
                     duplicates.push(first);
                 }
@@ -150,6 +152,19 @@ fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
         return Err(Error::new(ErrorKind::Invalid, "the id is empty"));
     }
     check_batch(messages)
+}
+
+/// Fails if a new root cannot tell yet which parked messages were deleted with `topic`.
+fn check_deletions_are_known(engine: &Engine, topic: &str) -> Result<()> {
+    if !is_backfilling(engine) {
+        return Ok(());
+    }
+    for queue in engine.queues().of_topic(topic) {
+        if let Some(last) = queue.deleted_below().checked_sub(1) {
+            check_backfilled(&queue, last)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns false if each search for an id would read the whole window of the log.

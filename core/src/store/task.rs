@@ -23,7 +23,8 @@ pub enum Task {
     Prepare,
     /// Appends delayed messages that are due to their topics.
     Deliver,
-    /// Moves segments to other directories, a part of one per run.
+    /// Moves segments to other directories, a part of one per run. In a new root, also indexes one
+    /// of the older segments.
     Move,
 }
 

@@ -41,6 +41,12 @@ pub fn lose_and_restore(world: &mut World) -> Checked {
     if world.dirs.len() == 1 || !world.owner().losses()?.is_empty() {
         return Ok(());
     }
+    for dir in world.dirs.clone() {
+        world.owner().set_role(dir, Role::ReadWrite)?;
+    }
+    // Closing appends the changes that have waited for a writable directory.
+    world.close()?;
+    world.open()?;
     Backup.require("back up", back_up(world))?;
     let Some(backup) = &world.backup else { return Ok(()) };
     for (path, _) in files(backup.disk.as_ref(), Path::new(BACKUP_ROOT)) {
@@ -97,9 +103,6 @@ fn abandon(world: &mut World) -> Checked {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     let is_running = world.rng.bool();
     world.note(format!("  {} is lost, while the store runs: {is_running}", dir.display()));
-    for other in world.dirs.clone() {
-        world.owner().set_role(other, Role::ReadWrite)?;
-    }
     world.close()?;
     if !is_running {
         world.erase(&dir);

@@ -65,8 +65,9 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
         append_segments(&store, &options)?;
         store.run(Task::Probe)?;
     }
-    let end = store.watermarks()?.appended;
+    // Closing appends the last changes of the journal.
     store.close()?;
+    let end = store.watermarks()?.appended;
     let store = FailingDisk.require("open with the disk again", world.open_on(&disk, options))?;
     ensure!(Survival, store.watermarks()?.appended == end, "the returned disk has moved the end");
     let found = FailingDisk.require("read with the disk again", messages(&store))?;

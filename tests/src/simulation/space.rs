@@ -307,5 +307,7 @@ fn delete_everything(world: &mut World) -> Checked {
         while store.run(Task::Index)? == Next::Again {}
         store.trim(store.watermarks()?.appended)?;
     }
+    // The checkpoint that the log gets before a deletion may have begun a segment.
+    store.trim(store.watermarks()?.appended)?;
     Ok(())
 }

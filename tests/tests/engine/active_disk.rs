@@ -7,7 +7,7 @@ use std::time::Duration;
 use spanlog::Durability;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::FaultDisk;
@@ -460,4 +460,20 @@ fn a_copy_that_was_missing_at_the_opening_returns_without_its_prefix() {
     check_old_are_offline(&store);
     bring_back(&machine, &store);
     check_whole(&machine.mem, &store, ALL);
+}
+
+/// The system has written them back and evicted them, but the store has not flushed them.
+#[test]
+fn records_that_await_their_flush_outlive_a_disk_without_a_cache() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..3);
+    store.flush().unwrap();
+    append(&store, 3..6);
+    let path = store.segments().unwrap().pop().unwrap().path;
+    machine.mem.open(&path, Access::Write).unwrap().sync().unwrap();
+    machine.shut_down(path.parent().unwrap());
+    append(&store, 6..9);
+    store.flush().unwrap();
+    assert_eq!(survivors(&store).numbers, [3, 4, 5, 6, 7, 8]);
 }

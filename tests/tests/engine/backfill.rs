@@ -10,10 +10,11 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::verify;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, check, fixed_clock, open, options, survivors,
+    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, open, options, survivors,
 };
 
 use crate::active_disk::active_directory;
@@ -30,7 +31,7 @@ fn old_store() -> (Machine, Store) {
     let store = machine.open(options());
     store.append(&Message::new("rare", 0, b"once").id("first")).unwrap();
     store.append(&Message::new("deleted", 0, b"")).unwrap();
-    store.delete_topic("deleted").unwrap();
+    store.delete_topic("deleted", false).unwrap();
     store.set_state("vote", Some(b"1")).unwrap();
     append(&store, 0..OLD - 5);
     let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
@@ -194,4 +195,30 @@ fn a_delayed_message_is_delivered_once() {
         drop(store.run(Task::Deliver));
     }
     assert_eq!(store.bounds("later", 0).unwrap().unwrap().max.get(), 2);
+}
+
+/// An opening gives empty queues a filler if the log has lost ranges.
+#[test]
+fn an_idle_queue_keeps_its_last_message_beside_an_earlier_loss() {
+    let (machine, store) = old_store();
+    store.flush().unwrap();
+    machine.shut_down(Path::new("/d1"));
+    machine.probe_after(&store, 1000);
+    store.remove_directory("/d1").unwrap();
+    store.append(&Message::new("idle", 0, b"")).unwrap();
+    append(&store, OLD..OLD + 20);
+    store.run(Task::Checkpoint).unwrap();
+    store.close().unwrap();
+    machine.mem.lose(Path::new(ROOT));
+    let store = machine.open(bare_options().directory("/d0").directory("/d2").adopt(true));
+    assert!(!store.recovery().rebuilt_queues);
+    assert_eq!(read_first(&store, "idle").unwrap(), 1);
+}
+
+#[test]
+fn a_reader_needs_no_writer_for_the_older_messages() {
+    let (machine, store) = new_root();
+    store.close().unwrap();
+    let reader = machine.open(options().read_only(true));
+    known_fault("backfill-holds-up-some-calls", read_first(&reader, TOPIC).is_ok());
 }

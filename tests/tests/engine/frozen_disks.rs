@@ -51,7 +51,7 @@ fn preparing_pages_does_not_wait_for_a_frozen_disk() {
     scheduler.set_delay(None);
 }
 
-/// As on btrfs.
+/// As on NFS.
 #[test]
 fn a_fast_stream_without_a_mapping_leaves_a_frozen_disk() {
     let machine = Machine::default();
@@ -61,7 +61,22 @@ fn a_fast_stream_without_a_mapping_leaves_a_frozen_disk() {
     append(&store, 0..3000);
     scheduler.set_delay(Some(Delay::Frozen(active_directory(&store))));
     append(&store, 3000..3001);
-    known_fault("frozen-active-disk-stops-appends", scheduler.waited_ms() < PATIENCE_MS);
+    assert!(scheduler.waited_ms() < PATIENCE_MS);
+    scheduler.set_delay(None);
+}
+
+/// Here the freeze has no grace period. A real store to the mapping would wait for the thaw.
+#[test]
+fn a_fast_stream_stores_nothing_to_a_disk_that_hangs_without_a_warning() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(4 << 20));
+    append(&store, 0..3000);
+    let frozen = active_directory(&store);
+    scheduler.set_delay(Some(Delay::Frozen(frozen.clone())));
+    append(&store, 3000..3001);
+    scheduler.set_delay(None);
+    known_fault("frozen-active-disk-stops-appends", active_directory(&store) != frozen);
 }
 
 /// The freeze meets a write, a flush, a new file or a recycled one. That call happens after the

@@ -162,7 +162,7 @@ fn a_new_root_knows_the_ends_of_many_expired_queues() {
 #[test]
 fn more_lost_ranges_return_than_a_manifest_holds() {
     let (machine, store) = running();
-    append(&store, 60..12_000);
+    append(&store, 60..18_000);
     store.flush().unwrap();
     store.wait_indexed().unwrap();
     machine.shut_down(Path::new("/d1"));
@@ -170,7 +170,9 @@ fn more_lost_ranges_return_than_a_manifest_holds() {
     store.run(Task::Checkpoint).unwrap();
     let lost =
         |store: &Store| Vec::from_iter(store.losses().unwrap().iter().map(|one| one.messages));
-    assert!(lost(&store).len() > 250);
+    assert!(
+        machine.mem.read(&Path::new(ROOT).join(".spanlog/store")).unwrap().unwrap().len() > 4096
+    );
 
     let rest = bare_options().directory("/d0").directory("/d2");
     assert_eq!(lost(&open(&without_root(&machine), rest.adopt(true)).unwrap()), lost(&store));

@@ -416,7 +416,8 @@ fn a_store_with_a_corrupt_journal_opens_but_its_cursors_need_a_repair() {
     assert_eq!(saved_bytes(&disk, &done), [garbage]);
     let store = open(&disk, bare_options()).unwrap();
     let cursor = open_cursor(&store).unwrap();
-    assert_eq!(cursor.lag().unwrap().messages, u64::from(MESSAGES) + 3);
+    // The log has its twelve acknowledgements.
+    assert_eq!(cursor.lag().unwrap().messages, u64::from(MESSAGES) + 3 - 12);
 }
 
 /// A repair replaces the corrupt record, to which the offset table and an index entry may refer.

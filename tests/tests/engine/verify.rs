@@ -177,7 +177,8 @@ fn a_corrupt_record_is_located() {
     assert_eq!((&*finding.path, finding.offset), (segment, 0));
     let range = finding.range.clone().unwrap();
     assert_eq!((range.start.get(), range.end - range.start), (4096, finding.len_bytes));
-    assert_eq!(verification.report().records, u64::from(MESSAGES) - 1);
+    let intact = verify(&Arc::new(closed())).unwrap();
+    assert_eq!(verification.report().records, intact.report().records - 1);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 mod alternating;
 mod contents;
 mod copy;
+mod dead_disks;
 mod lookups;
 mod oracle;
 mod parked;

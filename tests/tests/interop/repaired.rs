@@ -59,7 +59,7 @@ const GAP_TAG: i64 = (i32::MAX as i64) << 32;
 
 /// Removes the index entries of lost messages. In the first segment, such an entry refers to the
 /// next message.
-fn without_gap_entries(mut answer: Value) -> Value {
+pub fn without_gap_entries(mut answer: Value) -> Value {
     for queue in answer["queues"].as_array_mut().expect("expected an array") {
         let units = queue["units"].as_array_mut().expect("expected an array");
         units.retain(|unit| unit[2] != json!(GAP_TAG));

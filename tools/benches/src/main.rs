@@ -8,6 +8,7 @@
 
 mod compare;
 mod disks;
+mod failover;
 mod guard;
 mod harness;
 mod instructions;
@@ -38,6 +39,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("peers_read_8_queues", compare::interleaved_reads),
     ("peers_sustained_128", |dir| compare::sustained(dir, 128)),
     ("peers_sustained_1k", |dir| compare::sustained(dir, 1024)),
+    ("failover", failover::measure),
     ("guard", guard::measure),
     ("zero_copy", compare::zero_copy),
     ("python", compare::python),

@@ -41,6 +41,12 @@ pub(super) const FREEZE_CHECK_MS: u64 = 1000;
 /// A name that no file has. Removing it changes nothing, but waits if the file system is frozen.
 pub(super) const UNUSED_NAME: &str = ".spanlog-check";
 
+/// Returns the time after which a call hangs that reads or writes this many bytes.
+pub(crate) fn call_limit(bytes: u64) -> Duration {
+    const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
+    CALL_LIMIT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND)
+}
+
 /// What the drives of one store or record queue share.
 #[derive(Debug)]
 pub(super) struct Machine {
@@ -423,13 +429,22 @@ impl Drive {
         self: &Arc<Self>,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.call_within(CALL_LIMIT, work)
+    }
+
+    /// Like [`Drive::call`], with another limit for its time.
+    pub(crate) fn call_within<T: Send + 'static>(
+        self: &Arc<Self>,
+        limit: Duration,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         if is_pooled() {
             return work();
         }
         if self.hangs() {
             return Err(self.offline_error());
         }
-        self.start(work).wait(CALL_LIMIT, || true).unwrap_or_else(|| Err(self.offline_error()))
+        self.start(work).wait(limit, || true).unwrap_or_else(|| Err(self.offline_error()))
     }
 
     /// Checks the directory now. Returns true if its disk hangs.

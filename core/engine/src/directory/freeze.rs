@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::drive::UNUSED_NAME;
 use super::drives::Drives;
-use crate::disk::{Access, Clock, Disk, File, HUGE_PAGE_BYTES, Map};
+use crate::disk::{Access, Clock, Disk, HUGE_PAGE_BYTES, Map};
 use crate::error::Result;
 
 /// A longer copy may outlast the grace period.
@@ -42,13 +42,6 @@ impl FreezeCheck {
         let tick = clock.tick();
         self.tick.replace(tick) != Some(tick) || len > MAX_COPY_BYTES
     }
-}
-
-/// Returns true if a fast stream may use the mapping of `file` although that is never reserved, as
-/// on XFS. Its system calls would meet a freeze without a warning. If a store fails because a block
-/// is shared and the disk is full, a system call has to find that cause.
-pub fn may_map_unreserved(file: &dyn File) -> bool {
-    !file.overwrites_in_place() && file.overwrites_unshared_in_place()
 }
 
 impl Drives {

@@ -51,7 +51,7 @@ pub use aside::{aside_dirs, set_aside};
 pub use configure::{Joined, SavedOptions, check_saved};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES, check_present};
 pub use drives::Drives;
-pub use freeze::{FreezeCheck, may_map_unreserved};
+pub use freeze::FreezeCheck;
 pub use given::{create_root, is_given, select_given};
 pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
@@ -74,7 +74,7 @@ pub(crate) use allocate::Limit;
 pub(crate) use change::ChangeGuard;
 pub(crate) use cut::{apply_cuts, cut_missing, drop_outdated_cuts};
 pub(crate) use directories::queue_file_len_for;
-pub(crate) use drive::{CALL_LIMIT, Pending};
+pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
 pub(crate) use inventory::holds_records;
 pub(crate) use manifest::{
     Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_checkpoint,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::directories::Directories;
-use super::drive::CALL_LIMIT;
+use super::drive::call_limit;
 use crate::error::Result;
 
 /// Makes the calls that change the segments of one record queue. One that was given up may still
@@ -44,8 +44,8 @@ impl QueueCalls {
         let Some(drive) = drives.drive(id).filter(|_| drives.can_work_without(id)) else {
             return Ok(work());
         };
-        while drive.is_busy() {
-            if drive.is_found_hanging() && drives.has_other_than(id) {
+        while drive.hangs() {
+            if drives.has_other_than(id) {
                 return Err(drive.offline_error());
             }
             drives.pause();
@@ -55,7 +55,18 @@ impl QueueCalls {
             let _token = token;
             work()
         });
-        pending.wait(CALL_LIMIT, || drives.has_other_than(id)).ok_or_else(|| drive.offline_error())
+        let limit = call_limit(drives.segment_len());
+        pending.wait(limit, || drives.has_other_than(id)).ok_or_else(|| drive.offline_error())
+    }
+
+    /// Waits while the disk of the directory `id` hangs. Returns false if it did not.
+    pub fn wait_for_disk(&self, id: u64) -> bool {
+        let drives = self.directories.drives();
+        let has_hung = drives.hangs(id);
+        while drives.hangs(id) {
+            drives.pause();
+        }
+        has_hung
     }
 
     /// Waits for the calls that were given up.

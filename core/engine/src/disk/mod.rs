@@ -358,6 +358,12 @@ pub trait File: Send + Sync + Debug {
         self.overwrites_in_place()
     }
 
+    /// Returns true if the file does not overwrite in place, but a store to a map fails at once if
+    /// it gets no block. A system call then tells the cause.
+    fn reserves_on_fault(&self) -> bool {
+        false
+    }
+
     /// Allocates all missing blocks, so that later stores to a map cannot run out of space. Fails
     /// with [`ErrorKind::Full`] if the disk has too little space. If
     /// the file system cannot allocate blocks in advance, the call succeeds and

@@ -194,6 +194,10 @@ impl File for MonitoredFile {
         self.file.overwrites_in_place()
     }
 
+    fn reserves_on_fault(&self) -> bool {
+        self.file.reserves_on_fault()
+    }
+
     fn overwrites_unshared_in_place(&self) -> bool {
         self.file.overwrites_unshared_in_place()
     }

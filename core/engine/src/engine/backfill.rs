@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Engine;
-use super::losses::LossList;
+use super::losses::load_losses;
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{OFFSET_TABLE, private_dir};
@@ -142,16 +142,10 @@ fn end_backfill(engine: &Engine) -> Result<()> {
         backfill::finish(queues, &queue)?;
     }
     queues.raise_min(engine.log.start())?;
-    let mut losses = LossList::lock(engine);
     backfill::set_end(queues, Position::ZERO);
     log::info!("the new root has indexed all messages");
-    let Some(known) = losses.known.ranges.as_mut().filter(|known| !known.is_empty()) else {
-        return Ok(());
-    };
     // The queues can now tell which messages these had.
-    Arc::make_mut(known).retain(|range| !range.runs.is_empty());
-    engine.losses.count_change();
-    losses.save()
+    load_losses(engine).map(drop)
 }
 
 /// Learns from the offset table how far the writing process has got.

@@ -12,7 +12,7 @@ use super::Engine;
 use super::background::Checkpointer;
 use super::losses::{LossList, announce_return, offline_gaps};
 use crate::base::offsets::Position;
-use crate::directory::{ChangeGuard, Directories, Registry, Removal, read_marker};
+use crate::directory::{ChangeGuard, Directories, Registry, Removal, call_limit, read_marker};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{PrefixState, Segment, SegmentLocation};
 use crate::files::{BRIDGES, SAVED, private_dir};
@@ -124,7 +124,8 @@ fn seal_file(
     let dir = private_dir(drives.root()).join(SAVED);
     let disk = drives.disk_of(segment.directory());
     let sealed = Arc::clone(segment);
-    drives.call(segment.directory(), move || {
+    let drive = drives.drive(segment.directory()).expect("the directories do not change meanwhile");
+    drive.call_within(call_limit(segment.len_bytes()), move || {
         let parent = sealed.path().parent().expect("a segment file is in a directory");
         let is_writable = sealed.is_writable() && !disk.is_read_only(parent);
         seal(&sealed, is_writable, durable, &conflicts, (root.as_ref(), &dir))?;

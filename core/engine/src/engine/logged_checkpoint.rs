@@ -17,6 +17,7 @@ use crate::directory::{manifest_checkpoint, save_manifests, set_manifest_checkpo
 use crate::error::Result;
 use crate::files::envelope::{self, Kind};
 use crate::files::segment::SegmentList;
+use crate::files::{PARKED, private_dir};
 use crate::index::checkpoint::{OffsetTable, encode_losses};
 use crate::index::consume_queue::backfill;
 use crate::log::Scan;
@@ -42,6 +43,8 @@ pub(crate) struct LoggedCheckpoint {
     /// The abandoned ranges of the registry.
     pub(crate) lost: Vec<Range<Position>>,
     pub(crate) losses: Vec<u8>,
+    /// Without this file, no parked message would be known before the end of the backfill.
+    pub(crate) parked: Option<Vec<u8>>,
 }
 
 /// Returns true if a record is a part of a checkpoint, and so only has a meaning in its own log.
@@ -64,13 +67,18 @@ pub fn is_logged_checkpoint_due(
     let is_long = log.appended().since(end) >= interval;
     let has_many_ends = engine.queues.count() > MANIFEST_QUEUES && end > Position::ZERO;
     let has_many_losses = engine.directories.registry().lost.len() > MANIFEST_RANGES;
-    if !is_long && !has_many_ends && !has_many_losses || engine.checkpoints.built_with_gaps() {
+    let is_needed = is_long || has_many_ends || has_many_losses;
+    let is_outdated = engine.checkpoints.is_logged_outdated.load(Ordering::Relaxed);
+    if !is_needed && !is_outdated || engine.checkpoints.built_with_gaps() {
         return false;
     }
     let last = manifest_checkpoint(&engine.directories);
+    if !is_needed {
+        return !last.is_empty() && end <= last.start;
+    }
     last.is_empty()
         || last.start < end
-        || engine.checkpoints.is_logged_outdated.load(Ordering::Relaxed)
+        || is_outdated
         || log.appended() < last.end
         || log.appended().since(last.end) >= interval
         || is_missing_from(last.start)
@@ -92,6 +100,7 @@ fn write(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<()
         floors: OffsetTable::of_ends(Position::ZERO, &engine.queues.reservations()).encode(),
         lost: engine.directories.registry().lost_positions(),
         losses: encode_losses(&LossList::lock(engine).ranges(&lost_gaps(engine))?),
+        parked: engine.disk.read(&private_dir(&engine.root).join(PARKED)).unwrap_or_default(),
     };
     write_state()?;
     let part_bytes = MAX_PART_BYTES.min(engine.directories.segment_limit() / 4) as usize;

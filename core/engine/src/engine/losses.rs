@@ -88,7 +88,12 @@ impl<'a> LossList<'a> {
         let engine = self.engine;
         let known = match &self.known.ranges {
             Some(known) => Arc::clone(known),
-            None => Arc::new(read_losses(engine)?),
+            None => {
+                let mut saved = read_losses(engine)?;
+                // Such a range may have been saved during a backfill.
+                saved.retain(|range| !range.runs.is_empty());
+                Arc::new(saved)
+            }
         };
         let start = engine.log.start();
         let mut ranges = Vec::new();

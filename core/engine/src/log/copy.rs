@@ -9,6 +9,7 @@
 //! | `rescue` in `abandon.rs` | its directory is offline | the same |
 //! | `relocate.rs` | finished and healthy | the device returns the bytes of the source |
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -18,6 +19,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, Segment, SegmentList};
 use crate::log::recover::CHUNK_BYTES;
 use crate::log::{Log, Scan, write_placeholder};
+use crate::record::is_padding;
 
 /// The side of a copy that has failed.
 #[derive(Debug)]
@@ -91,6 +93,26 @@ impl SegmentCopy {
             self.copied += chunk.len() as u64;
         }
         Ok(())
+    }
+
+    /// Like [`SegmentCopy::copy_to`], but does not read the `known` writes, which are in order.
+    pub(super) fn copy_around(
+        &mut self,
+        file: Option<&dyn File>,
+        known: &VecDeque<(Position, Arc<Vec<u8>>)>,
+        end: Position,
+    ) -> CopyResult<()> {
+        for (at, bytes) in known {
+            if *at < self.copied || end < *at + bytes.len() as u64 {
+                continue;
+            }
+            self.copy_to(file, *at)?;
+            self.add(*at, bytes)?;
+            if is_padding(bytes, self.source.end() - *at) {
+                return Ok(());
+            }
+        }
+        self.copy_to(file, end)
     }
 
     /// Adds bytes that were never written to the source. Requires: they follow those of the copy.

@@ -288,7 +288,8 @@ impl Failover<'_> {
         if let Some(prefix) = &self.prefix {
             copy.omit(prefix, log.directories.clock().now_ms())?;
         }
-        copy.copy_to(source, written_end(extent.staged, segment, end))?;
+        let unflushed = log.tail.lock().unflushed.clone();
+        copy.copy_around(source, &unflushed, written_end(extent.staged, segment, end))?;
         for (at, bytes) in extent.staged {
             if segment.covers(*at) {
                 copy.add(*at, bytes)?;
@@ -298,12 +299,15 @@ impl Failover<'_> {
         file.sync().map_err(CopyError::Target)?;
 
         // What was appended in the meantime: most of it without the append lock, the rest with it.
-        let end = log.tail.lock().written_end(segment);
-        copy.copy_to(source, end)?;
+        let tail = log.tail.lock();
+        let end = tail.written_end(segment);
+        let unflushed = tail.unflushed.clone();
+        drop(tail);
+        copy.copy_around(source, &unflushed, end)?;
         copy.verify_records(end)?;
         let mut tail = log.tail.lock();
         let end = tail.written_end(segment);
-        copy.copy_to(source, end)?;
+        copy.copy_around(source, &tail.unflushed, end)?;
         copy.verify_records(end)?;
         self.switch_to(target, &mut tail).map_err(CopyError::Target)
     }

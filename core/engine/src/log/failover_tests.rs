@@ -102,6 +102,8 @@ fn copy_with_lost_pages_is_refused() {
     ] {
         let (world, appended) = failing(path);
         let failed = Path::new("/d0/00000000000000000000");
+        // As for a fast stream.
+        world.log.tail.lock().unflushed.clear();
         let outcome = flush(&world, || world.disk.corrupt(failed, from, &[0; 512]).unwrap());
         assert_eq!(outcome.is_ok(), is_recovered, "{path:?} {from}: {outcome:?}");
         assert_eq!(world.log.status.poison_cause().is_none(), is_recovered);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::directory::{CALL_LIMIT, Pending};
+use crate::directory::{Pending, call_limit};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::{Error, Result};
 use crate::files::segment::{Segment, SegmentList};
@@ -21,9 +21,6 @@ use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::tail::Staged;
 use crate::log::{Log, LogState, Scan, WritePath};
 use crate::record::PADDING_BYTES;
-
-/// A flush hangs if it writes fewer bytes per second, apart from [`CALL_LIMIT`].
-const MIN_RATE: u64 = 1 << 20;
 
 /// Full segments that may be waiting for a flush. Each keeps a file descriptor until it is flushed.
 const MAX_UNFLUSHED_SEGMENTS: usize = 16;
@@ -162,7 +159,9 @@ impl Flusher<'_> {
             log.tail.lock().restage(staged);
             return Err(error);
         }
-        log.tail.lock().recycle(staged);
+        let mut tail = log.tail.lock();
+        tail.recycle(staged);
+        tail.forget_unflushed(end);
         Ok(())
     }
 
@@ -195,7 +194,7 @@ impl Flusher<'_> {
             Some(drive) if log.directories.drives().has_several() => drive,
             _ => return flush_segment(segment, range, extent.staged, is_suspect),
         };
-        let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
+        let limit = call_limit(range.end - range.start);
         let vanished = if let Some(pending) = take_started(log, segment) {
             if self.wait_or_leave(&pending, limit, segment, extent)?.is_none() {
                 return Ok(());

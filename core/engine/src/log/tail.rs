@@ -1,5 +1,6 @@
 //! The end of the log, and how bytes are written there.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -9,6 +10,9 @@ use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::log::stall::Stall;
 use crate::record::{PADDING_BYTES, padding};
+
+/// Copies are kept for this much of the log. The pages of a faster stream are mapped and recent.
+const UNFLUSHED_BYTES: u64 = 8 << 20;
 
 /// How bytes reach the segment files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,9 @@ pub(super) struct Tail {
     /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
     /// position of its first byte, and does not extend past a segment.
     pub(super) staged: Vec<(Position, Vec<u8>)>,
+    /// Copies of the latest writes of the pool, oldest first. A disk that dies may not even return
+    /// the records that wait for their flush.
+    pub(super) unflushed: VecDeque<(Position, Arc<Vec<u8>>)>,
     /// Empty buffers, kept so that appending does not allocate.
     pub(super) spare: Vec<Vec<u8>>,
     /// The file size limit of the process was checked for the open segment since the last flush
@@ -85,6 +92,7 @@ impl Tail {
             refused: None,
             search: SpaceSearch::default(),
             staged: Vec::new(),
+            unflushed: VecDeque::new(),
             spare: Vec::new(),
             is_size_checked: false,
             torn_len: 0,
@@ -146,15 +154,15 @@ impl Tail {
         match writer {
             Writer::Map(map) if is_fast => map.put(self.end - base, bytes)?,
             Writer::Stage => self.stage(base, bytes),
-            _ if !is_fast && drives.can_work_without(segment.directory()) => {
-                self.write_by_pool(bytes, drives)?;
-            }
-            Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
             Writer::File(_, Some(map)) if is_fast => {
                 if map.put(self.end - base, bytes).is_err() {
                     self.write_by_pool(bytes, drives)?;
                 }
             }
+            _ if drives.can_work_without(segment.directory()) => {
+                self.write_by_pool(bytes, drives)?;
+            }
+            Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
             Writer::File(file, _) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
         }
         Ok(())
@@ -169,13 +177,25 @@ impl Tail {
         let mut copy = Vec::new();
         reserve_memory(&mut copy, bytes.len())?;
         copy.extend_from_slice(bytes);
-        let write = move || file?.write_head_last(at, &copy, HEAD_BYTES);
+        let copy = Arc::new(copy);
+        let written = Arc::clone(&copy);
+        let write = move || file?.write_head_last(at, &written, HEAD_BYTES);
         match (self.stall.call(drives, segment, write), writer) {
             (Err(error), Writer::Map(map)) if !self.stall.is_stalled() => {
-                map.put_sparingly(Err(error), at, bytes)
+                map.put_sparingly(Err(error), at, bytes)?;
             }
-            (outcome, _) => outcome,
+            (outcome, _) => outcome?,
         }
+        self.unflushed.push_back((self.end, copy));
+        let end = self.end + bytes.len() as u64;
+        self.forget_unflushed(Position::new(end.get().saturating_sub(UNFLUSHED_BYTES)));
+        Ok(())
+    }
+
+    /// Drops the copies of the writes before `end`.
+    pub(super) fn forget_unflushed(&mut self, end: Position) {
+        let count = self.unflushed.partition_point(|(at, _)| *at < end);
+        self.unflushed.drain(..count);
     }
 
     /// Keeps bytes of the segment at `base` in memory until the next flush.

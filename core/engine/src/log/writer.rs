@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::directory::may_map_unreserved;
 use crate::error::Result;
 use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::Log;
@@ -20,10 +19,10 @@ pub(super) fn writer(log: &Log, segment: &Arc<Segment>) -> Result<Writer> {
     }
     map_for_failover(log, segment);
     // Without reserved blocks, each append writes to the file, so that a full disk is an error of
-    // that append.
+    // that append. But a system call would meet a freeze without a warning.
     if !log.directories.drives().can_work_without(segment.directory())
         || log.directories.segment_limit() < MAPPED_BYTES.min(segment.len_bytes())
-        || !may_map_unreserved(file.as_ref())
+        || !file.reserves_on_fault()
     {
         return Ok(Writer::File(file, None));
     }

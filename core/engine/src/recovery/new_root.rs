@@ -13,7 +13,7 @@ use crate::disk::{Disk, ok_unless_exhausted};
 use crate::engine::logged_checkpoint::LoggedCheckpoint;
 use crate::engine::losses::without;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::{FLOORS, LOSSES, POLICY, private_dir};
+use crate::files::{FLOORS, LOSSES, PARKED, POLICY, private_dir};
 use crate::index::checkpoint::{Floors, OffsetTable};
 use crate::index::consume_queue::Backfill;
 use crate::options::{DirectoryOptions, OnDamage, Options};
@@ -133,6 +133,9 @@ pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
     raise_floors(survey, &ends)?;
     if !can_backfill(survey, &table)? {
         return Ok(true);
+    }
+    if let Some(parked) = &checkpoint.parked {
+        survey.disk.replace(&private_dir(&survey.root).join(PARKED), parked)?;
     }
     let firsts = table.queues.iter().map(|(name, bounds)| (name.clone(), bounds.min)).collect();
     table.backfill = Some(Backfill { end: table.position, firsts });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOptions, ReadLimits};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
@@ -333,4 +333,32 @@ fn the_records_of_a_returned_disk_are_readable_beside_a_bad_sector() {
     machine.probe_after(&store, 60_000);
     machine.probe_after(&store, 1000);
     known_fault("bad-sector-keeps-a-prefix-offline", survivors(&store).numbers.contains(&0));
+}
+
+#[test]
+fn a_new_root_knows_the_end_of_a_queue_that_has_just_expired() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.append(&Message::new("rare", 0, b"")).unwrap();
+    append(&store, 0..60);
+    trim_all(&store);
+    let disk = Arc::new(disk.kill());
+    disk.lose(Path::new(ROOT));
+    let store = open(&disk, options().adopt(true)).unwrap();
+    let receipt = store.append(&Message::new("rare", 0, b"")).unwrap();
+    known_fault("lost-root-forgets-offsets", receipt.queue_offset.get() == 1);
+}
+
+#[test]
+fn a_segment_that_was_never_durable_is_not_reported_as_lost() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..1);
+    let ceilings = Path::new(ROOT).join(".spanlog/ceilings");
+    machine.mem.open(&ceilings, Access::Write).unwrap().sync().unwrap();
+    let machine = without(machine.mem.crash(&mut || false), &active_directory(&store));
+    machine.open(options()).close().unwrap();
+    machine.end_faults();
+    let losses = machine.open(options()).losses().unwrap();
+    known_fault("unused-offsets-count-as-messages", losses.is_empty());
 }

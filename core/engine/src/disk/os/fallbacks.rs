@@ -103,3 +103,8 @@ pub fn fill_random(bytes: &mut [u8; 8]) -> io::Result<()> {
 pub fn copies_only_shared_blocks(_: &File) -> bool {
     false
 }
+
+/// That is not known of any file system here.
+pub fn reserves_on_fault(_file: &File) -> bool {
+    false
+}

@@ -266,6 +266,10 @@ impl File for OsFile {
         *self.is_in_place.get_or_init(|| system::overwrites_in_place(&self.file, self.len))
     }
 
+    fn reserves_on_fault(&self) -> bool {
+        !self.overwrites_in_place() && system::reserves_on_fault(&self.file)
+    }
+
     fn overwrites_unshared_in_place(&self) -> bool {
         system::copies_only_shared_blocks(&self.file) || self.overwrites_in_place()
     }

@@ -118,6 +118,11 @@ pub fn copies_only_shared_blocks(file: &File) -> bool {
     fstatfs(file).is_ok_and(|found| found.f_type as u32 == XFS)
 }
 
+/// Returns true if the file system of `file` is known to reserve a block in each page fault.
+pub fn reserves_on_fault(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|found| [XFS, BTRFS].contains(&(found.f_type as u32)))
+}
+
 /// Gives the unnamed `file` a name. Without `/proc`, this links the descriptor itself, which needs
 /// a capability.
 pub fn link(file: &File, path: &Path) -> io::Result<()> {

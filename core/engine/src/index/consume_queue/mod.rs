@@ -29,10 +29,9 @@ pub use gap_limit::GapLimit;
 pub use queue::backfill::{Backfill, backfill_end, backfilled_from};
 pub use queue::placeholders::{end_of_placeholders, end_of_unused};
 pub use queue::release::last_deleted_position;
-pub use queue::{Bounds, ConsumeQueue};
+pub use queue::{Bounds, ConsumeQueue, check_backfilled};
 pub(crate) use queue::{
-    awaits_backfill, backfill, check_backfilled, forget, is_forgotten, is_removed, placeholders,
-    release, shorten,
+    awaits_backfill, backfill, forget, is_forgotten, is_removed, placeholders, release, shorten,
 };
 pub use queues::{Queues, needs_rebuild};
 pub(crate) use queues::{file_bytes_before, is_valid_queue};

@@ -553,9 +553,9 @@ pub(crate) fn awaits_backfill(queue: &ConsumeQueue) -> bool {
         && queue.files.storage.backfill_end() > Position::ZERO
 }
 
-/// Fails if the message at `offset` may be one of those.
+/// Fails with `Offline` if a new root has yet to index the message at `offset`.
 #[inline]
-pub(crate) fn check_backfilled(queue: &ConsumeQueue, offset: u64) -> Result<()> {
+pub fn check_backfilled(queue: &ConsumeQueue, offset: u64) -> Result<()> {
     if awaits_backfill(queue) && offset < queue.min.load(Ordering::Acquire) {
         return Err(Error::not_backfilled(&queue.files.dir).with_offset(offset));
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::is_forgotten;
+use super::{awaits_backfill, is_forgotten};
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::error::Result;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, Queues};
@@ -121,6 +121,7 @@ impl ConsumeQueue {
             return true;
         }
         min == max
+            && !awaits_backfill(self)
             && self.open().is_ok()
             && self.in_memory() == 0
             && self.files.covered().1 < max.get()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
@@ -176,4 +176,29 @@ fn more_lost_ranges_return_than_a_manifest_holds() {
 
     let rest = bare_options().directory("/d0").directory("/d2");
     assert_eq!(lost(&open(&without_root(&machine), rest.adopt(true)).unwrap()), lost(&store));
+}
+
+#[test]
+fn the_root_may_die_with_a_process_that_is_writing_a_batch() {
+    let (machine, store) = running();
+    append(&store, 60..90);
+    let batch = [Message::new("rare", 0, b"one"), Message::new("rare", 0, b"two")];
+    let position = store.append_many(&batch).unwrap().position;
+    let last = store.segments().unwrap().pop().unwrap();
+    let disk = Arc::new(machine.mem.kill());
+    disk.open(&last.path, Access::Write).unwrap().write_at(position - last.base, &[0; 8]).unwrap();
+    disk.lose(Path::new(ROOT));
+    assert_eq!(open(&disk, options().adopt(true)).unwrap().recovery().end, position);
+}
+
+#[test]
+fn a_new_root_flushes_what_a_killed_process_has_left() {
+    let (machine, store) = running();
+    append(&store, 60..120);
+    let disk = Arc::new(machine.mem.kill());
+    disk.lose(Path::new(ROOT));
+    let store = open(&disk, options().adopt(true)).unwrap();
+    append(&store, 120..121);
+    store.flush().unwrap();
+    check(&open(&Arc::new(disk.crash(&mut || false)), options()).unwrap(), 0..121);
 }

@@ -73,7 +73,7 @@ pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use prefix::{
     complete_from_old_file, copy_prefix, renew_placeholder, write_placeholder,
 };
-pub(crate) use recover::may_lack_write;
+pub(crate) use recover::{lacks_only_head, may_lack_write};
 pub(crate) use relocate::{Relocation, finish_move};
 pub(crate) use replica::is_replicated;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};

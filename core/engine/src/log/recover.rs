@@ -17,7 +17,9 @@ use crate::base::watermark::Published;
 use crate::disk::{Access, File, HEAD_BYTES, Map, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{RecordBuffer, Segment, SegmentList, increment_end};
-use crate::record::{Content, Damage, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, Search};
+use crate::record::{
+    Content, Damage, MessageView, PADDING_BYTES, POSITION, SIZE_PREFIX_BYTES, Search,
+};
 
 /// Bytes that are searched before the file system is queried again for the next data.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;
@@ -301,6 +303,19 @@ pub(crate) fn may_lack_write(segments: &SegmentList, range: Range<Position>) -> 
         }
     }
     Ok(false)
+}
+
+/// Returns true if a record at `position` has no head, but its position. That is what a process
+/// leaves that is killed during a write, and not what a bad sector does.
+pub(crate) fn lacks_only_head(segments: &SegmentList, position: Position) -> Result<bool> {
+    let Some(segment) = segments.find(position) else { return Ok(false) };
+    let mut header = [0; POSITION + 8];
+    let fits = segment.covers(position + header.len() as u64);
+    Ok(fits
+        && segment.map()?.read(position - segment.base(), &mut header).is_ok()
+        && position > Position::ZERO
+        && header.starts_with(&[0; HEAD_BYTES])
+        && header.ends_with(&position.get().to_be_bytes()))
 }
 
 #[cold]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::survey::Survey;
+use super::survey::{Survey, is_new_root};
 use crate::base::offsets::{NextOffsets, Position};
 use crate::directory::{
     Manifest, Policy, Registry, is_given, manifest_checkpoint, parse_label, read_registry,
@@ -116,7 +116,7 @@ fn keep_given(
 /// Gives a new root the files that follow from the logged checkpoint. Returns true if there is one.
 /// The call may be repeated after an interruption.
 pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
-    if !survey.options.adopt || survey.watermarks.is_some() || survey.offset_table.is_some() {
+    if !is_new_root(survey) || survey.offset_table.is_some() {
         return Ok(false);
     }
     let place = manifest_checkpoint(&survey.directories);

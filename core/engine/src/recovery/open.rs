@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::new_root::restore_checkpoint;
+use super::survey::is_new_root;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
@@ -364,11 +365,18 @@ impl Survey {
         // Open the parts of the engine.
         let keys = self.keys(is_restored && !built_with_gaps, start)?;
         let (saved, mut floors) = self.open_progress_files(expected)?;
+        // After a crash, records of the earlier process may not be durable: flush them again.
+        let flushed = if is_new_root(&self) && !self.options.read_only {
+            from.max(start)
+        } else if *is_whole {
+            report.end
+        } else {
+            self.flushed().max(start)
+        };
         let recovered = Recovered {
             segments: self.snapshot.clone(),
             start,
-            // After a crash, records of the earlier process may not be durable: flush them again.
-            flushed: if *is_whole { report.end } else { self.flushed().max(start) },
+            flushed,
             end: report.end,
             found_end,
             has_untrusted_pages: !self.options.read_only && self.has_untrusted_pages(),

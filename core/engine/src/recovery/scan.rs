@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::survey::is_new_root;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::needs_rebuild;
-use crate::log::{Damaged, Scan, StopReason, may_lack_write};
+use crate::log::{Damaged, Scan, StopReason, lacks_only_head, may_lack_write};
 use crate::options::OnDamage;
 use crate::record::Content;
 use crate::recovery::bridge::Bridge;
@@ -228,6 +229,9 @@ impl Survey {
     pub fn is_tail(&self, at: Position, next: Option<Position>) -> Result<bool> {
         if at < self.flushed() {
             return Ok(false);
+        }
+        if is_new_root(self) && lacks_only_head(&self.snapshot, at)? {
+            return Ok(true);
         }
         if self.clean {
             // Only the remains of a failed write may follow, and no queue may refer to a later

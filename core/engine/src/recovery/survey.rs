@@ -164,6 +164,11 @@ pub(super) fn awaits_files(survey: &Survey) -> bool {
     !survey.directories.drives().offline().is_empty() || !survey.inventory.unsealed.is_empty()
 }
 
+/// Returns true if the root takes over a log, and cannot tell whether that was closed.
+pub(super) fn is_new_root(survey: &Survey) -> bool {
+    survey.options.adopt && survey.watermarks.is_none()
+}
+
 /// Returns the ids of the directories in the registry, if it can be read.
 fn directory_ids(disk: &dyn Disk, root: &Path) -> Option<Vec<u64>> {
     let Ok(Some(registry)) = read_registry(disk, root) else { return None };

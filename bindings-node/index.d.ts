@@ -746,7 +746,7 @@ export class Store {
   flush(): Promise<void>;
   /**
    * Waits until all messages appended before the call are in their consume queues. Functions that
-   * read messages do this themselves.
+   * read messages do this themselves. In a new root, this includes the older messages.
    *
    * @throws `SPANLOG_CORRUPT`, `SPANLOG_OFFLINE` or `SPANLOG_IO` if a record cannot be read for
    * indexing.
@@ -2312,6 +2312,14 @@ export type ErrorCode =
 export type Offset = bigint | number;
 
 // Generated from the reports (interfaces):
+
+/** The messages that have yet to be indexed. */
+export interface Backfill {
+  /** Their records are before this position. */
+  end: bigint;
+  /** The first one of each queue. Retention may have deleted it. */
+  firsts: NextOffsets;
+}
 
 /** The range of offsets of a queue. */
 export interface Bounds {

@@ -902,7 +902,7 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_flush(
 
 /**
  * Waits until all messages appended before the call are in their consume queues. Functions that
- * read messages do this themselves.
+ * read messages do this themselves. In a new root, this includes the older messages.
  *
  * Errors:
  * - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO: a record cannot be read for

@@ -1128,7 +1128,8 @@ public:
         });
     }
     /// Waits until all messages appended before the call are in their consume queues. Functions
-    /// that read messages do this themselves. See spanlog_store_wait_indexed().
+    /// that read messages do this themselves. In a new root, this includes the older messages. See
+    /// spanlog_store_wait_indexed().
     void wait_indexed() {
         call([&](auto error) {
             return spanlog_store_wait_indexed(store_.get(), error);

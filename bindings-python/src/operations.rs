@@ -35,7 +35,7 @@ impl Store {
     }
 
     /// Waits until all messages appended before the call are in their consume queues. Functions
-    /// that read messages do this themselves.
+    /// that read messages do this themselves. In a new root, this includes the older messages.
     ///
     /// Raises:
     ///     CorruptError, OfflineError, StorageError: A record cannot be read for indexing.

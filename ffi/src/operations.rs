@@ -37,7 +37,7 @@ pub extern "C" fn spanlog_store_flush(
 }
 
 /// Waits until all messages appended before the call are in their consume queues. Functions that
-/// read messages do this themselves.
+/// read messages do this themselves. In a new root, this includes the older messages.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO: a record cannot be read for

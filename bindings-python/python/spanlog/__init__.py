@@ -97,6 +97,7 @@ from .errors import (
     VersionError,
 )
 from .reports import (
+    Backfill,
     Bounds,
     CleanPlan,
     CursorQueue,
@@ -140,6 +141,7 @@ from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
+    "Backfill",
     "Batch",
     "Bounds",
     "CleanPlan",

@@ -13,7 +13,7 @@ use spanlog_engine::directory::retention::Holder;
 use spanlog_engine::engine::Engine;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::logged_checkpoint::{
-    ROW_BYTES, is_logged_checkpoint_due, log_checkpoint,
+    ROW_BYTES, is_logged_checkpoint_due, is_original, log_checkpoint,
 };
 use spanlog_engine::error::Result;
 use spanlog_engine::log::Purpose;
@@ -43,8 +43,21 @@ pub struct Snapshots {
     journal: Arc<Journal>,
     /// The option `deliver`, which is off in the target of a backup.
     delivers: bool,
-    /// The end of the log and the steady time after the last one. Held while one is written.
-    last: Mutex<Option<(Position, i64)>>,
+    /// Held while one is written.
+    last: Mutex<Last>,
+}
+
+#[derive(Debug, Default)]
+struct Last {
+    /// The end of the log and the steady time after the last snapshot.
+    snapshot: Option<(Position, i64)>,
+    checkpoint_bytes: u64,
+}
+
+impl Last {
+    fn note_snapshot(&mut self, engine: &Engine) {
+        self.snapshot = Some((engine.log().appended(), engine.clock().steady_ms()));
+    }
 }
 
 impl Snapshots {
@@ -62,8 +75,8 @@ impl Snapshots {
         let engine = &self.journal.engine;
         self.attempt(|| {
             if engine.unlogged().is_set()
-                && is_active_disk_ready(engine)
-                && self.journal.with(|state| Ok(self.may_publish(&state.content)))?
+                && self.may_append()?
+                && self.journal.with(|state| Ok(is_worth_publishing(engine, &state.content)))?
             {
                 self.journal.publish()?;
             }
@@ -71,23 +84,23 @@ impl Snapshots {
         });
     }
 
-    fn may_publish(&self, content: &Content) -> bool {
+    /// Returns false if an append might hang, or the store may be a backup, which could not be
+    /// updated after one.
+    fn may_append(&self) -> Result<bool> {
         let engine = &self.journal.engine;
-        let used = engine.log().appended().get() % engine.options().segment_size;
-        let most = used + 2 * content.image_bytes() as u64 + RECORD_BYTES;
-        // Bookkeeping is not worth another segment.
-        if most > engine.directories().segment_limit() && is_bookkeeping(content) {
-            return false;
+        if !is_original(engine) || !is_active_disk_ready(engine) {
+            return Ok(false);
         }
-        engine.unlogged().has_own_records()
-            || self.delivers && source_of(content.values()).is_none() && !content.is_all_unlogged()
+        // A backup may have begun as a copy of the files of its source, with their manifests.
+        Ok(engine.unlogged().has_own_records()
+            || self.delivers && self.journal.read(source_of)?.is_none())
     }
 
     fn attempt(&self, write: impl FnOnce() -> Result<()>) {
         let engine = &self.journal.engine;
         // The last room of a full store is for records that free space.
         if keeps_snapshots(engine)
-            && !engine.directories().is_full()
+            && !engine.is_full()
             && let Err(error) = engine.log().admit(Purpose::Changes).and_then(|()| write())
         {
             log::debug!("cannot copy the content of the root to the log yet: {error}");
@@ -97,21 +110,23 @@ impl Snapshots {
     /// Writes a checkpoint and a snapshot, if the log needs one without the records before `end`.
     fn renew_checkpoint(&self, end: Position) -> Result<()> {
         let engine = &self.journal.engine;
-        if !engine.unlogged().has_own_records() || !is_active_disk_ready(engine) {
+        if !self.may_append()? {
             return Ok(());
         }
         let mut last = self.last.lock();
         let state_bytes = self.journal.with(|state| Ok(state.content.bytes() as u64))?;
-        let bytes = state_bytes + engine.queues().count() as u64 * ROW_BYTES;
+        let bytes =
+            state_bytes + last.checkpoint_bytes.max(engine.queues().count() as u64 * ROW_BYTES);
         let is_missing_from = |start| is_missing_from(engine, start);
-        if !is_affordable(engine, *last, bytes)
+        if !is_affordable(engine, last.snapshot, bytes)
             || !is_logged_checkpoint_due(engine, end, bytes, is_missing_from)
         {
             return Ok(());
         }
         let outcome = log_checkpoint(engine, || self.journal.publish_all().map(drop));
-        *last = Some((engine.log().appended(), engine.clock().steady_ms()));
-        outcome
+        last.note_snapshot(engine);
+        last.checkpoint_bytes = outcome?;
+        Ok(())
     }
 
     /// Writes a snapshot if the log would lack one without the records before `end`. In what may be
@@ -127,7 +142,7 @@ impl Snapshots {
             let content = &state.content;
             if !content.is_all_unlogged() && !is_due(engine, content, end)?
                 || is_bookkeeping(content)
-                || !is_affordable(engine, *last, content.bytes() as u64)
+                || !is_affordable(engine, last.snapshot, content.bytes() as u64)
             {
                 return Ok(false);
             }
@@ -137,13 +152,20 @@ impl Snapshots {
             }
             Ok(true)
         })?;
-        if is_pending && engine.unlogged().has_own_records() && is_active_disk_ready(engine) {
+        if is_pending && self.may_append()? {
             engine.log().flush_to(self.journal.publish()?)?;
-            *last = Some((engine.log().appended(), engine.clock().steady_ms()));
+            last.note_snapshot(engine);
             engine.directories().probe();
         }
         Ok(())
     }
+}
+
+/// Returns false if mere bookkeeping might begin a segment.
+fn is_worth_publishing(engine: &Engine, content: &Content) -> bool {
+    let used = engine.log().appended().get() % engine.options().segment_size;
+    let most = used + 2 * content.image_bytes() as u64 + RECORD_BYTES;
+    most <= engine.directories().segment_limit() || !is_bookkeeping(content)
 }
 
 fn is_bookkeeping(content: &Content) -> bool {

@@ -48,7 +48,24 @@ impl RecordQueue {
             let Err(again) = work(tail) else { return Ok(()) };
             error = again;
         }
+        // The call that was given up may have written a whole record since.
+        if error.kind() == ErrorKind::Offline
+            && let Err(cause) = self.erase_patiently(tail)
+        {
+            log::debug!("cannot erase the data of a failed push yet: {cause}");
+        }
         Err(error)
+    }
+
+    /// Like [`QueueTail::erase_failed_push`], but waits for disks that hang.
+    fn erase_patiently(&self, tail: &mut QueueTail) -> Result<()> {
+        while let Err(error) = tail.erase_failed_push() {
+            if !tail.open.iter().any(|open| self.ring.calls.wait_for_disk(open.segment.directory()))
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if the end of the queue has left `directory`.
@@ -94,12 +111,7 @@ impl RecordQueue {
         }
         files.mark(id, &copies)?;
         tail.open.retain(|open| open.segment.directory() != id);
-        let mut outcome = tail.erase_failed_push();
-        while outcome.is_err()
-            && tail.open.iter().any(|open| ring.calls.wait_for_disk(open.segment.directory()))
-        {
-            outcome = tail.erase_failed_push();
-        }
+        let mut outcome = self.erase_patiently(tail);
         tail.open.clear();
         self.preallocated.lock().clear();
         self.allocated.reset(ring.base_of(ring.number_of(tail.end)));

@@ -333,6 +333,7 @@ impl LocalStore {
         {
             log::debug!("cannot reserve room for the places of moved jobs: {error}");
         }
+        self.snapshots.step();
         self.snapshots.publish_changes();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.

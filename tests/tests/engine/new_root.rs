@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
+use spanlog::repair::StoreCopy;
 use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
@@ -201,4 +203,31 @@ fn a_new_root_flushes_what_a_killed_process_has_left() {
     append(&store, 120..121);
     store.flush().unwrap();
     check(&open(&Arc::new(disk.crash(&mut || false)), options()).unwrap(), 0..121);
+}
+
+#[test]
+fn a_process_that_appends_no_message_keeps_its_state_in_the_log() {
+    let (machine, store) = running();
+    store.set_state("early", Some(b"1")).unwrap();
+    append(&store, 60..120);
+    store.close().unwrap();
+    let store = machine.open(options());
+    trim_all(&store);
+    store.set_state("late", Some(b"2")).unwrap();
+    store.close().unwrap();
+    let store = open(&without_root(&machine), options().adopt(true)).unwrap();
+    assert!(store.state("early").unwrap().is_some() && store.state("late").unwrap().is_some());
+}
+
+/// Only its last step tells the journal of a backup what it is.
+#[test]
+fn an_interrupted_backup_appends_no_changes_of_its_own() {
+    let (_machine, source) = running();
+    let machine = Machine::with_limits(Limits { step_bytes: 4096, ..Limits::DEFAULT });
+    StoreCopy::new(&source, &machine.open(options())).unwrap().step().unwrap();
+    let target = machine.open(options());
+    let end = target.watermarks().unwrap().appended;
+    target.set_state("vote", Some(b"1")).unwrap();
+    target.close().unwrap();
+    assert_eq!(machine.open(options()).watermarks().unwrap().appended, end);
 }

@@ -35,13 +35,13 @@ fn check_rocketmq_reads(oracle: &Oracle, world: &World, store: &Store) {
     store.close().unwrap();
     world.check_no_folders();
     for version in Version::ALL {
-        let mut found = without_gap_entries(comparable(oracle.read(version, &world.layout())));
+        let mut found = oracle.read(version, &world.layout());
         for queue in found["queues"].as_array_mut().unwrap() {
             // The answer to a read that meets only fillers. Consumers continue after them.
             let misses = queue["misses"].as_array_mut().unwrap();
             misses.retain(|miss| miss["status"] != "MESSAGE_WAS_REMOVING");
         }
-        check_same(&found, &answer);
+        check_same(&without_gap_entries(comparable(found)), &answer);
     }
 }
 

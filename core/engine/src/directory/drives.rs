@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::directory::drive::{CALL_LIMIT, Depth, Drive, Machine, SLICE};
@@ -56,12 +58,23 @@ pub(super) struct Manifests {
     pub(super) ends: Option<Vec<u8>>,
     /// Whether the ceilings may be too low. `None` until they are written or given up.
     pub(super) voids_ceilings: Option<bool>,
-    /// The place of the logged checkpoint. `None` until it is read or written.
-    pub(super) checkpoint: Option<Range<Position>>,
+    /// `None` until it is read.
+    pub(super) logged: Option<Logged>,
     /// The saved start of the log.
     pub(super) start: Position,
     /// What each directory has, by id, without its number.
     pub(super) written: BTreeMap<u64, Vec<u8>>,
+}
+
+/// What the manifests say about the content of the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Logged {
+    /// From the position of the logged checkpoint to the end of its records. Empty without one.
+    pub(crate) checkpoint: Range<Position>,
+    /// That checkpoint has topics that were forgotten since, or lacks a loss.
+    pub(crate) is_outdated: bool,
+    /// A record was appended that is not a copy of one of another log.
+    pub(crate) has_own_records: bool,
 }
 
 impl State {

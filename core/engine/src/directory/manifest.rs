@@ -2,7 +2,6 @@
 //! an extended attribute, because RocketMQ 4.9 refuses other files among its segments.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::Position;
 use crate::directory::directories::Directories;
 use crate::directory::drive::{CALL_LIMIT, Drive};
-use crate::directory::drives::HeldLocks;
+use crate::directory::drives::{HeldLocks, Logged};
 use crate::directory::registry::{NO_QUEUE_FILES, Registry};
 use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::Disk;
@@ -35,8 +34,7 @@ pub(crate) struct Manifest {
     voids_ceilings: bool,
     /// The start of the log if a directory may have kept earlier segments, or else 0.
     start: Position,
-    /// From the position of the logged checkpoint to the end of its records. Empty without one.
-    checkpoint: Range<Position>,
+    logged: Logged,
 }
 
 impl Manifest {
@@ -75,10 +73,9 @@ impl Manifest {
         let start =
             if is_tidy { Position::ZERO } else { directories.drives.state.lock().manifests.start };
         let voids_ceilings = directories.drives.state.lock().manifests.voids_ceilings == Some(true);
-        let checkpoint =
-            directories.drives.state.lock().manifests.checkpoint.clone().unwrap_or_default();
+        let logged = directories.drives.state.lock().manifests.logged.clone().unwrap_or_default();
         let mut manifest =
-            Self { registry: registry.encode(), policy, ends, voids_ceilings, start, checkpoint };
+            Self { registry: registry.encode(), policy, ends, voids_ceilings, start, logged };
         if manifest.len_bytes() <= MAX_BYTES {
             return (manifest, true);
         }
@@ -164,18 +161,16 @@ pub(crate) fn manifest_watermarks(directories: &Directories) -> Option<SavedWate
     is_set.then(|| SavedWatermarks { start, ..SavedWatermarks::default() })
 }
 
-/// Sets the place of the logged checkpoint for the next manifest.
-pub(crate) fn set_manifest_checkpoint(directories: &Directories, place: Range<Position>) {
-    directories.drives.state.lock().manifests.checkpoint = Some(place);
-}
-
-/// Returns that place.
-pub(crate) fn manifest_checkpoint(directories: &Directories) -> Range<Position> {
-    if let Some(known) = directories.drives.state.lock().manifests.checkpoint.clone() {
-        return known;
-    }
-    let found = read_latest(directories).map(|manifest| manifest.checkpoint).unwrap_or_default();
-    directories.drives.state.lock().manifests.checkpoint.get_or_insert(found).clone()
+/// Calls `access`, which must take no lock, with what the next manifest says about the log.
+pub(crate) fn with_logged<T>(
+    directories: &Directories,
+    access: impl FnOnce(&mut Logged) -> T,
+) -> T {
+    let is_known = directories.drives.state.lock().manifests.logged.is_some();
+    let latest =
+        if is_known || !has_manifests(directories) { None } else { read_latest(directories) };
+    let found = latest.map(|manifest| manifest.logged).unwrap_or_default();
+    access(directories.drives.state.lock().manifests.logged.get_or_insert(found))
 }
 
 fn read_latest(directories: &Directories) -> Option<Manifest> {
@@ -210,8 +205,8 @@ fn write_manifests(directories: &Directories) {
     let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
     let were_void = latest.is_some_and(|(_, manifest)| manifest.voids_ceilings);
     directories.drives.state.lock().manifests.voids_ceilings.get_or_insert(were_void);
-    let earlier = latest.map(|(_, manifest)| manifest.checkpoint.clone()).unwrap_or_default();
-    directories.drives.state.lock().manifests.checkpoint.get_or_insert(earlier);
+    let logged = latest.map(|(_, manifest)| manifest.logged.clone()).unwrap_or_default();
+    directories.drives.state.lock().manifests.logged.get_or_insert(logged);
     let (manifest, is_complete) = Manifest::of(directories, ends);
     let number = match latest {
         Some((number, known)) if *known == manifest => *number,

@@ -77,9 +77,8 @@ pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
 pub(crate) use inventory::holds_records;
 pub(crate) use manifest::{
-    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_checkpoint,
-    manifest_watermarks, save_manifests, set_manifest_checkpoint, set_manifest_ends,
-    set_manifest_start, void_ceilings,
+    Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_watermarks,
+    save_manifests, set_manifest_ends, set_manifest_start, void_ceilings, with_logged,
 };
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

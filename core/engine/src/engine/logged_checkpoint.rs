@@ -4,7 +4,6 @@
 //! the positions of the latest one, like the master record of ARIES (decision 114).
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +12,7 @@ use super::append::write_unindexed;
 use super::changes::JOURNAL_TOPIC;
 use super::losses::{LossList, lost_gaps};
 use crate::base::offsets::Position;
-use crate::directory::{manifest_checkpoint, save_manifests, set_manifest_checkpoint};
+use crate::directory::{save_manifests, with_logged};
 use crate::error::Result;
 use crate::files::envelope::{self, Kind};
 use crate::files::segment::SegmentList;
@@ -53,6 +52,16 @@ pub fn is_checkpoint_part(view: &MessageView<'_>) -> bool {
     !view.has_index_entry() && view.topic() == JOURNAL_TOPIC
 }
 
+/// Returns true if this process or an earlier one has appended a record that is not a copy.
+/// Has the next manifests say so.
+#[must_use]
+pub fn is_original(engine: &Engine) -> bool {
+    with_logged(&engine.directories, |logged| {
+        logged.has_own_records |= engine.unlogged.has_own_records();
+        logged.has_own_records
+    })
+}
+
 /// Returns true if the log needs a new checkpoint to do without the records before `end`, or for
 /// any other reason. With the caller's state, it would have about this many `bytes`.
 #[must_use]
@@ -68,31 +77,32 @@ pub fn is_logged_checkpoint_due(
     let has_many_ends = engine.queues.count() > MANIFEST_QUEUES && end > Position::ZERO;
     let has_many_losses = engine.directories.registry().lost.len() > MANIFEST_RANGES;
     let is_needed = is_long || has_many_ends || has_many_losses;
-    let is_outdated = engine.checkpoints.is_logged_outdated.load(Ordering::Relaxed);
-    if !is_needed && !is_outdated || engine.checkpoints.built_with_gaps() {
+    if engine.checkpoints.built_with_gaps() {
         return false;
     }
-    let last = manifest_checkpoint(&engine.directories);
+    let logged = with_logged(&engine.directories, |logged| logged.clone());
+    let last = logged.checkpoint;
     if !is_needed {
-        return !last.is_empty() && end <= last.start;
+        return logged.is_outdated && !last.is_empty() && end <= last.start;
     }
     last.is_empty()
         || last.start < end
-        || is_outdated
+        || logged.is_outdated
         || log.appended() < last.end
         || log.appended().since(last.end) >= interval
         || is_missing_from(last.start)
 }
 
 /// Appends a checkpoint durably, and saves its place. `write_state` appends all that the caller
-/// needs of the earlier records. Requires: no other thread does this.
-pub fn log_checkpoint(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<()> {
-    let is_outdated = &engine.checkpoints.is_logged_outdated;
-    is_outdated.store(false, Ordering::Relaxed);
-    write(engine, write_state).inspect_err(|_| is_outdated.store(true, Ordering::Relaxed))
+/// needs of the earlier records. Returns its length in bytes. Requires: no other thread does this.
+pub fn log_checkpoint(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<u64> {
+    let set_outdated =
+        |value| with_logged(&engine.directories, |logged| logged.is_outdated = value);
+    set_outdated(false);
+    write(engine, write_state).inspect_err(|_| set_outdated(true))
 }
 
-fn write(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<()> {
+fn write(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<u64> {
     engine.flush_and_index_to(engine.log.appended())?;
     let table = offset_table(engine);
     let checkpoint = LoggedCheckpoint {
@@ -105,14 +115,15 @@ fn write(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<()
     write_state()?;
     let part_bytes = MAX_PART_BYTES.min(engine.directories.segment_limit() / 4) as usize;
     let mut end = table.position;
-    for part in envelope::encode(Kind::LoggedCheckpoint, &checkpoint).chunks(part_bytes) {
+    let bytes = envelope::encode(Kind::LoggedCheckpoint, &checkpoint);
+    for part in bytes.chunks(part_bytes) {
         end = write_unindexed(engine, part)?.end;
     }
     engine.log.flush_to(end)?;
     engine.notify_appended();
-    set_manifest_checkpoint(&engine.directories, table.position..end);
+    with_logged(&engine.directories, |logged| logged.checkpoint = table.position..end);
     save_manifests(&engine.directories);
-    Ok(())
+    Ok(bytes.len() as u64)
 }
 
 /// Returns the offsets of exactly the indexed records, including those that await a backfill.

@@ -24,6 +24,7 @@ mod golden_tests;
 
 pub use compression::MAX_DECOMPRESSED_BYTES;
 pub use encode::{COPY_BYTES, Encoding, Stamp, check_record_size, encode, record_bytes, stamp};
+pub(crate) use layout::POSITION;
 pub use layout::{
     MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MAX_PROPERTIES_BYTES, MAX_TOPIC_BYTES, MIN_RECORD_BYTES,
     PADDING_BYTES,

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::survey::{Survey, is_new_root};
 use crate::base::offsets::{NextOffsets, Position};
 use crate::directory::{
-    Manifest, Policy, Registry, is_given, manifest_checkpoint, parse_label, read_registry,
-    split_lists, write_registry,
+    Manifest, Policy, Registry, is_given, parse_label, read_registry, split_lists, with_logged,
+    write_registry,
 };
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::engine::logged_checkpoint::LoggedCheckpoint;
@@ -119,7 +119,7 @@ pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
     if !is_new_root(survey) || survey.offset_table.is_some() {
         return Ok(false);
     }
-    let place = manifest_checkpoint(&survey.directories);
+    let place = with_logged(&survey.directories, |logged| logged.checkpoint.clone());
     let Some(checkpoint) = LoggedCheckpoint::read(&survey.snapshot, place.clone())? else {
         return Ok(false);
     };

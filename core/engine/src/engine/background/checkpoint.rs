@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::base::sync::MutexGuard;
-use crate::directory::{ChangeGuard, has_manifests, set_manifest_ends};
+use crate::directory::{ChangeGuard, has_manifests, set_manifest_ends, with_logged};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
@@ -92,7 +92,7 @@ impl<'a> Checkpointer<'a> {
     pub(crate) fn omit_forgotten(mut self) -> Result<()> {
         // After the final checkpoint, the files belong to the next process that opens the store.
         self.engine.check_open()?;
-        self.engine.checkpoints.is_logged_outdated.store(true, Ordering::Relaxed);
+        with_logged(&self.engine.directories, |logged| logged.is_outdated = true);
         self.floors.iter_mut().for_each(Floors::set_stale);
         self.save(Occasion::Running)?;
         if self.floors.as_ref().is_some_and(Floors::is_kept) {
@@ -249,10 +249,10 @@ impl<'a> Checkpointer<'a> {
     /// appends.
     pub fn reserve_offsets(mut self, ends: &NextOffsets) -> Result<()> {
         let engine = self.engine;
-        engine.checkpoints.is_logged_outdated.store(true, Ordering::Relaxed);
         for ((topic, id), &end) in ends {
             engine.queues.raise_next(topic, *id, end);
         }
+        with_logged(&engine.directories, |logged| logged.is_outdated = true);
         let table = OffsetTable::of_ends(engine.log.durable(), &engine.queues.reservations());
         self.write_floors(&table)
     }

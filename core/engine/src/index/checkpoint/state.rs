@@ -19,8 +19,6 @@ pub struct Checkpoints {
     pub(crate) offset_table: AtomicU64,
     /// The index entries of the records below this position were written, unless that failed.
     pub(crate) written: AtomicU64,
-    /// The checkpoint in the log has topics that were forgotten since, or lacks a loss.
-    pub(crate) is_logged_outdated: AtomicBool,
     /// The consume queues were rebuilt while a part of the log was offline. The next open that
     /// finds the log complete rebuilds them again.
     built_with_gaps: AtomicBool,
@@ -35,7 +33,6 @@ impl Checkpoints {
             floors: Mutex::new(floors),
             offset_table: AtomicU64::new(0),
             written: AtomicU64::new(0),
-            is_logged_outdated: AtomicBool::new(false),
             built_with_gaps,
         }
     }

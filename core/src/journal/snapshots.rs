@@ -70,8 +70,18 @@ impl Snapshots {
         self.attempt(|| self.renew_checkpoint(self.journal.engine.log().start()));
     }
 
+    /// Writes what the log lacks, because a command may end before the next step.
+    pub fn close(&self) {
+        let engine = &self.journal.engine;
+        // A store that was just emptied should not get a second segment.
+        if is_original(engine) && engine.log().snapshot().segments().len() > 1 {
+            self.step();
+        }
+        self.publish_changes();
+    }
+
     /// Copies the changes to the log that no append has followed, unless the store may be a backup.
-    pub fn publish_changes(&self) {
+    fn publish_changes(&self) {
         let engine = &self.journal.engine;
         self.attempt(|| {
             if engine.unlogged().is_set()

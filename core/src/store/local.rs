@@ -333,8 +333,7 @@ impl LocalStore {
         {
             log::debug!("cannot reserve room for the places of moved jobs: {error}");
         }
-        self.snapshots.step();
-        self.snapshots.publish_changes();
+        self.snapshots.close();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories().close();

@@ -298,7 +298,7 @@ fn the_state_is_written_again_after_its_data_disk_is_lost() {
 fn a_store_that_may_be_a_backup_gets_its_snapshot_with_the_next_append() {
     let (mem, store, next) = running();
     drop(store);
-    let store = open(&mem, bare_options()).unwrap();
+    let store = open(&mem, bare_options().deliver(false)).unwrap();
     let end = store.watermarks().unwrap().appended;
     store.trim(end).unwrap();
     assert_eq!(store.watermarks().unwrap().appended, end);

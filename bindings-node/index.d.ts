@@ -2313,14 +2313,6 @@ export type Offset = bigint | number;
 
 // Generated from the reports (interfaces):
 
-/** The messages that have yet to be indexed. */
-export interface Backfill {
-  /** Their records are before this position. */
-  end: bigint;
-  /** The first one of each queue. Retention may have deleted it. */
-  firsts: NextOffsets;
-}
-
 /** The range of offsets of a queue. */
 export interface Bounds {
   /** Offset of the first message that still exists; equal to `max` if there is none. */

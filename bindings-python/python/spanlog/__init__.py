@@ -97,7 +97,6 @@ from .errors import (
     VersionError,
 )
 from .reports import (
-    Backfill,
     Bounds,
     CleanPlan,
     CursorQueue,
@@ -141,7 +140,6 @@ from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
-    "Backfill",
     "Batch",
     "Bounds",
     "CleanPlan",

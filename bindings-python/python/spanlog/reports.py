@@ -103,19 +103,6 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
-class Backfill:
-    """The messages that have yet to be indexed.
-
-    Attributes:
-        end: Their records are before this position.
-        firsts: The first one of each queue. Retention may have deleted it.
-    """
-
-    end: int
-    firsts: NextOffsets
-
-
-@dataclass(frozen=True, slots=True)
 class Bounds:
     """The range of offsets of a queue.
 

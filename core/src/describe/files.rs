@@ -115,8 +115,9 @@ pub fn describe_file(
 
 fn ceilings(element: Element, bytes: &[u8]) -> Option<Element> {
     let SavedCeilings { positions, queues } = SavedCeilings::decode(bytes)?;
-    let table = OffsetTable::of_ends(positions.end, &queues);
-    Some(offsets(element, &OffsetTable { start: positions.start, ..table }))
+    let mut table = OffsetTable::of_ends(positions.end, &queues);
+    table.start = positions.start;
+    Some(offsets(element, &table))
 }
 
 fn lines(mut element: Element, bytes: &[u8]) -> Element {

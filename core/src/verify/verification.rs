@@ -159,8 +159,8 @@ impl Verification {
         let start = survey.start(survey.flushed());
         let mut report = Report::new(start, indexed_end(&survey), is_closed);
         report.result.was_closed = survey.clean;
-        if let Some(left) = survey.offset_table.as_ref().and_then(|table| table.backfill.as_ref()) {
-            report.backfill_end = left.end;
+        if let Some(table) = &survey.offset_table {
+            report.backfill_end = table.backfill_end();
         }
         report.bridged = survey.directories.registry().bridged;
         let mut scan = Scan::new(survey.snapshot.clone(), start);

@@ -16,6 +16,9 @@ use crate::contents::{check_same, comparable, count, read_contents};
 use crate::repaired::without_gap_entries;
 use crate::world::{World, write};
 
+/// The tag code in the index entry of an offset that never had a message.
+const UNUSED_TAG: i64 = ((i32::MAX as i64) << 32) + 1;
+
 fn open(world: &World, adopt: bool) -> (Arc<FaultDisk>, Store) {
     let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::default())));
     disk.set_limits(Limits { replay_bytes: 4096, ..Limits::DEFAULT });
@@ -29,6 +32,8 @@ fn active_directory(store: &Store) -> PathBuf {
 }
 
 fn check_rocketmq_reads(oracle: &Oracle, world: &World, store: &Store) {
+    // Otherwise closing would append it.
+    store.run(Task::Checkpoint).unwrap();
     store.hand_over().unwrap();
     let answer = read_contents(store);
     assert!(count(&answer) > 100);
@@ -40,6 +45,7 @@ fn check_rocketmq_reads(oracle: &Oracle, world: &World, store: &Store) {
             // The answer to a read that meets only fillers. Consumers continue after them.
             let misses = queue["misses"].as_array_mut().unwrap();
             misses.retain(|miss| miss["status"] != "MESSAGE_WAS_REMOVING");
+            queue["units"].as_array_mut().unwrap().retain(|unit| unit[2] != UNUSED_TAG);
         }
         check_same(&without_gap_entries(comparable(found)), &answer);
     }

@@ -159,6 +159,6 @@ fn follow_writer(engine: &Engine) -> Result<()> {
         let is_left = table.backfill.as_ref().is_some_and(|left| left.firsts.contains_key(&name));
         backfill::follow(queue, min, !is_left)?;
     }
-    backfill::set_end(&engine.queues, table.backfill.map_or(Position::ZERO, |left| left.end));
+    backfill::set_end(&engine.queues, table.backfill_end());
     Ok(())
 }

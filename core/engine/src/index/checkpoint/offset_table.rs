@@ -34,7 +34,7 @@ pub struct OffsetTable {
     pub times: Times,
     /// What precedes the minimum offsets, in a new root. It has an envelope of its own.
     #[serde(skip)]
-    pub backfill: Option<Backfill>,
+    pub(crate) backfill: Option<Backfill>,
 }
 
 impl OffsetTable {
@@ -56,6 +56,12 @@ impl OffsetTable {
             times: Times::default(),
             backfill: None,
         }
+    }
+
+    /// Returns the position before which a new root has yet to index the records, or 0.
+    #[must_use]
+    pub fn backfill_end(&self) -> Position {
+        self.backfill.as_ref().map_or(Position::ZERO, |backfill| backfill.end)
     }
 
     /// Returns true if no queue of `ends` ends earlier in this table.
@@ -101,7 +107,7 @@ impl OffsetTable {
         let backfill: Option<Backfill> = envelope::decode(Kind::Backfill, first).ok();
         let from = if backfill.is_some() { &from[first.len()..] } else { from };
         let mut table = Self { backfill, ..envelope::decode(Kind::OffsetTable, from).ok()? };
-        if table.backfill.as_ref().is_some_and(|backfill| backfill.end > table.position) {
+        if table.backfill_end() > table.position {
             return None;
         }
         if table.position > Position::MAX_STORED || !table.times.is_within_limits() {

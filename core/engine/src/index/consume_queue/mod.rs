@@ -26,7 +26,8 @@ pub use expired::{expire_below, first_undeleted, has_expired, outdated_expiratio
 pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
-pub use queue::backfill::{Backfill, backfill_end, backfilled_from};
+pub use queue::backfill::backfilled_from;
+pub(crate) use queue::backfill::{Backfill, backfill_end};
 pub use queue::placeholders::{end_of_placeholders, end_of_unused};
 pub use queue::release::last_deleted_position;
 pub use queue::{Bounds, ConsumeQueue, check_backfilled};

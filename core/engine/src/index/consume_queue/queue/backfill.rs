@@ -18,9 +18,9 @@ const FILLER_ENTRIES: u64 = 4096;
 
 /// The messages that have yet to be indexed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backfill {
+pub(crate) struct Backfill {
     /// Their records are before this position.
-    pub end: Position,
+    pub(crate) end: Position,
     /// The first one of each queue. Retention may have deleted it.
     pub(crate) firsts: NextOffsets,
 }
@@ -42,7 +42,7 @@ impl Run {
 
 /// Returns the position before which records may lack their entries, or 0.
 #[must_use]
-pub fn backfill_end(queues: &Queues) -> Position {
+pub(crate) fn backfill_end(queues: &Queues) -> Position {
     queues.storage.backfill_end()
 }
 

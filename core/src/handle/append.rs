@@ -6,6 +6,7 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::engine::backfill::finish_backfill;
+use spanlog_engine::engine::logged_checkpoint::give_up_original;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
 
@@ -239,6 +240,7 @@ impl Store {
         let store = self.local()?;
         finish_backfill(&store.engine)?;
         store.parking.lock().hand_over()?;
+        give_up_original(&store.engine);
         store.cleaner.hand_over()
     }
 

@@ -70,11 +70,13 @@ impl Snapshots {
         self.attempt(|| self.renew_checkpoint(self.journal.engine.log().start()));
     }
 
-    /// Writes what the log lacks, because a command may end before the next step.
+    /// Writes what the log lacks, because a process may end before the next step.
     pub fn close(&self) {
         let engine = &self.journal.engine;
+        // First, so that the last manifests say it in any case.
+        let is_original = is_original(engine);
         // A store that was just emptied should not get a second segment.
-        if is_original(engine) && engine.log().snapshot().segments().len() > 1 {
+        if is_original && engine.log().snapshot().segments().len() > 1 {
             self.step();
         }
         self.publish_changes();

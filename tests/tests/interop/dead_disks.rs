@@ -32,8 +32,6 @@ fn active_directory(store: &Store) -> PathBuf {
 }
 
 fn check_rocketmq_reads(oracle: &Oracle, world: &World, store: &Store) {
-    // Otherwise closing would append it.
-    store.run(Task::Checkpoint).unwrap();
     store.hand_over().unwrap();
     let answer = read_contents(store);
     assert!(count(&answer) > 100);

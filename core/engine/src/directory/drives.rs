@@ -71,10 +71,16 @@ pub(super) struct Manifests {
 pub(crate) struct Logged {
     /// From the position of the logged checkpoint to the end of its records. Empty without one.
     pub(crate) checkpoint: Range<Position>,
-    /// That checkpoint has topics that were forgotten since, or lacks a loss.
-    pub(crate) is_outdated: bool,
+    /// How often topics were forgotten, or losses have changed, since that checkpoint began.
+    pub(crate) changes: u32,
     /// A record was appended that is not a copy of one of another log.
     pub(crate) has_own_records: bool,
+}
+
+impl Logged {
+    pub(crate) fn count_change(&mut self) {
+        self.changes = self.changes.saturating_add(1);
+    }
 }
 
 impl State {

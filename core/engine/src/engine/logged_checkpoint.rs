@@ -4,6 +4,7 @@
 //! the positions of the latest one, like the master record of ARIES (decision 114).
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,12 @@ pub fn is_original(engine: &Engine) -> bool {
     })
 }
 
+/// Revokes that, because a broker may continue the log as a copy of that of its master.
+pub fn give_up_original(engine: &Engine) {
+    engine.unlogged.has_own_records.store(false, Ordering::Relaxed);
+    with_logged(&engine.directories, |logged| logged.has_own_records = false);
+}
+
 /// Returns true if the log needs a new checkpoint to do without the records before `end`, or for
 /// any other reason. With the caller's state, it would have about this many `bytes`.
 #[must_use]
@@ -83,11 +90,11 @@ pub fn is_logged_checkpoint_due(
     let logged = with_logged(&engine.directories, |logged| logged.clone());
     let last = logged.checkpoint;
     if !is_needed {
-        return logged.is_outdated && !last.is_empty() && end <= last.start;
+        return logged.changes > 0 && !last.is_empty() && end <= last.start;
     }
     last.is_empty()
         || last.start < end
-        || logged.is_outdated
+        || logged.changes > 0
         || log.appended() < last.end
         || log.appended().since(last.end) >= interval
         || is_missing_from(last.start)
@@ -96,13 +103,7 @@ pub fn is_logged_checkpoint_due(
 /// Appends a checkpoint durably, and saves its place. `write_state` appends all that the caller
 /// needs of the earlier records. Returns its length in bytes. Requires: no other thread does this.
 pub fn log_checkpoint(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<u64> {
-    let set_outdated =
-        |value| with_logged(&engine.directories, |logged| logged.is_outdated = value);
-    set_outdated(false);
-    write(engine, write_state).inspect_err(|_| set_outdated(true))
-}
-
-fn write(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<u64> {
+    let changes = with_logged(&engine.directories, |logged| logged.changes);
     engine.flush_and_index_to(engine.log.appended())?;
     let table = offset_table(engine);
     let checkpoint = LoggedCheckpoint {
@@ -121,7 +122,10 @@ fn write(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<u6
     }
     engine.log.flush_to(end)?;
     engine.notify_appended();
-    with_logged(&engine.directories, |logged| logged.checkpoint = table.position..end);
+    with_logged(&engine.directories, |logged| {
+        logged.checkpoint = table.position..end;
+        logged.changes -= changes;
+    });
     save_manifests(&engine.directories);
     Ok(bytes.len() as u64)
 }

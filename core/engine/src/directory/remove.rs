@@ -26,7 +26,7 @@ impl Drives {
         self.remove_path(segment.directory(), segment.path())
     }
 
-    /// Like [`Drives::remove_file`], for any file in directory `id`. It need not exist.
+    /// Deletes the file at `path` in directory `id`. The file need not exist.
     pub fn remove_path(&self, id: u64, path: &Path) -> Result<()> {
         let disk = self.disk_of(id);
         let path = path.to_owned();

@@ -57,18 +57,20 @@ fn log_cannot_continue_in_read_only_directory() {
     store.set_role("/d1", Role::ReadOnly).unwrap();
     store.close().unwrap();
 
-    let fixed = |options: Options| Options {
+    let fixed = |other: Role| Options {
         directories: vec![
             DirectoryOptions::new("/d0").role(Role::ReadOnly),
-            DirectoryOptions::new("/d1").role(Role::ReadWrite),
+            DirectoryOptions::new("/d1").role(other),
         ],
         adopt: true,
-        ..options
+        ..options(Role::Draining)
     };
-    let refused = open(&disk, fixed(options(Role::Draining))).unwrap_err();
+    let refused = open(&disk, fixed(Role::Draining)).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Invalid);
     assert!(refused.path().unwrap().starts_with(Path::new("/d0")), "{refused}");
-    open(&disk, fixed(options(Role::Draining)).read_only(true)).unwrap();
+    open(&disk, fixed(Role::Draining).read_only(true)).unwrap();
+    let store = open(&disk, fixed(Role::ReadWrite)).unwrap();
+    assert_eq!(append(&store), None, "the last segment has moved");
 }
 
 /// Regression: retention and the checkpoint step wrote the offset table at the same time. They

@@ -7,7 +7,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::bytes;
 use spanlog::internal::disk::Disk;
 use spanlog::state::StateUpdate;
-use spanlog::{ErrorKind, Message, Options};
+use spanlog::{ErrorKind, Message, Options, Position};
 
 use super::Guarantee::{FullDisk, Liveness, Space};
 use super::deletion::{FILLER, check_names_are_forgotten, fill_segment};
@@ -302,11 +302,15 @@ fn delete_everything(world: &mut World) -> Checked {
     world.wait(2 * world.options.id_window.as_millis() as i64);
     // The last segment is always kept, so it has to be a new one. A file of the key index that was
     // still in use during the first deletion goes with the second.
+    let mut end = Position::ZERO;
     for _ in 0..2 {
         fill_segment(world)?;
         while store.run(Task::Index)? == Next::Again {}
-        store.trim(store.watermarks()?.appended)?;
+        end = store.watermarks()?.appended;
+        store.trim(end)?;
     }
+    let kept = end.since(store.watermarks()?.start);
+    ensure!(Space, kept < world.options.segment_size, "a trim has kept {kept} bytes");
     // The checkpoint that the log gets before a deletion may have begun a segment.
     store.trim(store.watermarks()?.appended)?;
     Ok(())

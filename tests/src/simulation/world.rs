@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::config::{DirectoryOptions, Placement, Role};
+use spanlog::config::{Placement, Role};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, File, MemDisk};
 use spanlog::{Batch, CursorOptions, Durability, Error, ErrorKind, Options, Store};
@@ -343,13 +343,13 @@ impl World {
     pub fn open(&mut self) -> Checked {
         self.past_faults.clone_from(&self.faults);
         super::missing::allow_bridges(self)?;
-        if let Err(error) = self.spawn_owner() {
+        if let Err(error) = self.spawn(self.options.clone()) {
             super::missing::allow_bridges(self)?;
             self.check_error_has_cause(&error)?;
             self.check_sick_disk_opens(&error)?;
             self.end_faults();
             self.past_faults.clear();
-            Liveness.require("open the store without faults", self.spawn_owner())?;
+            Liveness.require("open the store without faults", self.spawn(self.options.clone()))?;
         }
         self.check_opened()
     }
@@ -376,39 +376,8 @@ impl World {
         ensure!(FailingDisk, error.kind() == ErrorKind::Offline, "cannot open: {error}");
         let copy = FaultDisk::new(Arc::new(self.mem.kill()));
         copy.set_conditions(self.conditions.clone());
-        match self.open_on(&copy, self.options.clone().shared(false).allow_offline(true)) {
-            Err(error) if self.is_about_read_only_end(&error)? => {
-                self.excuse("log-ends-in-a-read-only-directory");
-                Ok(())
-            }
-            opened => FailingDisk.require("open without the sick disk", opened).map(drop),
-        }
-    }
-
-    /// Returns true if `error` refuses a log whose end is in a directory with the role read-only.
-    fn is_about_read_only_end(&self, error: &Error) -> Result<bool, Error> {
-        if error.kind() != ErrorKind::Invalid || error.offset().is_none() {
-            return Ok(false);
-        }
-        let dir = error.path().and_then(Path::parent);
-        let reader = self.options.clone().read_only(true);
-        let disks = self.open_on(&self.healthy_disk(), reader)?.disks()?;
-        Ok(disks.iter().any(|disk| disk.role == Role::ReadOnly && Some(&*disk.path) == dir))
-    }
-
-    fn spawn_owner(&mut self) -> Result<(), Error> {
-        match self.spawn(self.options.clone()) {
-            Err(error) if self.is_about_read_only_end(&error)? => {
-                self.note(format!("  {error}"));
-                self.excuse("log-ends-in-a-read-only-directory");
-                let reader = self.options.clone().read_only(true);
-                let disks = self.open_on(&self.healthy_disk(), reader)?.disks()?;
-                let writable = |path| DirectoryOptions::new(path).role(Role::ReadWrite);
-                let dirs = disks.into_iter().map(|disk| writable(disk.path));
-                self.spawn(dirs.fold(self.options.clone().adopt(true), Options::directory))
-            }
-            outcome => outcome,
-        }
+        let opened = self.open_on(&copy, self.options.clone().shared(false).allow_offline(true));
+        FailingDisk.require("open without the sick disk", opened).map(drop)
     }
 
     /// Opens a copy of the disks, as a program would after a kill. Returns `None` if faults may
@@ -418,13 +387,8 @@ impl World {
             return Ok(None);
         }
         let copy = FaultDisk::new(Arc::new(self.mem.kill()));
-        match self.open_on(&copy, options.shared(false)) {
-            Err(error) if self.is_about_read_only_end(&error)? => {
-                self.excuse("log-ends-in-a-read-only-directory");
-                Ok(None)
-            }
-            opened => Liveness.require("restart with the old options", opened).map(Some),
-        }
+        let opened = self.open_on(&copy, options.shared(false));
+        Liveness.require("restart with the old options", opened).map(Some)
     }
 
     /// Checks a store that has a new owner.
@@ -591,6 +555,9 @@ fn random_limits(rng: &mut Rng) -> Limits {
     }
     if later.u32(..3) == 0 {
         limits.replay_bytes = later.u64(1..20_000);
+    }
+    if later.u32(..3) == 0 {
+        limits.pending_records = later.usize(..6);
     }
     limits
 }

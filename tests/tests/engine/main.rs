@@ -10,6 +10,7 @@ mod clocks;
 mod corruption;
 mod delay_levels;
 mod descriptor_failures;
+mod duplicates;
 mod failing_disks;
 mod failing_jobs;
 mod frozen_disks;

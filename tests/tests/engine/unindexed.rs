@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use spanlog::internal::read_next;
+use spanlog::internal::{Limits, read_next};
 use spanlog::jobs::{JobState, Seek};
 use spanlog::read::{Boundary, KeyQuery, TagFilter};
 use spanlog::{Cursor, CursorOptions, Error, Message, QueueOffset, ReadLimits, Store};
@@ -24,6 +24,12 @@ fn last_segment(store: &Store) -> PathBuf {
     store.segments().unwrap().pop().unwrap().path
 }
 
+/// Returns a machine whose stores keep the metadata of so many records for the index step. With 0,
+/// it reads all of them from the log, like that of a follower or of a process without memory.
+fn with_pending(pending_records: usize) -> Machine {
+    Machine::with_limits(Limits { pending_records, ..Limits::DEFAULT })
+}
+
 /// A store with three segments that are not indexed. The disk of the second one is dead. Queue 0
 /// has two messages in each of the others, and a cursor.
 struct Stuck {
@@ -38,7 +44,10 @@ impl Stuck {
     const AT: QueueOffset = QueueOffset::new(2);
 
     fn new() -> Self {
-        let machine = Machine::default();
+        Self::on(with_pending(0))
+    }
+
+    fn on(machine: Machine) -> Self {
         let store = machine.open(small_store::options());
         let cursor = store.cursor(TOPIC, "team", CursorOptions::new().queues(vec![0])).unwrap();
         for queue in [0, 0, 1, 1, 0, 0] {
@@ -84,12 +93,27 @@ fn calls_succeed_if_their_answers_do_not_depend_on_the_unindexed_messages() {
     store.cursor(TOPIC, "new", CursorOptions::new()).unwrap();
 }
 
+/// Also if the appends are too far ahead of the index step.
 #[test]
 fn the_messages_after_a_dead_disk_are_readable() {
+    for pending_records in [1, 2, 3, 100] {
+        let stuck = Stuck::on(with_pending(pending_records));
+        assert_eq!(stuck.store.read(TOPIC, 0, Stuck::AT, ReadLimits::new()).unwrap().len(), 2);
+        assert_eq!(stuck.work().unwrap(), 4);
+        let read = || stuck.store.read(TOPIC, 1, QueueOffset::ZERO, ReadLimits::new());
+        stuck.check_error(read());
+        stuck.machine.end_faults();
+        stuck.machine.probe_after(&stuck.store, 60_000);
+        assert_eq!(read().unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn copied_messages_after_a_dead_disk_are_readable() {
     let stuck = Stuck::new();
     stuck.machine.probe_after(&stuck.store, 60_000);
     let outcome = stuck.store.read(TOPIC, 0, Stuck::AT, ReadLimits::new());
-    known_fault("dead-disk-stops-indexing", outcome.is_ok());
+    known_fault("dead-disk-stops-indexing-of-copies", outcome.is_ok());
 }
 
 #[test]
@@ -123,7 +147,7 @@ fn a_cursor_reports_the_jobs_that_cannot_be_indexed() {
 /// was deleted by that plan if its sector could be read again.
 #[test]
 fn a_segment_that_cannot_be_indexed_is_not_dated_by_a_later_record() {
-    let machine = Machine::default();
+    let machine = with_pending(0);
     let store = machine.open(small_store::options());
     append(&store, 0);
     append(&store, 0);
@@ -141,7 +165,7 @@ fn a_segment_that_cannot_be_indexed_is_not_dated_by_a_later_record() {
 /// The sector may be readable again when the plan is carried out.
 #[test]
 fn a_cursor_holds_the_jobs_that_cannot_be_indexed() {
-    let machine = Machine::default();
+    let machine = with_pending(0);
     let store = machine.open(small_store::options());
     let _cursor = store.cursor(TOPIC, "team", CursorOptions::new()).unwrap();
     append(&store, 0);

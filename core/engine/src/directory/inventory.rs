@@ -19,6 +19,9 @@ use crate::files::segment::{RecordBuffer, SegmentLocation};
 use crate::options::Role;
 use crate::record::Content;
 
+/// Bytes of two files that are compared at a time.
+const CHUNK_BYTES: u64 = 1 << 20;
+
 /// The segment files of a store.
 #[derive(Debug, Default)]
 pub struct Inventory {
@@ -28,6 +31,8 @@ pub struct Inventory {
     pub(crate) prefixes: Vec<FoundPrefix>,
     /// Files that are not needed: empty files after the last segment, and duplicates.
     pub redundant: Vec<PathBuf>,
+    /// Such files that stay, because their directory or their disk is read-only.
+    pub(crate) fixed: Vec<SegmentLocation>,
     /// Files that could not be flushed and have a copy in another directory.
     pub(crate) failed_segments: Vec<SegmentLocation>,
     /// Files that could not be flushed and lack the records of a copy that is missing.
@@ -89,7 +94,7 @@ impl Inventory {
             }
         }
         inventory.remove_moved(segment_len);
-        inventory.remove_empty_files(segment_len);
+        let mut unneeded = inventory.remove_empty_files(segment_len);
         inventory.check_lengths(segment_len);
         if let Some(first) = inventory.segments.first() {
             refuse_dledger_segment(disk, &first.path, first.base)?;
@@ -97,7 +102,13 @@ impl Inventory {
         let Self { segments, failed_segments, .. } = &mut inventory;
         inventory.prefixes =
             take_prefixes(disk, directories, segments, failed_segments, saved, abandoned)?;
-        inventory.resolve_duplicates(disk)?;
+        let is_fixed = |found: &SegmentLocation| {
+            let mut rows = directories.iter().filter(|row| row.id == found.directory);
+            rows.any(|row| row.role == Role::ReadOnly || disk.is_read_only(&row.path))
+        };
+        unneeded.extend(inventory.resolve_duplicates(disk, is_fixed)?);
+        inventory.redundant = unneeded.iter().map(|found| found.path.clone()).collect();
+        inventory.fixed = unneeded.into_iter().filter(is_fixed).collect();
         inventory.find_gaps();
         Ok(inventory)
     }
@@ -147,8 +158,7 @@ impl Inventory {
 
     /// Moves the segments before `start` to [`Inventory::deleted`] and [`Inventory::kept`].
     fn remove_deleted(&mut self, directories: &[Directory], start: Position) {
-        let deleted =
-            self.segments.extract_if(.., |found| found.len > 0 && found.base + found.len <= start);
+        let deleted = self.segments.extract_if(.., |found| found.base + found.len.max(1) <= start);
         let is_read_only =
             |id| directories.iter().any(|one| one.id == id && one.role == Role::ReadOnly);
         (self.kept, self.deleted) = deleted.partition(|found| is_read_only(found.directory));
@@ -203,8 +213,9 @@ impl Inventory {
 
     /// Removes empty files from the list. A crash leaves them between the creation and the
     /// allocation of a file. They are not needed after the last segment or if another file has the
-    /// same position.
-    fn remove_empty_files(&mut self, segment_len: Option<u64>) {
+    /// same position. Returns those.
+    fn remove_empty_files(&mut self, segment_len: Option<u64>) -> Vec<SegmentLocation> {
+        let mut unneeded = Vec::new();
         let filled = self.segments.iter().filter(|found| found.len > 0);
         let bases: Vec<_> = filled.map(|found| found.base).collect();
         for found in std::mem::take(&mut self.segments) {
@@ -212,7 +223,7 @@ impl Inventory {
             if found.len > 0 {
                 self.segments.push(found);
             } else if is_past_end || bases.binary_search(&found.base).is_ok() {
-                self.redundant.push(found.path);
+                unneeded.push(found);
             } else {
                 let error =
                     Error::new(ErrorKind::Corrupt, "empty segment file before the end of the log");
@@ -221,6 +232,7 @@ impl Inventory {
                 self.faults.push(Fault { found, error, expected_len, is_duplicate: false });
             }
         }
+        unneeded
     }
 
     /// Checks that all segments have the length `segment_len`, or if it is unknown, the length that
@@ -254,22 +266,29 @@ impl Inventory {
         }
     }
 
-    /// Selects one of several files for the same position. Files without records and identical
-    /// copies are not needed.
-    fn resolve_duplicates(&mut self, disk: &dyn Disk) -> Result<()> {
+    /// Selects one of several files for the same position, and returns the others. Of equal ones,
+    /// prefers one that can be changed.
+    fn resolve_duplicates(
+        &mut self,
+        disk: &dyn Disk,
+        is_fixed: impl Fn(&SegmentLocation) -> bool,
+    ) -> Result<Vec<SegmentLocation>> {
+        let mut unneeded = Vec::new();
+        self.segments
+            .sort_by(|a, b| a.base.cmp(&b.base).then_with(|| is_fixed(a).cmp(&is_fixed(b))));
         let mut unique: Vec<SegmentLocation> = Vec::with_capacity(self.segments.len());
         for found in std::mem::take(&mut self.segments) {
             match unique.last_mut().filter(|last| last.base == found.base) {
                 None => unique.push(found),
                 Some(last) => match select_duplicate(disk, last, found)? {
-                    Ok(aside) => self.redundant.push(aside.path),
+                    Ok(aside) => unneeded.push(aside),
                     Err(fault) => self.faults.push(fault),
                 },
             }
         }
         assert!(unique.is_sorted_by(|a, b| a.base < b.base), "each position has one segment");
         self.segments = unique;
-        Ok(())
+        Ok(unneeded)
     }
 
     /// Deletes files that could not be flushed and have a copy. `may_change` returns whether a
@@ -320,8 +339,8 @@ impl Inventory {
         }
         for path in &self.redundant {
             let Some(dir) = path.parent() else { continue };
-            if disk.is_read_only(dir) {
-                log::warn!("an unneeded file remains on a read-only disk: {}", path.display());
+            if self.fixed.iter().any(|found| found.path == *path) {
+                log::warn!("an unneeded file remains in a read-only directory: {}", path.display());
                 continue;
             }
             if let Some(stat) = disk.stat(path)?
@@ -388,8 +407,8 @@ fn remove_durably(disk: &dyn Disk, path: &Path) -> Result<()> {
     disk.sync_dir(path.parent().expect("a segment file has a parent directory"))
 }
 
-/// Compares two files for the same position. Keeps the one with records in `kept` and returns the
-/// other, or a fault if both contain different records.
+/// Compares two files for the same position. Keeps the one with all records in `kept` and returns
+/// the other, or a fault if each has something that the other one lacks.
 fn select_duplicate(
     disk: &dyn Disk,
     kept: &mut SegmentLocation,
@@ -400,7 +419,8 @@ fn select_duplicate(
     match (holds_records(disk, kept)?, holds_records(disk, &other)?) {
         (_, false) => Ok(Ok(other)),
         (false, true) => Ok(Ok(std::mem::replace(kept, other))),
-        (true, true) if same_bytes(disk, kept, &other)? => Ok(Ok(other)),
+        (true, true) if includes(disk, kept, &other)? => Ok(Ok(other)),
+        (true, true) if includes(disk, &other, kept)? => Ok(Ok(std::mem::replace(kept, other))),
         (true, true) => {
             let text = format!(
                 "two directories contain different segments for the same position: {} and {}",
@@ -421,21 +441,28 @@ pub(crate) fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<
     Ok(!matches!(first, Content::Unwritten))
 }
 
-fn same_bytes(disk: &dyn Disk, a: &SegmentLocation, b: &SegmentLocation) -> Result<bool> {
-    let a = disk.open(&a.path, Access::Read)?;
-    let b = disk.open(&b.path, Access::Read)?;
-    let mut left = vec![0; 1 << 20];
-    let mut right = vec![0; 1 << 20];
-    let len = a.len_bytes();
-    let mut from = 0;
-    while from < len {
-        let chunk = usize::try_from((len - from).min(1 << 20)).expect("at most 1 MiB");
-        a.read_at(from, &mut left[..chunk])?;
-        b.read_at(from, &mut right[..chunk])?;
-        if left[..chunk] != right[..chunk] {
+/// Returns true if `part` is a copy of `whole`, or an earlier state of it: it has the same bytes up
+/// to some point, and only zeros after that.
+fn includes(disk: &dyn Disk, whole: &SegmentLocation, part: &SegmentLocation) -> Result<bool> {
+    let whole = disk.open(&whole.path, Access::Read)?;
+    let part = disk.open(&part.path, Access::Read)?;
+    let mut has_ended = false;
+    for from in (0..part.len_bytes()).step_by(CHUNK_BYTES as usize) {
+        let mut bytes = vec![0; CHUNK_BYTES.min(part.len_bytes() - from) as usize];
+        part.read_at(from, &mut bytes)?;
+        let mut common = 0;
+        if !has_ended {
+            let mut expected = vec![0; bytes.len()];
+            whole.read_at(from, &mut expected)?;
+            if bytes == expected {
+                continue;
+            }
+            common = bytes.iter().zip(&expected).take_while(|(a, b)| a == b).count();
+            has_ended = true;
+        }
+        if bytes[common..].iter().any(|&byte| byte != 0) {
             return Ok(false);
         }
-        from += chunk as u64;
     }
     Ok(true)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::base::offsets::Position;
 use crate::directory::drives::Drives;
 use crate::directory::leftovers::Removal;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::options::Role;
 
@@ -20,7 +20,8 @@ impl Drives {
     /// Removes the file of a segment durably.
     ///
     /// # Errors
-    /// `Offline` if its directory is missing or hangs, or an error of the disk.
+    /// `Offline` if its directory is missing or hangs, `Invalid` if it has the role read-only, or
+    /// an error of the disk.
     pub(crate) fn remove_file(&self, segment: &Segment) -> Result<()> {
         segment.set_deleted();
         self.remove_path(segment.directory(), segment.path())
@@ -28,6 +29,9 @@ impl Drives {
 
     /// Deletes the file at `path` in directory `id`. The file need not exist.
     pub fn remove_path(&self, id: u64, path: &Path) -> Result<()> {
+        if self.registry().find(id).is_some_and(|row| row.role == Role::ReadOnly) {
+            return Err(Error::new(ErrorKind::Invalid, "the directory is read-only").at(path));
+        }
         let disk = self.disk_of(id);
         let path = path.to_owned();
         self.call(id, move || {

@@ -18,6 +18,8 @@ pub struct Limits {
     pub deleted_queues: usize,
     /// Number of ids that a store with a key index keeps in memory.
     pub recent_ids: usize,
+    /// Number of records whose metadata waits for the index step.
+    pub pending_records: usize,
     /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
     pub step_bytes: u64,
     /// Bytes of the log after which it gets a checkpoint, from which a new root continues.
@@ -44,6 +46,8 @@ impl Limits {
         deleted_queues: 1024,
         // They take about 40 MB.
         recent_ids: 250_000,
+        // They take 8 MiB with their hashes.
+        pending_records: 1 << 17,
         step_bytes: 8 << 20,
         // A disk reads them in about a second.
         replay_bytes: 256 << 20,

@@ -202,11 +202,14 @@ impl Engine {
         };
         let position = Position::new(position);
         queue.advance(if takes_offset { messages.len() as u64 } else { 0 });
-        // The tag codes of RocketMQ's delay topic are times, which the index step reads.
-        if first.topic != DELAY_TOPIC {
-            self.indexer.pending.add(&draft.records, &draft.hashes);
+        if first.topic == DELAY_TOPIC {
+            set_delivery_times(self, draft);
         }
-        appender.publish();
+        if self.indexer.pending.add(&draft.records, &draft.hashes) {
+            appender.publish();
+        } else {
+            publish_excess(self, appender, draft);
+        }
 
         if queue.is_awaited() {
             self.notifiers.index.notify_always();
@@ -381,6 +384,30 @@ pub fn append_at(
         appender = limit_unindexed(engine, appender, purpose)?;
     }
     appender.append_at(position, records)
+}
+
+/// Sets the tag codes of records in RocketMQ's delay topic, which follow from their store times.
+#[cold]
+fn set_delivery_times(engine: &Engine, draft: &mut Draft) {
+    let mut rest = &draft.bytes[..draft.len];
+    for record in &mut draft.records {
+        let (bytes, later) = rest.split_at(record.size as usize);
+        let view = MessageView::parse(bytes).expect("the record was just encoded");
+        record.tag_code = view.tag_code_with(&engine.options.delay_levels);
+        rest = later;
+    }
+}
+
+/// Publishes records that are too far ahead of the index step. It would have to read them from
+/// their disk, so a store that can outlive that disk catches up first.
+#[cold]
+fn publish_excess(engine: &Engine, appender: Appender<'_>, draft: &Draft) {
+    let is_added = engine.directories.drives().has_several()
+        && engine.indexer.pending.add_excess(&draft.records, &draft.hashes);
+    appender.publish();
+    if is_added {
+        engine.index_if_possible();
+    }
 }
 
 /// Creates the queue of a record that is written for `purpose`.

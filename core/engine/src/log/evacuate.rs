@@ -12,7 +12,7 @@ use crate::record::PADDING_BYTES;
 
 impl Log {
     /// Completes the truncation that recovery could not do on sick disks, and moves the last
-    /// segment off its disk if that is read-only. Requires: nothing was appended yet.
+    /// segment out of a directory that cannot be written. Requires: nothing was appended yet.
     ///
     /// # Errors
     /// If bytes remain after the end of the log, and no other directory can take the segment.
@@ -25,17 +25,21 @@ impl Log {
             }
         }
         let snapshot = self.snapshot();
+        let extent = Extent { end: self.appended(), staged: &[] };
+        for segment in snapshot.segments().iter().filter(|one| must_leave_read_only(self, one)) {
+            let _flusher = self.flusher();
+            fail_over(self, segment, extent, MoveReason::Draining)?;
+        }
         let Some(last) = snapshot.last() else { return Ok(()) };
-        if last.end() <= self.appended() {
+        if last.end() <= self.appended() || !last.is_writable() {
             return Ok(());
         }
         if let Some(cause) = stuck.last {
             let _flusher = self.flusher();
-            let extent = Extent { end: self.appended(), staged: &[] };
             return fail_over(self, last, extent, MoveReason::Failed(cause));
         }
         // Only an open file can be copied once its disk has failed or vanished.
-        if self.directories.drives().has_several() && last.is_writable() {
+        if self.directories.drives().has_several() {
             ok_unless_exhausted(last.file())?;
         }
         self.evacuate_last();
@@ -90,6 +94,13 @@ impl Log {
         }
         Err(Error::new(ErrorKind::Io, "cannot move the last segment").at(last.path()))
     }
+}
+
+/// Returns true if the log has to write to `segment`, which has the role read-only: to append, or
+/// to replace the pages that a failed flush has lost.
+fn must_leave_read_only(log: &Log, segment: &Segment) -> bool {
+    let written_from = if log.has_suspect_tail() { log.flushed() } else { log.appended() };
+    !segment.is_writable() && written_from < segment.end()
 }
 
 /// Ends the last segment if it lacks a prefix. That causes a checkpoint, after which recovery does

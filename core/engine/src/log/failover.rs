@@ -28,7 +28,7 @@ use crate::record::PADDING_BYTES;
 pub(super) enum MoveReason {
     /// Its disk has failed or hangs. The directory is taken offline.
     Failed(Error),
-    /// The directory is drained or slow, and a follower must not end the segment with a padding.
+    /// The directory is read-only; or it is drained or slow, and a follower must not pad a segment.
     Draining,
     /// Its disk has no space for the next write. The segment avoids the directories with these
     /// ids, among them its own. They stay online.

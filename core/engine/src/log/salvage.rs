@@ -92,16 +92,19 @@ pub(crate) fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<
     while let [_, .., last] = segments.segments()
         && end <= last.base()
     {
+        check_writable(last)?;
         last.remove_durably()?;
         let removed = last.base();
         segments.remove_after(removed);
     }
     let Some(last) = segments.last().filter(|last| end < last.end()) else { return Ok(()) };
+    last.set_padding(None);
     // Usually nothing is written there. The flush is skipped then, because it could take as long as
     // writing all data that is not durable yet.
     if written_after(last, end)?.is_none() {
         return Ok(());
     }
+    check_writable(last)?;
     let file = last.file()?;
     file.zero(end - last.base(), last.len_bytes())?;
     // Zeroing frees the blocks of a sparse file, and on tmpfs readers need them too.
@@ -111,11 +114,19 @@ pub(crate) fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<
     file.sync()
 }
 
-/// The segments that could not be truncated because their disks are sick.
+/// Fails like a read-only file system if the directory of `segment` has that role.
+fn check_writable(segment: &Segment) -> Result<()> {
+    if segment.is_writable() {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Io, "the directory has the role read-only").at(segment.path()))
+}
+
+/// The files that recovery could not change, because their directories are sick or read-only.
 #[derive(Debug, Default)]
 pub(crate) struct Stuck {
-    /// Those after the end of the log, if one of them cannot be removed.
-    pub(super) later: Vec<Arc<Segment>>,
+    /// Those that are not in the log, and whose positions it is going to use.
+    pub(crate) later: Vec<Arc<Segment>>,
     /// Why the segment that contains the end of the log still has bytes after it.
     pub(super) last: Option<Error>,
 }
@@ -136,7 +147,7 @@ pub(crate) fn truncate_where_possible(
             [_, .., last] if end <= last.base() => {
                 // Removing the others now would leave a gap that nothing explains.
                 let first_end = segments.segments()[0].end();
-                stuck.later = segments.remove_after(end.max(first_end));
+                stuck.later.extend(segments.remove_after(end.max(first_end)));
             }
             _ => {
                 stuck.last = Some(error);

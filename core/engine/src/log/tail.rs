@@ -253,6 +253,7 @@ impl Tail {
     /// Fills the rest of the open segment with a padding record and moves the end to the next base.
     pub(super) fn pad(&mut self, gauge: &WriteGauge, drives: &Drives) -> Result<()> {
         let Some((segment, _)) = &self.open else { return Ok(()) };
+        let segment = Arc::clone(segment);
         let next = segment.end();
         assert!(self.end <= next, "the log ends in the open segment");
         if self.end < next {
@@ -260,6 +261,7 @@ impl Tail {
             let outcome = self.put(&padding(left), gauge, drives);
             self.owes_padding |= self.stall.is_stalled();
             outcome?;
+            segment.set_padding(Some(self.end));
         }
         self.owes_padding = false;
         self.end = next;

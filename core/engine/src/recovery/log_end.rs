@@ -5,6 +5,7 @@
 //! directory is abandoned, the log continues after everything that it may have contained.
 
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::fill;
 use crate::options::OnDamage;
@@ -133,8 +134,12 @@ impl Survey {
         Ok(())
     }
 
-    /// Returns an error if the log ends in a read-only directory, where it cannot continue.
+    /// Returns an error if the log ends in a read-only directory, which it cannot leave.
     pub(crate) fn check_end(&self, end: Position) -> Result<()> {
+        let has_writer = self.directories.all().iter().any(Directory::is_writer);
+        if has_writer && self.end_of_lost(end).is_none() {
+            return Ok(());
+        }
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());
         let fixed =
             tail.find(|segment| !self.directories.drives().is_writable(segment.directory()));

@@ -388,7 +388,7 @@ impl Survey {
         let log = self.log(clock, recovered);
         self.reserve_offsets(&report, is_restored, checks_files, floors.as_mut())?;
         self.hide_unacknowledged(&log)?;
-        let indexer = Indexer::new(log.acknowledged_end(), last);
+        let indexer = Indexer::new(log.acknowledged_end(), last, &self.disk.limits());
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let unflushed_from = if self.was_left_open() { Some(from) } else { None };
         let table = self.offset_table.take().filter(|_| is_restored);
@@ -598,6 +598,12 @@ impl Survey {
         self.inventory.set_stale_aside(disk.as_ref(), &self.lost, |id| drives.is_writable(id));
         directories.remove_unnamed_files()?;
         let mut stuck = Stuck::default();
+        // Without the disk of its segment, an older copy could pass for the end of the log.
+        for found in &self.inventory.fixed {
+            if found.len > 0 && report.end < found.base + found.len {
+                stuck.later.push(directories.segment(found.clone()));
+            }
+        }
         if !is_whole {
             directories.write_with_reserve(|| self.truncate_tail(report, &mut stuck))?;
             // An earlier process may have created files without syncing their directories.

@@ -128,21 +128,6 @@ fn reserved_offsets_outlive_one_file() {
     known_fault("corrupt-floors-reuse-offsets", offset == 1);
 }
 
-#[test]
-fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..1);
-    store.flush().unwrap();
-    let first = active_directory(&store);
-    append(&store, 1..20);
-    let disk = Arc::new(disk.kill());
-    let read_only = DirectoryOptions::new(first).role(Role::ReadOnly);
-    let _store = open(&disk, bare_options().directory(read_only).adopt(true)).unwrap();
-    let outcome = open(&Arc::new(disk.crash(&mut || false)), bare_options());
-    known_fault("log-ends-in-a-read-only-directory", outcome.is_ok());
-}
-
 /// Without the option, they do.
 #[test]
 fn appends_continue_after_a_kill_without_the_active_directory() {
@@ -278,20 +263,6 @@ fn changes_on_an_offline_disk_outlive_a_later_change() {
     let store = open(&mem, bare_options()).unwrap();
     assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
     known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
-}
-
-#[test]
-fn a_duplicate_stays_in_a_read_only_directory() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..3);
-    let path = store.segments().unwrap().remove(0).path;
-    store.set_role("/d2", Role::ReadOnly).unwrap();
-    drop(store);
-    let copy = Path::new("/d2").join(path.file_name().unwrap());
-    disk.write(&copy, &disk.read(&path).unwrap().unwrap());
-    open(&disk, bare_options()).unwrap();
-    known_fault("duplicate-leaves-a-read-only-directory", disk.stat(&copy).unwrap().is_some());
 }
 
 #[test]

@@ -46,6 +46,8 @@ pub struct Segment {
     is_deleted: AtomicBool,
     /// Store time of the last record, or `i64::MIN` if it is not known yet.
     last_store_ms: AtomicI64,
+    /// The position of the padding that this process has written, or `u64::MAX`.
+    padding: AtomicU64,
     /// The segment in another directory that replaced this one.
     moved_to: OnceLock<Arc<Self>>,
     /// True if that segment lacks a prefix, of which the readers of this one do not know.
@@ -117,6 +119,7 @@ impl Segment {
             has_sync_failed: Mutex::new(false),
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),
+            padding: AtomicU64::new(u64::MAX),
             moved_to: OnceLock::new(),
             is_copied_in_part: AtomicBool::new(false),
             finder: None,
@@ -153,6 +156,7 @@ impl Segment {
     /// If the segment was already replaced, or if `copy` covers a different range.
     pub(crate) fn forward_to(&self, copy: &Arc<Self>, lacks_prefix: bool) {
         self.is_copied_in_part.store(lacks_prefix, Ordering::Relaxed);
+        copy.set_padding(self.padding());
         assert_eq!((self.base, self.len), (copy.base, copy.len), "the copy covers another range");
         assert!(self.moved_to.set(Arc::clone(copy)).is_ok(), "the segment was already replaced");
     }
@@ -272,6 +276,17 @@ impl Segment {
     /// Sets the store time of the last record, in ms since 1970.
     pub(crate) fn set_last_store_ms(&self, time: i64) {
         self.last_store_ms.store(time, Ordering::Relaxed);
+    }
+
+    /// Returns the position of its padding, if this process has written that.
+    pub(crate) fn padding(&self) -> Option<Position> {
+        let position = self.padding.load(Ordering::Relaxed);
+        if position == u64::MAX { None } else { Some(Position::new(position)) }
+    }
+
+    /// Sets it. Requires: readers cannot see that position yet.
+    pub(crate) fn set_padding(&self, position: Option<Position>) {
+        self.padding.store(position.map_or(u64::MAX, Position::get), Ordering::Relaxed);
     }
 
     /// Returns the mapping. Creates it if necessary, read-only if the disk has become read-only.

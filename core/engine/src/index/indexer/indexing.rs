@@ -85,7 +85,7 @@ impl Indexing {
     }
 
     /// Indexes the received records from `position` on, up to the end of `reader`. Returns `None`
-    /// if the record at `position` was not received.
+    /// if the log has to be read at `position`.
     pub(crate) fn index_pending(
         &mut self,
         pending: &Pending,
@@ -99,11 +99,17 @@ impl Indexing {
         // visible.
         self.refill(pending);
         self.skip_below(position);
+        let segment = reader.snapshot().find(position)?;
+        if segment.padding() == Some(position) {
+            if keys.is_writable() {
+                self.backlog.push_padding(position, segment.end());
+            }
+            return Some(Chunk { end: segment.end(), records: 0, last: None });
+        }
         let received = &self.received[self.consumed..];
         if received.first()?.position != position {
             return None;
         }
-        let segment = reader.snapshot().find(position)?;
         let end = segment.end().min(reader.end());
         let mut next = position;
         let consecutive = received.iter().take(STEP_RECORDS).take_while(|record| {

@@ -15,6 +15,7 @@ pub(crate) use pending::RecordInfo;
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Watermark;
+use crate::disk::Limits;
 use crate::index::indexer::indexing::Indexing;
 use crate::index::indexer::pending::Pending;
 
@@ -35,11 +36,11 @@ pub struct Indexer {
 impl Indexer {
     /// Continues at `indexed`. `last` is the last record below it.
     #[must_use]
-    pub(crate) fn new(indexed: Position, last: Option<(Position, i64)>) -> Self {
+    pub(crate) fn new(indexed: Position, last: Option<(Position, i64)>, limits: &Limits) -> Self {
         Self {
             indexed: Watermark::new(indexed),
             last: Mutex::new(last),
-            pending: Pending::default(),
+            pending: Pending::new(limits.pending_records),
             state: Mutex::default(),
         }
     }

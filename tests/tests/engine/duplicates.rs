@@ -1,0 +1,98 @@
+//! Two directories have a file of the same segment, or the log has to leave a read-only one.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use spanlog::ErrorKind;
+use spanlog::config::{DirectoryOptions, Role};
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog_tests::small_store::{append, bare_options, check, files, open, options};
+
+use crate::active_disk::active_directory;
+
+const FIRST: &str = "00000000000000000000";
+
+fn content(disk: &MemDisk, dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let paths = files(disk, dir).into_iter().map(|(path, _)| path);
+    paths.map(|path| (path.clone(), disk.read(&path).unwrap().unwrap())).collect()
+}
+
+/// Appends after the `count` messages of a closed store, which must leave `dir` as it is.
+fn check_continues_beside(disk: &Arc<MemDisk>, dir: &Path, count: u32) {
+    let before = content(disk, dir);
+    let store = open(disk, bare_options()).unwrap();
+    append(&store, count..60);
+    store.run(Task::Probe).unwrap();
+    store.flush().unwrap();
+    let disk = Arc::new(disk.crash(&mut || false));
+    check(&open(&disk, bare_options()).unwrap(), 0..60);
+    assert!(content(&disk, dir) == before, "a read-only directory has changed");
+}
+
+#[test]
+fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..1);
+    store.flush().unwrap();
+    let first = active_directory(&store);
+    append(&store, 1..20);
+    let disk = Arc::new(disk.kill());
+    let read_only = DirectoryOptions::new(&first).role(Role::ReadOnly);
+    let _store = open(&disk, bare_options().directory(read_only).adopt(true)).unwrap();
+    check_continues_beside(&Arc::new(disk.crash(&mut || false)), &first, 1);
+}
+
+#[test]
+fn a_duplicate_stays_in_a_read_only_directory() {
+    for is_empty in [false, true] {
+        let disk = Arc::new(MemDisk::new());
+        let store = open(&disk, options()).unwrap();
+        append(&store, 0..3);
+        let path = active_directory(&store).join(FIRST);
+        store.set_role("/d2", Role::ReadOnly).unwrap();
+        drop(store);
+        let bytes = if is_empty { Vec::new() } else { disk.read(&path).unwrap().unwrap() };
+        disk.write(&Path::new("/d2").join(FIRST), &bytes);
+        check_continues_beside(&disk, Path::new("/d2"), 3);
+        let store = open(&disk, bare_options()).unwrap();
+        store.trim(store.watermarks().unwrap().appended).unwrap();
+        store.close().unwrap();
+        assert!(open(&disk, bare_options()).unwrap().watermarks().unwrap().start.get() > 0);
+    }
+}
+
+/// Returns a closed store with 40 messages, and its first segment after three of them.
+fn with_older_file() -> (Arc<MemDisk>, Vec<u8>) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    let older = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
+    append(&store, 3..40);
+    store.close().unwrap();
+    (disk, older)
+}
+
+/// No file says which of them has failed.
+#[test]
+fn the_longer_of_two_files_is_the_segment() {
+    for [old_dir, new_dir] in [["/d0", "/d1"], ["/d1", "/d0"]] {
+        let (disk, older) = with_older_file();
+        let newer = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
+        disk.write(&Path::new(old_dir).join(FIRST), &older);
+        disk.write(&Path::new(new_dir).join(FIRST), &newer);
+        check(&open(&disk, bare_options().read_only(true)).unwrap(), 0..40);
+        check(&open(&disk, bare_options()).unwrap(), 0..40);
+        let saved = Path::new(old_dir).with_extension("aside").join(FIRST);
+        assert_eq!(disk.read(&saved).unwrap(), Some(older));
+    }
+}
+
+#[test]
+fn a_shorter_file_with_other_bytes_is_not_given_up() {
+    let (disk, mut older) = with_older_file();
+    older[100] ^= 1;
+    disk.write(&Path::new("/d1").join(FIRST), &older);
+    assert_eq!(open(&disk, bare_options()).unwrap_err().kind(), ErrorKind::Corrupt);
+}

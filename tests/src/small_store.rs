@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::internal::disk::{Clock, Disk};
+use spanlog::internal::disk::{MemDisk, Clock, Disk};
 use spanlog::read::ReadStatus;
 use spanlog::{Error, Message, Options, QueueOffset, ReadLimits, Receipt, Store};
 
@@ -171,4 +171,11 @@ fn number_in(bytes: &[u8]) -> u32 {
 pub fn cleaning_all_day(options: Options) -> Options {
     let hours: Vec<_> = (0..24).map(|hour| hour.to_string()).collect();
     options.delete_hours(hours.join(";").parse().unwrap())
+}
+
+/// Removes the files from which the next opening could tell where a missing end of the log is.
+pub fn forget_end(disk: &MemDisk) {
+    for name in ["checkpoint", ".spanlog/ceilings"] {
+        disk.lose(&Path::new(ROOT).join(name));
+    }
 }

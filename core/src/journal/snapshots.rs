@@ -22,13 +22,17 @@ use spanlog_engine::maintenance::loss::offline_positions;
 
 use crate::journal::content::Content;
 use crate::journal::deletions::{DELETED, FORGOTTEN};
-use crate::journal::map::{COPIED, Journal, SOURCE, source_of};
+use crate::journal::map::{COPIED, IDS, Journal, SOURCE, source_of};
 use crate::journal::records::{SNAPSHOT, keeps_snapshots};
 use crate::journal::values::number_at;
 
 /// Entries with these prefixes alone are not worth a snapshot. A store in which everything is
 /// deleted thus stops writing.
 const BOOKKEEPING: [&str; 5] = [SNAPSHOT, SOURCE, COPIED, DELETED, FORGOTTEN];
+
+/// Nor are they worth a new segment together with these, which only recognize repeated calls until
+/// they expire: ids, the calls of clients, and the index of the times of expiry.
+const TRANSIENT: [&str; 3] = [IDS, "#c/", "#x/"];
 
 /// More than a record of changes takes besides its body.
 const RECORD_BYTES: u64 = 256;
@@ -153,7 +157,7 @@ impl Snapshots {
         let is_pending = self.journal.with(|state| {
             let content = &state.content;
             if !content.is_all_unlogged() && !is_due(engine, content, end)?
-                || is_bookkeeping(content)
+                || has_only(content, &BOOKKEEPING)
                 || !is_affordable(engine, last.snapshot, content.bytes() as u64)
             {
                 return Ok(false);
@@ -177,12 +181,13 @@ impl Snapshots {
 fn is_worth_publishing(engine: &Engine, content: &Content) -> bool {
     let used = engine.log().appended().get() % engine.options().segment_size;
     let most = used + 2 * content.image_bytes() as u64 + RECORD_BYTES;
-    most <= engine.directories().segment_limit() || !is_bookkeeping(content)
+    most <= engine.directories().segment_limit()
+        || !has_only(content, &[&BOOKKEEPING[..], &TRANSIENT].concat())
 }
 
-fn is_bookkeeping(content: &Content) -> bool {
+fn has_only(content: &Content, prefixes: &[&str]) -> bool {
     let mut keys = content.values().entries().map(|(key, _)| key);
-    keys.all(|key| BOOKKEEPING.iter().any(|prefix| key.starts_with(prefix)))
+    keys.all(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)))
 }
 
 /// Returns true if the log can take a snapshot of this length, given the `last` one.

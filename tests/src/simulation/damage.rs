@@ -155,9 +155,9 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
         });
     Liveness.require("remove the lost directory", removed)?;
     let mut lost = segments.iter().filter(|segment| segment.path.starts_with(&dir));
-    if lost.any(|segment| count_files(world, &segment.path) > 0) && !is_sound_without_cache(world)?
-    {
-        return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
+    if lost.any(|segment| count_files(world, &segment.path) > 0) {
+        let is_durable = is_sound_without_cache(world)?;
+        ensure!(Damage, is_durable, "the old file of a lost segment is used, and is not durable");
     }
     world.open().map(|()| true)
 }

@@ -107,6 +107,10 @@ fn abandon(world: &mut World) -> Checked {
     if !is_running {
         world.erase(&dir);
     }
+    if world.rng.clone().bool() {
+        // The log then cannot continue before the directory is abandoned.
+        world.mem.lose(&world.root.join("checkpoint"));
+    }
     world.spawn(world.options.clone().allow_offline(true))?;
     if is_running {
         world.erase(&dir);

@@ -7,6 +7,8 @@ use spanlog::ErrorKind;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{append, bare_options, check, files, open, options};
 
 use crate::active_disk::active_directory;
@@ -94,5 +96,28 @@ fn a_shorter_file_with_other_bytes_is_not_given_up() {
     let (disk, mut older) = with_older_file();
     older[100] ^= 1;
     disk.write(&Path::new("/d1").join(FIRST), &older);
-    assert_eq!(open(&disk, bare_options()).unwrap_err().kind(), ErrorKind::Corrupt);
+    let opened = open(&disk, bare_options());
+    known_fault("stale-segment-stops-an-opening", opened.is_ok());
+    assert_eq!(opened.unwrap_err().kind(), ErrorKind::Corrupt);
+}
+
+/// Seed 12009985. The old file has all records, but only in the page cache.
+#[test]
+fn a_failed_segment_that_replaces_its_lost_copy_survives_a_power_failure() {
+    let mem = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..1);
+    store.flush().unwrap();
+    append(&store, 1..3);
+    disk.kill_disk(&active_directory(&store));
+    store.flush().unwrap();
+    let lost = active_directory(&store);
+    store.close().unwrap();
+    mem.lose(&lost);
+    let store = open(&mem, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    store.close().unwrap();
+    let opened = open(&Arc::new(mem.crash(&mut || false)), bare_options());
+    check(&opened.unwrap(), 0..3);
 }

@@ -19,8 +19,8 @@ use spanlog::{
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, numbers, open,
-    open_at, options, survivors,
+    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, forget_end,
+    numbers, open, open_at, options, survivors,
 };
 
 /// They fill six segments: the first one is in `/d0`, and the last one in `/d2`.
@@ -757,6 +757,7 @@ fn a_loss_without_messages_is_ended_by_an_empty_backup() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     back_up(&disk, &store, "/backup");
+    forget_end(&disk);
     let store = abandon(&Arc::new(disk.kill()), DIRS[0]);
     assert_eq!(store.losses().unwrap().len(), 1);
     assert_eq!(store.restore("/backup").unwrap().missing, []);
@@ -784,6 +785,7 @@ fn a_flipped_size_in_a_queue_does_not_move_the_end_of_the_log() {
         let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
         // The first byte of the size in the first entry.
         disk.flip(&queue, 8, mask).unwrap();
+        forget_end(&disk);
         abandon(&disk, "/d2").watermarks().unwrap().appended
     };
     assert_eq!(end_after_loss(0x10), end_after_loss(0));
@@ -795,6 +797,7 @@ fn a_checkpoint_before_the_first_record_shortens_the_next_opening() {
     let store = open(&disk, options()).unwrap();
     store.run(Task::Prepare).unwrap();
     let disk = Arc::new(disk.kill());
+    forget_end(&disk);
     let store = abandon(&disk, "/d0");
     let active = store.segments().unwrap().pop().unwrap();
     // This pads the empty segment, so the checkpoint is not at the start of the log.

@@ -212,20 +212,6 @@ fn a_cut_hides_nothing_that_a_broker_has_written_since() {
 }
 
 #[test]
-fn a_directory_returns_although_a_move_was_interrupted() {
-    let (mem, store, _) = running();
-    let path = store.segments().unwrap().remove(1).path;
-    drop(store);
-    mem.rename(&path, &path.with_extension("moving")).unwrap();
-    let disk = without(&mem, "/d1");
-    let store = open(&disk, bare_options()).unwrap();
-    bring_back(&disk, &store, "/d1");
-    let reason = store.disks().unwrap().remove(1).offline.unwrap();
-    known_fault("returned-disk-needs-reopening", numbers(&store, 0).is_ok());
-    assert!(reason.contains("reopen the store"), "{reason}");
-}
-
-#[test]
 fn a_reader_opens_beside_a_writer_that_lacks_a_disk() {
     let (mem, store, next) = running();
     drop(store);
@@ -325,5 +311,46 @@ fn expired_segments_stay_deleted_without_the_saved_start() {
         assert!(machine.mem.stat(Path::new("/d0/00000000000000000000")).unwrap().is_some());
         machine.mem.lose(Path::new("/store/.spanlog/marks"));
         assert_eq!(machine.open(options()).watermarks().unwrap().start, start);
+    }
+}
+
+#[test]
+fn a_directory_returns_although_a_move_was_interrupted() {
+    for (missing, has_old_file) in [("/d1", true), ("/d2", true), ("/d2", false)] {
+        let (mem, store, next) = running();
+        let old = store.segments().unwrap().remove(1).path;
+        drop(store);
+        let new = Path::new("/d2").join(old.file_name().unwrap());
+        let moving = new.with_extension("moving");
+        mem.write(&moving, &mem.read(&old).unwrap().unwrap());
+        if !has_old_file {
+            mem.lose(&old);
+        }
+        let disk = without(&mem, missing);
+        let store = open(&disk, bare_options()).unwrap();
+        bring_back(&disk, &store, missing);
+        store.run(Task::Move).unwrap();
+        check(&store, 0..next);
+        let exists = |path| mem.stat(path).unwrap().is_some();
+        assert!(!exists(&moving) && exists(&old) != exists(&new), "{missing} {has_old_file}");
+    }
+}
+
+#[test]
+fn a_directory_returns_after_another_one_was_abandoned() {
+    let (mem, store, _) = running();
+    let lost = store.segments().unwrap().remove(1).base;
+    drop(store);
+    mem.lose(Path::new("/d1"));
+    let disk = without(&mem, "/d2");
+    let store = open(&disk, bare_options()).unwrap();
+    store.remove_directory("/d1").unwrap();
+    bring_back(&disk, &store, "/d2");
+    store.run(Task::Probe).unwrap();
+    let reopened = open(&Arc::new(mem.crash(&mut || false)), bare_options()).unwrap();
+    for store in [store, reopened] {
+        assert_eq!(store.get(lost).unwrap_err().kind(), ErrorKind::Gone);
+        store.get(lost + store.options().segment_size).unwrap();
+        assert!(store.losses().unwrap().iter().all(|loss| !loss.is_offline));
     }
 }

@@ -11,8 +11,8 @@ use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{ErrorKind, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
-    NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, check, files, fixed_clock, open, open_at,
-    options, survivors, try_append,
+    NOW_MS, QUEUES, ROOT, TOPIC, append, bare_options, check, files, fixed_clock, forget_end, open,
+    open_at, options, survivors, try_append,
 };
 
 const MESSAGES: u32 = 45;
@@ -95,6 +95,7 @@ fn appends_fail_while_the_end_of_the_log_is_missing() {
         let dir = original.last.parent().unwrap();
         let remaining = original.without(dir);
         for _ in 0..3 {
+            forget_end(&remaining);
             let store = open(&remaining, bare_options().allow_offline(true)).unwrap();
             let error = try_append(&store, MESSAGES).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Offline, "{error}");
@@ -104,6 +105,20 @@ fn appends_fail_while_the_end_of_the_log_is_missing() {
         let store = open(&remaining, bare_options()).unwrap();
         check(&store, 0..MESSAGES);
         original.check_appends(&store);
+    }
+}
+
+#[test]
+fn allow_offline_does_not_keep_the_log_from_continuing() {
+    for is_closed in [true, false] {
+        let original = TestStore::new(is_closed);
+        let dir = original.last.parent().unwrap();
+        let remaining = original.without(dir);
+        let store = open(&remaining, bare_options().allow_offline(true)).unwrap();
+        append(&store, MESSAGES..MESSAGES + 5);
+        store.close().unwrap();
+        original.restore(dir, &remaining);
+        check(&open(&remaining, bare_options()).unwrap(), 0..MESSAGES + 5);
     }
 }
 
@@ -377,6 +392,7 @@ fn used_without_unflushed_segment(number: usize) -> (Arc<MemDisk>, PathBuf) {
     append(&store, 1..MESSAGES);
     let path = store.segments().unwrap().remove(number).path;
     let mem = Arc::new(mem.kill());
+    forget_end(&mem);
     let disk = Arc::new(FaultDisk::new(mem.clone()));
     let unmounted = path.parent().map(Path::to_owned);
     disk.set_conditions(Conditions { unmounted, ..Conditions::default() });

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::OnDamage;
+use spanlog::internal::Limits;
 use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
@@ -260,7 +261,7 @@ fn an_emptied_queue_continues_after_reserved_offsets_without_a_hole() {
 /// again when the failed step was repeated.
 #[test]
 fn indexing_that_fails_again_and_again_reuses_no_offset() {
-    let machine = Machine::default();
+    let machine = Machine::with_limits(Limits { pending_records: 0, ..Limits::DEFAULT });
     let store = machine.open(options());
     let quiet = Message::new("quiet", 0, b"rare");
     store.append(&quiet).unwrap();

@@ -14,9 +14,7 @@ use crate::directory::drives::{Drives, Manifests, State};
 use crate::directory::health::RootHealth;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
-use crate::directory::registry::{
-    Abandoned, is_lost, is_queue_file_len, parse_label, without_segments,
-};
+use crate::directory::registry::{Abandoned, is_lost, is_queue_file_len, parse_label};
 use crate::directory::reserve::Reserve;
 use crate::directory::resolve::follow_labels;
 use crate::directory::retention::Directory;
@@ -320,16 +318,11 @@ impl Directories {
             return false;
         }
         let invalid = inventory.faults.iter().map(|fault| &fault.found);
-        let files = inventory.segments.iter().chain(invalid);
+        let files = inventory.segments.iter().chain(&inventory.unsealed).chain(invalid);
         let bases = files.map(|found| found.base.get()).collect();
-        let doubtful = std::mem::take(&mut registry.doubtful);
-        registry.add_lost(&without_segments(&doubtful, &bases, registry.segment_len));
-        for found in inventory.prefixes.iter().filter(|found| found.old_file.is_none()) {
-            let range = found.prefix.range.start.get()..found.prefix.range.end.get();
-            if is_lost(&doubtful, &range) {
-                registry.add_lost(&[range]);
-            }
-        }
+        let missing = inventory.prefixes.iter().filter(|found| found.old_file.is_none());
+        let prefixes: Vec<_> = missing.map(|found| found.prefix.range.clone()).collect();
+        registry.settle_doubts(&bases, &prefixes);
         true
     }
 

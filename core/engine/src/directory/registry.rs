@@ -110,6 +110,19 @@ impl Registry {
         self.doubtful.clone_from(&abandoned.doubtful);
     }
 
+    /// Counts the ranges in doubt as lost, given the `bases` of the segments in all directories, and
+    /// the `prefixes` that none has.
+    pub(crate) fn settle_doubts(&mut self, bases: &BTreeSet<u64>, prefixes: &[Range<Position>]) {
+        let doubtful = std::mem::take(&mut self.doubtful);
+        self.add_lost(&without_segments(&doubtful, bases, self.segment_len));
+        for prefix in prefixes {
+            let range = prefix.start.get()..prefix.end.get();
+            if is_lost(&doubtful, &range) {
+                self.add_lost(&[range]);
+            }
+        }
+    }
+
     /// Returns the lost ranges, in order.
     pub(crate) fn lost_positions(&self) -> Vec<Range<Position>> {
         let mut lost = Vec::new();

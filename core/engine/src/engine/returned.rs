@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::background::Checkpointer;
-use super::losses::{announce_return, offline_gaps};
+use super::bridges::unsealed_file;
+use super::losses::{LossList, announce_return, offline_gaps};
+use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
 use crate::disk::{Entry, EntryKind};
+use crate::error::Result;
 use crate::files::segment::name::{is_moving, parse_segment_file};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
 use crate::log::{LogState, Purpose, take_back_prefix};
@@ -29,6 +32,9 @@ impl Engine {
         );
         apply_cuts(&self.directories);
         take_back_prefixes(self);
+        if let Err(error) = settle_doubts(self) {
+            log::debug!("cannot record what an abandoned directory had yet: {error}");
+        }
         index_skipped_keys(self);
     }
 }
@@ -48,6 +54,40 @@ fn take_back_prefixes(engine: &Engine) {
             Err(error) => log::debug!("cannot complete a segment yet: {error}"),
         }
     }
+}
+
+/// Once all other directories are back, counts what is still missing as lost with those that were
+/// abandoned meanwhile.
+fn settle_doubts(engine: &Engine) -> Result<()> {
+    let directories = &engine.directories;
+    if directories.registry().doubtful.is_empty() {
+        return Ok(());
+    }
+    let Some(change) = directories.try_change() else { return Ok(()) };
+    let registry = directories.registry();
+    let mut bases = BTreeSet::new();
+    for range in &registry.unsealed {
+        let base = range.end.saturating_sub(registry.segment_len);
+        bases.extend(unsealed_file(directories, Position::new(base))?.map(|_| base));
+    }
+    let snapshot = engine.log.snapshot();
+    bases.extend(snapshot.segments().iter().map(|segment| segment.base().get()));
+    let mut prefixes = Vec::new();
+    for prefix in snapshot.prefixes() {
+        if directories.drives().files_of(prefix.range.start)?.len() == 1 {
+            prefixes.push(prefix.range.clone());
+        }
+    }
+    // Before and after the search, during which a directory may come or go.
+    let is_partial =
+        registry.directories.iter().chain(&directories.all()).any(Directory::is_missing);
+    if is_partial || engine.log.status.state() != LogState::Writable {
+        return Ok(());
+    }
+    change.save_registry(|registry| registry.settle_doubts(&bases, &prefixes))?;
+    engine.log.remove_lost(|_| false);
+    announce_return(engine);
+    LossList::lock(engine).save()
 }
 
 /// Rebuilds the key index if it lacks much of the log, and all of that can be read again.
@@ -96,6 +136,11 @@ fn unknown_segments(
             Some(_) if snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(id)) => {}
             Some(_) if log.saved.has_failed(id, base) && !is_unlisted => {}
             Some(_) if log.saved.has_failed(id, base) => unknown.push((found, None)),
+            // The mover deletes the old file of an interrupted move.
+            Some(segment) if is_moving(segment.path()) => {}
+            Some(segment) if is_moving(&found.path) && needs_no_copy(engine, segment) => {
+                unknown.push((found, None));
+            }
             None if log.stale_files.contains(&(id, base)) => {}
             _ if base < log.start() && !is_unlisted => {}
             _ if base < log.start() => unknown.push((found, None)),
@@ -114,6 +159,12 @@ fn unknown_segments(
     let mut expected = snapshot.segments().iter().filter(|segment| segment.directory() == id);
     let is_complete = expected.all(|one| known.contains(&one.base()) && one.end() <= log.flushed());
     if is_complete { Some(unknown) } else { None }
+}
+
+/// Returns true if the log can keep using the old file of an interrupted move.
+fn needs_no_copy(engine: &Engine, old: &Segment) -> bool {
+    engine.directories.drives().is_ready(old.directory())
+        && !engine.log.saved.has_failed(old.directory(), old.base())
 }
 
 fn is_unwritten(engine: &Engine, found: &SegmentLocation) -> bool {
@@ -136,10 +187,9 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && found.len == registry.segment_len
         && base.is_multiple_of(found.len)
         && found.base + found.len <= engine.log.flushed()
-        && !is_moving(&found.path)
         && !may_have_copy
         && engine.log.stale_files.iter().all(|&(_, stale)| stale != found.base)
-        && registry.doubtful.is_empty()
+        && registry.doubtful.iter().all(|range| range.end <= engine.log.appended().get())
 }
 
 /// Adds what a file lacks. Returns `None` if that is unknown, or the file has abandoned records.

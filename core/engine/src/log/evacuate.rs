@@ -6,7 +6,7 @@ use crate::disk::ok_unless_exhausted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::log::failover::{Extent, MoveReason, fail_over};
-use crate::log::flush::Flusher;
+use crate::log::flush::{Flusher, flush_failed_files};
 use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files};
 use crate::record::PADDING_BYTES;
 
@@ -24,6 +24,7 @@ impl Log {
                 failed_files::remove_later(self, later);
             }
         }
+        flush_failed_files(self);
         let snapshot = self.snapshot();
         let extent = Extent { end: self.appended(), staged: &[] };
         for segment in snapshot.segments().iter().filter(|one| must_leave_read_only(self, one)) {

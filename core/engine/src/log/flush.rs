@@ -403,6 +403,28 @@ fn flush_job(
     }
 }
 
+/// Makes the failed files durable that stand in for a copy which is missing or lost. Only that copy
+/// was flushed, so they may have their records in the page cache alone.
+pub(super) fn flush_failed_files(log: &Log) {
+    let registry = log.directories.registry();
+    for segment in log.snapshot().segments() {
+        let base = segment.base();
+        let range = base..segment.end().min(log.flushed());
+        if range.is_empty() || !log.saved.has_failed(segment.directory(), base) {
+            continue;
+        }
+        let is_lost = registry.lost.iter().any(|lost| lost.contains(&base.get()));
+        if (is_lost || !registry.missing_with(base).is_empty())
+            && let Some(drive) = log.directories.drives().drive(segment.directory())
+        {
+            let flush = flush_job(segment, &range, &[], true);
+            if let Err(error) = drive.call_within(call_limit(range.end - base), flush) {
+                log::warn!("cannot flush a file that replaces its missing copy: {error}");
+            }
+        }
+    }
+}
+
 /// Writes the records in `range` again, unless the segment is read-only.
 fn rewrite_records(segment: &Arc<Segment>, range: &Range<Position>) -> Result<()> {
     if !segment.is_writable() {

@@ -17,7 +17,7 @@ use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::IndexEntry;
 use crate::index::consume_queue::placeholders::added_end;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
-use crate::recovery::survey::Survey;
+use crate::recovery::survey::{Survey, may_continue_partly};
 
 /// The limit for all queues together. An invalid file must not use up the memory.
 const MAX_PLACEHOLDERS: u64 = 1 << 25;
@@ -39,8 +39,7 @@ impl Bridge {
     /// Returns `None` if no directory is missing, or the root cannot tell what may be there.
     /// `restored` is the result of [`Survey::restore_queues`].
     pub(super) fn plan(survey: &Survey, restored: Option<Position>) -> Result<Option<Self>> {
-        let options = &survey.options;
-        if survey.clean || !survey.partial || options.read_only || options.allow_offline {
+        if survey.clean || !may_continue_partly(survey) {
             return Ok(None);
         }
         let Some(saved) = &survey.watermarks else { return Ok(None) };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::new_root::restore_checkpoint;
-use super::survey::is_new_root;
+use super::survey::{is_new_root, may_continue_partly, why_all_are_needed};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
@@ -40,7 +40,7 @@ use crate::log::{
     Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, salvage,
     truncate_where_possible,
 };
-use crate::options::{Durability, OnDamage, Options};
+use crate::options::{Durability, Options};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::bridge::Bridge;
@@ -214,22 +214,6 @@ fn finish_copies(survey: &Survey) -> bool {
     directories.drives().finish_moves(&survey.inventory) || has_completed || has_sealed
 }
 
-/// Fails if the store needs all its directories, wherever its log ends.
-fn check_may_be_partial(survey: &Survey) -> Result<()> {
-    let why = if survey.watermarks.is_none() {
-        "no file shows how long the log was"
-    } else if survey.acknowledged.is_some() {
-        "replication needs the whole log"
-    } else if survey.options.on_damage == OnDamage::Truncate || survey.options.adopt {
-        "the options adopt and on_damage=truncate need the whole log"
-    } else if !survey.directories.registry().directories.iter().any(|row| row.is_writer()) {
-        "no other directory takes segments"
-    } else {
-        return Ok(());
-    };
-    require_directories(survey, why)
-}
-
 impl Survey {
     /// Surveys the store at `root`, and checks that its files are valid and complete.
     fn checked(
@@ -251,10 +235,10 @@ impl Survey {
         }
         if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;
-            if !options.read_only && survey.partial && replace_last_segment(&survey)? {
-                drop(survey);
-                survey = Self::new(disk, clock, root, options)?;
-            }
+        }
+        if may_continue_partly(&survey) && replace_last_segment(&survey)? {
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
         }
         survey.queues.detect_case(disk.as_ref(), root)?;
         Ok(survey)
@@ -276,7 +260,7 @@ impl Survey {
             }
         }
         if self.partial {
-            return check_may_be_partial(self);
+            return why_all_are_needed(self).map_or(Ok(()), |why| require_directories(self, why));
         }
         let Some(gap) = missing else { return Ok(()) };
         let text = "segments are missing: check that all directories are listed";

@@ -21,7 +21,7 @@ use crate::files::{
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::index::consume_queue::{QueueStorage, Queues};
 use crate::log::read_acknowledged;
-use crate::options::{OptionScope, Options, Table};
+use crate::options::{OnDamage, OptionScope, Options, Table};
 use crate::read::retry_reading;
 
 /// The files of a store, and the state that was saved when it was last open. Creating a survey
@@ -162,6 +162,27 @@ pub(super) fn saved_losses(disk: &dyn Disk, root: &Path) -> Result<Vec<Range<u64
 /// Returns true if a directory is missing, or has a file that could not be sealed yet.
 pub(super) fn awaits_files(survey: &Survey) -> bool {
     !survey.directories.drives().offline().is_empty() || !survey.inventory.unsealed.is_empty()
+}
+
+/// Returns why the store needs all its directories wherever its log ends, if it does.
+pub(super) fn why_all_are_needed(survey: &Survey) -> Option<&'static str> {
+    let why = if survey.watermarks.is_none() {
+        "no file shows how long the log was"
+    } else if survey.acknowledged.is_some() {
+        "replication needs the whole log"
+    } else if survey.options.on_damage == OnDamage::Truncate || survey.options.adopt {
+        "the options adopt and on_damage=truncate need the whole log"
+    } else if !survey.directories.registry().directories.iter().any(|row| row.is_writer()) {
+        "no other directory takes segments"
+    } else {
+        return None;
+    };
+    Some(why)
+}
+
+/// Returns true if the opening should try to continue the log without the missing directories.
+pub(super) fn may_continue_partly(survey: &Survey) -> bool {
+    !survey.options.read_only && awaits_files(survey) && why_all_are_needed(survey).is_none()
 }
 
 /// Returns true if the root takes over a log, and cannot tell whether that was closed.

@@ -33,7 +33,9 @@ impl OfflineDirectory {
         Self { golden, missing, moved_to, bases }
     }
 
+    /// Opens it as if a broker may have continued the log, whose end is then unknown.
     fn open(&self, read_only: bool) -> Store {
+        fs::write(self.golden.root.join("checkpoint"), [0; 4096]).expect("cannot write");
         let options = Options::new().background(false).allow_offline(true).read_only(read_only);
         self.golden.try_open(options).expect("open failed")
     }

@@ -15,8 +15,8 @@ use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, files, fixed_clock, open, open_at, options,
-    survivors,
+    NOW_MS, ROOT, TOPIC, append, bare_options, files, fixed_clock, forget_end, open, open_at,
+    options, survivors,
 };
 
 use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
@@ -309,6 +309,7 @@ fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
     store.close().unwrap();
     let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
     disk.flip(&queue, 4, 0x10).unwrap();
+    forget_end(&disk);
     let end = abandon(&disk, &last).watermarks().unwrap().appended;
     known_fault("corrupt-index-moves-the-end", end.get() < 1 << 28);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bridges::{bridged, finish_jobs, without};
-use spanlog::config::{DirectoryOptions, Role};
+use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOptions, ReadLimits};
@@ -14,7 +14,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, open, options, survivors, try_append,
+    ROOT, TOPIC, append, bare_options, forget_end, open, options, survivors, try_append,
 };
 
 use super::{abandon, active_directory, copy, trim_all, with_id};
@@ -128,9 +128,8 @@ fn reserved_offsets_outlive_one_file() {
     known_fault("corrupt-floors-reuse-offsets", offset == 1);
 }
 
-/// Without the option, they do.
 #[test]
-fn appends_continue_after_a_kill_without_the_active_directory() {
+fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     append(&store, 0..100);
@@ -138,6 +137,7 @@ fn appends_continue_after_a_kill_without_the_active_directory() {
     store.run(Task::Checkpoint).unwrap();
     let disk = Arc::new(disk.kill());
     disk.lose(&active_directory(&store));
+    forget_end(&disk);
     let store = open(&disk, options().allow_offline(true)).unwrap();
     let outcome = try_append(&store, 100);
     known_fault("crash-and-missing-disk-stop-appends", outcome.is_ok());
@@ -229,27 +229,6 @@ fn the_messages_of_a_failed_file_outlive_its_copy() {
     let (disk, copy_dir) = with_stale_file(45, true);
     let store = abandon(&disk, &copy_dir);
     known_fault("stale-segment-is-given-up", survivors(&store).numbers.starts_with(&[0, 1, 2]));
-}
-
-/// Seed 12009985. The old file has all records, but only in the page cache.
-#[test]
-fn a_failed_segment_that_replaces_its_lost_copy_survives_a_power_failure() {
-    let mem = Arc::new(MemDisk::new());
-    let disk = Arc::new(FaultDisk::new(mem.clone()));
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..1);
-    store.flush().unwrap();
-    append(&store, 1..3);
-    disk.kill_disk(&active_directory(&store));
-    store.flush().unwrap();
-    let lost = active_directory(&store);
-    store.close().unwrap();
-    mem.lose(&lost);
-    let store = open(&mem, bare_options().allow_offline(true)).unwrap();
-    store.remove_directory(&lost).unwrap();
-    store.close().unwrap();
-    let opened = open(&Arc::new(mem.crash(&mut || false)), bare_options());
-    known_fault("stale-segment-stops-an-opening", opened.is_ok());
 }
 
 #[test]

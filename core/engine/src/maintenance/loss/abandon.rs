@@ -5,7 +5,7 @@
 //! leaves the rest to the next open.
 //!
 //! If several directories were offline at the opening, it is unknown which of them had a missing
-//! range. It is *in doubt* until the last of them is removed, or an opening finds all directories.
+//! range. It is *in doubt* until the last of them is removed, or all others are back.
 
 use std::ops::Range;
 use std::path::Path;

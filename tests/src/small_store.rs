@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::internal::disk::{MemDisk, Clock, Disk};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::ReadStatus;
 use spanlog::{Error, Message, Options, QueueOffset, ReadLimits, Receipt, Store};
 

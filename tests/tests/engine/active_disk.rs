@@ -10,7 +10,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::{StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
@@ -476,4 +476,36 @@ fn records_that_await_their_flush_outlive_a_disk_without_a_cache() {
     append(&store, 6..9);
     store.flush().unwrap();
     assert_eq!(survivors(&store).numbers, [3, 4, 5, 6, 7, 8]);
+}
+
+/// With little memory, the pages of the copy displace those of the dead disk.
+#[test]
+fn unflushed_records_leave_a_dead_disk_before_the_durable_ones() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(4 << 20));
+    store.append_durable(&Message::new("long", 0, &vec![1; 2 << 20])).unwrap();
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    append(&store, 0..OLD);
+    // The next process has no copies of these records, which the kernel then writes back.
+    let mem = Arc::new(machine.mem.kill());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let store = open(&disk, bare_options()).unwrap();
+    mem.open(Path::new(OLD_FILE), Access::Write).unwrap().sync().unwrap();
+    let failing = vec![PathBuf::from("/d0")];
+    let dead = Conditions { shut_down: failing.clone(), failing, ..Conditions::default() };
+    disk.set_conditions(dead.clone());
+    let first_read = disk.pause(Operation::ReadAt);
+    std::thread::scope(|scope| {
+        scope.spawn(|| store.flush().unwrap());
+        first_read.wait();
+        let first_write = disk.pause(Operation::WriteAt);
+        first_read.wait();
+        first_write.wait();
+        disk.set_conditions(Conditions { is_evicted: true, ..dead });
+        first_write.wait();
+    });
+    append(&store, OLD..ALL);
+    check(&store, 0..ALL);
+    assert_eq!(store.losses().unwrap()[0].messages, 1);
 }

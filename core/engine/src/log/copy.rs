@@ -60,12 +60,16 @@ impl SegmentCopy {
         Self { source, target, copied, scan }
     }
 
-    /// Leaves out the first records of the source. Requires: nothing was copied yet.
+    /// Leaves out the first records of the source, and begins again after them.
     pub(crate) fn omit(&mut self, prefix: &Prefix, store_ms: i64) -> CopyResult<()> {
         let file = self.target.file().map_err(CopyError::Target)?;
+        let written = self.copied.min(prefix.range.end) - self.target.base();
+        if written > 0 {
+            file.zero(0, written).map_err(CopyError::Target)?;
+        }
         write_placeholder(file.as_ref(), prefix, store_ms).map_err(CopyError::Target)?;
         self.copied = prefix.range.end;
-        self.scan.continue_at(self.copied);
+        self.scan = Scan::new(SegmentList::new(vec![Arc::clone(&self.target)]), self.copied);
         Ok(())
     }
 

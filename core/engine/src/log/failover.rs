@@ -70,7 +70,9 @@ pub(super) fn fail_over(
         MoveReason::Draining => log::info!("moving {path} to another directory"),
         MoveReason::Full(_) => log::warn!("moving {path} to another directory: its disk is full"),
     }
-    let copy = match relocate_readable(log, segment, extent, &mut reason) {
+    let prefix = log.snapshot().prefix_at(segment.base()).cloned();
+    let failover = Failover { log, segment, extent, prefix };
+    let copy = match failover.relocate(&mut reason) {
         Ok(copy) => copy,
         Err(error) => return Err(explain(segment, reason, error)),
     };
@@ -88,52 +90,6 @@ pub(super) fn fail_over(
         _ => failed_files::remove(log, segment),
     }
     Ok(())
-}
-
-/// Copies all of `segment`, or else as much of its end as its dead disk allows.
-fn relocate_readable(
-    log: &Log,
-    segment: &Arc<Segment>,
-    extent: Extent<'_>,
-    reason: &mut MoveReason,
-) -> CopyResult<Arc<Segment>> {
-    let base = segment.base();
-    let prefix = log.snapshot().prefix_at(base).cloned();
-    let mut failover = Failover { log, segment, extent, prefix };
-    let mut outcome = failover.relocate(reason);
-    let Err(CopyError::Source(error)) = &outcome else { return outcome };
-    let is_dead = error.kind() == ErrorKind::Io && !is_out_of_resources(error);
-    let has_failed = matches!(reason, MoveReason::Failed(_));
-    let flushed = log.flushed();
-    // Other nodes have all records, so one of them had better take over.
-    if !is_dead
-        || !has_failed
-        || is_replicated(log)
-        || failover.prefix.is_some()
-        || !segment.covers(flushed)
-    {
-        return outcome;
-    }
-    // The search may find a record within the body of another one.
-    for end in first_cached_record(segment, flushed).into_iter().chain([flushed]) {
-        if base + MIN_FILLER_BYTES <= end && matches!(outcome, Err(CopyError::Source(_))) {
-            let source = Some(segment.directory());
-            failover.prefix =
-                Some(Prefix { range: base..end, source, state: PrefixState::Offline });
-            outcome = failover.relocate(reason);
-        }
-    }
-    if outcome.is_ok()
-        && let Some(Prefix { range, .. }) = failover.prefix
-    {
-        log::error!(
-            "positions {}..{} are offline with {}",
-            range.start,
-            range.end,
-            segment.path().display()
-        );
-    }
-    outcome
 }
 
 /// Returns the error of a failover whose copy has failed.
@@ -161,7 +117,7 @@ struct Failover<'a> {
     log: &'a Log,
     segment: &'a Arc<Segment>,
     extent: Extent<'a>,
-    /// What the copy lacks.
+    /// What the segment lacks already.
     prefix: Option<Prefix>,
 }
 
@@ -174,7 +130,7 @@ impl Failover<'_> {
         self.log.forget_removed_files();
         let mut target = self.replace(self.segment, used, reason)?;
         loop {
-            match self.copy(source.as_deref(), &target) {
+            match self.copy(source.as_deref(), &target, reason) {
                 Ok(()) => return Ok(target),
                 // A lack of process resources says nothing about the new directory.
                 Err(CopyError::Target(error)) if !is_out_of_resources(&error) => {
@@ -192,18 +148,22 @@ impl Failover<'_> {
         }
     }
 
-    /// Returns the space to reserve for the copy. If the disk no longer answers, the copy gets its
-    /// blocks as it is written.
+    /// Returns the space to reserve for the copy. If the disk no longer answers, the copy gets the
+    /// blocks for unflushed records as it is written.
     fn used_bytes(&self, source: Option<&dyn File>) -> u64 {
         let hangs = self.log.directories.drives().hangs(self.segment.directory());
         let used = match source {
             Some(file) if !hangs => used_bytes(file).unwrap_or(0),
             _ => 0,
         };
-        match &self.prefix {
-            Some(prefix) => used.max(prefix.range.end - prefix.range.start + PADDING_BYTES),
-            None => used,
-        }
+        let durable = self.durable_end() - self.segment.base();
+        used.max(self.segment.len_bytes().min(durable + PADDING_BYTES))
+    }
+
+    /// Returns the end of the records that are durable in some file of the segment.
+    fn durable_end(&self) -> Position {
+        let start = self.prefix.as_ref().map_or(self.segment.base(), |prefix| prefix.range.end);
+        self.log.flushed().clamp(start, self.segment.end())
     }
 
     /// Returns a new, empty segment in another directory than that of `failed`, with space for
@@ -277,17 +237,22 @@ impl Failover<'_> {
     }
 
     /// Copies the segment from its file `source` to `target`, and lets the log continue there.
-    fn copy(&self, source: Option<&dyn File>, target: &Arc<Segment>) -> CopyResult<()> {
+    fn copy(
+        &self,
+        source: Option<&dyn File>,
+        target: &Arc<Segment>,
+        reason: &MoveReason,
+    ) -> CopyResult<()> {
         let Self { log, segment, extent, .. } = *self;
-        let end = extent.end.min(segment.end());
+        let end = extent.end.clamp(self.durable_end(), segment.end());
         let file = target.file().map_err(CopyError::Target)?;
         // Kept mapped while the copy is verified, so that the scan does not count against the
         // mappings of readers.
         let _map = target.map_for_writing().map_err(CopyError::Target)?;
         let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(target));
-        if let Some(prefix) = &self.prefix {
-            copy.omit(prefix, log.directories.clock().now_ms())?;
-        }
+
+        // The unflushed records come first. Copying the others could evict them from the cache.
+        copy.copied = self.durable_end();
         let unflushed = log.tail.lock().unflushed.clone();
         copy.copy_around(source, &unflushed, written_end(extent.staged, segment, end))?;
         for (at, bytes) in extent.staged {
@@ -295,25 +260,91 @@ impl Failover<'_> {
                 copy.add(*at, bytes)?;
             }
         }
-        copy.verify_records(end)?;
+        // The rest of a padding need not be copied.
+        copy.copied = end;
+        let end = self.copy_appended(source, &mut copy)?;
+        let omitted = self.copy_durable(source, &mut copy, end, reason)?;
         file.sync().map_err(CopyError::Target)?;
 
         // What was appended in the meantime: most of it without the append lock, the rest with it.
-        let tail = log.tail.lock();
-        let end = tail.written_end(segment);
-        let unflushed = tail.unflushed.clone();
-        drop(tail);
-        copy.copy_around(source, &unflushed, end)?;
+        let end = self.copy_appended(source, &mut copy)?;
         copy.verify_records(end)?;
         let mut tail = log.tail.lock();
         let end = tail.written_end(segment);
         copy.copy_around(source, &tail.unflushed, end)?;
         copy.verify_records(end)?;
-        self.switch_to(target, &mut tail).map_err(CopyError::Target)
+        self.switch_to(target, omitted, &mut tail).map_err(CopyError::Target)
     }
 
-    /// Names the complete copy and installs it.
-    fn switch_to(&self, copy: &Arc<Segment>, tail: &mut Tail) -> Result<()> {
+    /// Continues `copy` up to the current end of the file, and returns that.
+    fn copy_appended(
+        &self,
+        source: Option<&dyn File>,
+        copy: &mut SegmentCopy,
+    ) -> CopyResult<Position> {
+        let tail = self.log.tail.lock();
+        let end = tail.written_end(self.segment);
+        let unflushed = tail.unflushed.clone();
+        drop(tail);
+        copy.copy_around(source, &unflushed, end)?;
+        Ok(end)
+    }
+
+    /// Adds the durable records to `copy`, which has the later ones up to `end`, and verifies all.
+    /// Returns those that it has left out because their disk is dead.
+    fn copy_durable(
+        &self,
+        source: Option<&dyn File>,
+        copy: &mut SegmentCopy,
+        end: Position,
+        reason: &MoveReason,
+    ) -> CopyResult<Option<Prefix>> {
+        let Self { log, segment, .. } = *self;
+        let base = segment.base();
+        let durable = self.durable_end();
+        copy.copied = base;
+        let mut copy_without = |prefix: Option<&Prefix>| {
+            if let Some(prefix) = prefix {
+                copy.omit(prefix, log.directories.clock().now_ms())?;
+            }
+            copy.copy_to(source, durable)?;
+            copy.verify_records(end)
+        };
+        let mut error = match copy_without(self.prefix.as_ref()) {
+            Err(CopyError::Source(error)) if self.may_omit(&error, reason) => error,
+            outcome => return outcome.map(|()| None),
+        };
+        // The search may find a record within the body of another one.
+        let starts = first_cached_record(segment, durable).into_iter().chain([durable]);
+        for start in starts.filter(|&start| base + MIN_FILLER_BYTES <= start) {
+            let source = Some(segment.directory());
+            let prefix = Prefix { range: base..start, source, state: PrefixState::Offline };
+            error = match copy_without(Some(&prefix)) {
+                Err(CopyError::Source(error)) => error,
+                outcome => return outcome.map(|()| Some(prefix)),
+            };
+        }
+        Err(CopyError::Source(error))
+    }
+
+    /// Returns true if the copy may lack durable records whose read has failed with `error`.
+    fn may_omit(&self, error: &Error, reason: &MoveReason) -> bool {
+        error.kind() == ErrorKind::Io
+            && !is_out_of_resources(error)
+            && matches!(reason, MoveReason::Failed(_))
+            // Other nodes have all records, so one of them had better take over.
+            && !is_replicated(self.log)
+            && self.prefix.is_none()
+            && self.segment.covers(self.log.flushed())
+    }
+
+    /// Names the copy and installs it. It is complete, except for what is `omitted`.
+    fn switch_to(
+        &self,
+        copy: &Arc<Segment>,
+        omitted: Option<Prefix>,
+        tail: &mut Tail,
+    ) -> Result<()> {
         let writer = match &tail.open {
             Some((open, _)) if Arc::ptr_eq(open, self.segment) => Some(self.writer_of(copy, tail)?),
             _ => None,
@@ -323,9 +354,10 @@ impl Failover<'_> {
         copy.link()?;
         // It may have got its blocks as it was written.
         copy.set_allocated_bytes(copy.allocated_bytes().max(self.segment.allocated_bytes()));
-        // A prefix that the segment lacks already may have been abandoned meanwhile.
-        let is_new = self.log.snapshot().prefix_at(copy.base()).is_none();
-        let omitted = self.prefix.clone().filter(|_| is_new);
+        if let Some(Prefix { range, .. }) = &omitted {
+            let path = self.segment.path().display();
+            log::error!("positions {}..{} are offline with {path}", range.start, range.end);
+        }
         let is_installed = self.log.install_without(copy, Some(self.segment), omitted);
         assert!(is_installed, "retention keeps this segment");
         if let Some(writer) = writer {

@@ -580,6 +580,11 @@ impl Disk for FaultDisk {
         Ok(stat.filter(|_| is_mount_point).map(|stat| Stat { device: 0, inode: 0, ..stat }))
     }
 
+    // It precedes another operation on the same disk, which gets the faults.
+    fn identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
+        if self.is_unmounted(path) { Ok(None) } else { self.inner().identity(path) }
+    }
+
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
         self.enter(Operation::List, dir)?;
         if self.is_unmounted(dir) {

@@ -1,10 +1,14 @@
 //! Files that are deleted, renamed or replaced under a writer, and disks at the wrong mount points.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use spanlog::config::Role;
-use spanlog::{Durability, ErrorKind, Options, Queue, QueueOptions, Store};
+use spanlog::embedding::Task;
+use spanlog::{Durability, ErrorKind, Message, Options, Queue, QueueOptions, Store};
 use spanlog_tests::small_store::{append, bare_options, check, try_append};
 
 /// The ways in which a path stops leading to an open file.
@@ -93,6 +97,81 @@ fn a_deleted_root_makes_no_state_durable_and_leaves_its_successor_alone() {
     assert_eq!(store.close().unwrap_err().kind(), ErrorKind::Offline);
     let successor = Store::open(&root, bare_options()).unwrap();
     assert_eq!(successor.state("vote").unwrap().unwrap(), b"new");
+}
+
+/// Returns everything at and below `path`, with the bytes of the files.
+fn contents(path: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let mut found = BTreeMap::new();
+    if path.exists() {
+        found.insert(path.to_owned(), fs::read(path).ok());
+    }
+    for entry in fs::read_dir(path).into_iter().flatten() {
+        found.extend(contents(&entry.unwrap().path()));
+    }
+    found
+}
+
+fn delete_root(root: &Path) {
+    fs::remove_dir_all(root).unwrap();
+}
+
+fn replace_with_new_store(root: &Path) {
+    delete_root(root);
+    append(&Store::open(root, bare_options()).unwrap(), 0..3);
+}
+
+/// The successor has the id of the store.
+fn replace_with_copy(root: &Path) {
+    let copy = root.with_file_name("copy");
+    assert!(Command::new("cp").arg("-a").arg(root).arg(&copy).status().unwrap().success());
+    delete_root(root);
+    fs::rename(copy, root).unwrap();
+}
+
+const ROOT_MISHAPS: [fn(&Path); 3] = [delete_root, replace_with_new_store, replace_with_copy];
+
+#[test]
+fn a_store_without_its_root_changes_nothing_at_that_path() {
+    for mishap in ROOT_MISHAPS {
+        for names in [&[][..], &["a", "b"]] {
+            let top = tempfile::tempdir().unwrap();
+            let root = top.path().join("root");
+            let store = Store::open(&root, with_directories(top.path(), names)).unwrap();
+            append(&store, 0..3);
+            mishap(&root);
+            let before = contents(&root);
+            store.configure(&Options::new().retention(Duration::from_secs(3600))).unwrap_err();
+            store.add_directory(&top.path().join("added").into()).unwrap_err();
+            drop(store.append(&Message::new("new", 0, b"").keys(&["key"])));
+            for number in 3..200 {
+                drop(try_append(&store, number));
+            }
+            for task in Task::ALL {
+                drop(store.run(task));
+            }
+            assert!(store.inspect().unwrap().root_disk.offline.is_some());
+            drop(store.delete_topic("new", false));
+            store.close().unwrap_err();
+            assert!(contents(&root) == before);
+        }
+    }
+}
+
+#[test]
+fn a_record_queue_without_its_root_changes_nothing_at_that_path() {
+    for mishap in ROOT_MISHAPS {
+        let top = tempfile::tempdir().unwrap();
+        let root = top.path().join("root");
+        let options = QueueOptions::new().segment_size(4096).background(false);
+        let queue = Queue::open(&root, options).unwrap();
+        queue.push(&[1; 3000]).unwrap();
+        mishap(&root);
+        let before = contents(&root);
+        queue.configure(&QueueOptions::new().capacity(1 << 20)).unwrap_err();
+        drop(queue.push(&[2; 3000]));
+        queue.close().unwrap_err();
+        assert!(contents(&root) == before);
+    }
 }
 
 #[test]

@@ -154,6 +154,9 @@ impl Directories {
             root_device: root.device,
             is_read_only: options.read_only,
         });
+        if is_registered && !options.read_only {
+            machine.disk.anchor_at(&private_dir(&root.path))?;
+        }
         let drives = found.iter().map(|row| (row.id, Drive::new(&machine, row))).collect();
         let registry = Registry { directories: found, ..registry };
         let state = State {
@@ -397,6 +400,7 @@ impl Directories {
             // Save the store's id first: it identifies the labels if a crash follows.
             let unnamed = Registry { directories: Vec::new(), ..registry.clone() };
             write_registry(self.disk.as_ref(), &self.root, &unnamed)?;
+            self.machine.disk.anchor_at(&private_dir(&self.root))?;
             self.drives.state.lock().is_registered = true;
         }
         self.save(&registry, |_| true)

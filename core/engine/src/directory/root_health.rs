@@ -178,6 +178,9 @@ impl Drives {
         if Registry::decode(&String::from_utf8_lossy(&bytes), &path)?.store != self.machine.store {
             return Ok(Some("another store is at its path"));
         }
+        if self.machine.disk.has_lost_anchor()? {
+            return Ok(Some("a copy is at its path, or its disk was attached again"));
+        }
         Ok(None)
     }
 }

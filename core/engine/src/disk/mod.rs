@@ -241,6 +241,11 @@ pub trait Disk: Send + Sync + Debug {
     /// Returns the metadata of `path`, or `None` if it does not exist.
     fn stat(&self, path: &Path) -> Result<Option<Stat>>;
 
+    /// Returns only the device and the inode of [`Disk::stat`], which may take fewer calls.
+    fn identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
+        Ok(self.stat(path)?.map(|stat| (stat.device, stat.inode)))
+    }
+
     /// Returns the entries of a directory in no particular order.
     fn list(&self, dir: &Path) -> Result<Vec<Entry>>;
 

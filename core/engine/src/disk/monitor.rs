@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::{Access, Clock, Disk, PAGE_BYTES, is_device_error};
 use crate::base::sync::Mutex;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// The number of flushes that describe the current speed of a disk.
 pub(crate) const RECENT_FLUSHES: usize = 5;
@@ -52,11 +52,19 @@ impl DiskActivity {
     }
 }
 
+/// A directory that has to stay at its path.
+#[derive(Debug)]
+pub(super) struct Anchor {
+    pub(super) path: PathBuf,
+    pub(super) identity: (u64, u64),
+}
+
 /// Collects the [`DiskActivity`] below one directory. Thread-safe.
 #[derive(Debug)]
 pub(super) struct Monitor {
     pub(super) disk: Arc<dyn Disk>,
     dir: PathBuf,
+    pub(super) anchor: OnceLock<Anchor>,
     clock: Arc<Clock>,
     /// No other lock is taken under this one.
     activity: Mutex<DiskActivity>,
@@ -67,6 +75,7 @@ impl Monitor {
         Self {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
+            anchor: OnceLock::new(),
             clock: Arc::clone(clock),
             activity: Mutex::default(),
         }
@@ -74,6 +83,21 @@ impl Monitor {
 
     pub(super) fn covers(&self, path: &Path) -> bool {
         path.starts_with(&self.dir)
+    }
+
+    pub(super) fn has_lost_anchor(&self) -> Result<bool> {
+        let Some(anchor) = self.anchor.get() else { return Ok(false) };
+        let found = self.observe(Access::Read, self.disk.identity(&anchor.path))?;
+        Ok(found != Some(anchor.identity))
+    }
+
+    /// Fails like a dead disk if `path` may now belong to another store.
+    pub(super) fn check_anchor(&self, path: &Path) -> Result<()> {
+        if !self.has_lost_anchor()? {
+            return Ok(());
+        }
+        let text = "the root of the store was deleted, moved or replaced, or is not mounted";
+        Err(Error::new(ErrorKind::Io, text).at(path))
     }
 
     pub(super) fn activity(&self) -> DiskActivity {

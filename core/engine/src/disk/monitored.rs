@@ -1,14 +1,16 @@
 //! A view of a disk that counts errors and times flushes. A store uses its root and each of its
-//! directories through one, so no caller has to remember to report a failure.
+//! directories through one, so no caller has to remember to report a failure. The view of the
+//! root also refuses changes once its path leads elsewhere (decision 106).
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::monitor::{DiskActivity, Monitor};
+use super::monitor::{Anchor, DiskActivity, Monitor};
 use super::{
     Access, Clock, Disk, Entry, File, FileSystem, Limits, Lock, Map, Pool, Presence, Space, Stat,
+    vanished,
 };
 use crate::error::Result;
 
@@ -31,6 +33,26 @@ impl MonitoredDisk {
         self.monitor.activity()
     }
 
+    /// From now on, refuses changes unless `dir` is still the same directory. Only the first call
+    /// counts. Requires: a file in it stays open, so that its inode is not reused.
+    pub(crate) fn anchor_at(&self, dir: &Path) -> Result<()> {
+        let identity = self.monitor.disk.identity(dir)?.ok_or_else(|| vanished(dir))?;
+        self.monitor.anchor.get_or_init(|| Anchor { path: dir.to_owned(), identity });
+        Ok(())
+    }
+
+    /// Returns true if changes are refused because of [`MonitoredDisk::anchor_at`].
+    pub(crate) fn has_lost_anchor(&self) -> Result<bool> {
+        self.monitor.has_lost_anchor()
+    }
+
+    fn change<T>(&self, path: &Path, call: impl FnOnce(&dyn Disk) -> Result<T>) -> Result<T> {
+        if self.monitor.covers(path) {
+            self.monitor.check_anchor(path)?;
+        }
+        self.observe(path, Access::Write, call(self.monitor.disk.as_ref()))
+    }
+
     fn observe<T>(&self, path: &Path, access: Access, outcome: Result<T>) -> Result<T> {
         if outcome.is_err() && self.monitor.covers(path) {
             return self.monitor.observe(access, outcome);
@@ -49,21 +71,24 @@ impl MonitoredDisk {
 
 impl Disk for MonitoredDisk {
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
-        let file = self.observe(dir, Access::Write, self.monitor.disk.create(dir, len))?;
+        let file = self.change(dir, |disk| disk.create(dir, len))?;
         Ok(self.monitored(dir, file))
     }
 
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
+        if access == Access::Write && self.monitor.covers(path) {
+            self.monitor.check_anchor(path)?;
+        }
         let file = self.observe(path, Access::Read, self.monitor.disk.open(path, access))?;
         Ok(self.monitored(path, file))
     }
 
     fn make_dir(&self, dir: &Path) -> Result<()> {
-        self.observe(dir, Access::Write, self.monitor.disk.make_dir(dir))
+        self.change(dir, |disk| disk.make_dir(dir))
     }
 
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
-        self.observe(dir, Access::Write, self.monitor.disk.make_dir_unsynced(dir))
+        self.change(dir, |disk| disk.make_dir_unsynced(dir))
     }
 
     fn check_writable(&self, dir: &Path) -> Result<()> {
@@ -103,7 +128,7 @@ impl Disk for MonitoredDisk {
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
-        self.observe(dir, Access::Write, self.monitor.disk.set_label(dir, label))
+        self.change(dir, |disk| disk.set_label(dir, label))
     }
 
     fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
@@ -111,15 +136,17 @@ impl Disk for MonitoredDisk {
     }
 
     fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
-        self.observe(dir, Access::Write, self.monitor.disk.set_manifest(dir, bytes))
+        self.change(dir, |disk| disk.set_manifest(dir, bytes))
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
+        // Also outside the root: the directory would take this store for its successor.
+        self.monitor.check_anchor(path)?;
         self.observe(path, Access::Write, self.monitor.disk.lock(path))
     }
 
     fn confirm_lock(&self, dir: &Path) -> Result<()> {
-        self.observe(dir, Access::Write, self.monitor.disk.confirm_lock(dir))
+        self.change(dir, |disk| disk.confirm_lock(dir))
     }
 
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>> {
@@ -127,19 +154,19 @@ impl Disk for MonitoredDisk {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        self.observe(path, Access::Write, self.monitor.disk.replace(path, bytes))
+        self.change(path, |disk| disk.replace(path, bytes))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.observe(from, Access::Write, self.monitor.disk.rename(from, to))
+        self.change(from, |disk| disk.rename(from, to))
     }
 
     fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
-        self.observe(from, Access::Write, self.monitor.disk.rename_over(from, to))
+        self.change(from, |disk| disk.rename_over(from, to))
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        self.observe(path, Access::Write, self.monitor.disk.remove(path))
+        self.change(path, |disk| disk.remove(path))
     }
 
     fn new_pool(&self) -> Arc<dyn Pool> {
@@ -219,6 +246,7 @@ impl File for MonitoredFile {
     }
 
     fn link(&self, path: &Path) -> Result<()> {
+        self.monitor.check_anchor(path)?;
         self.monitor.observe(Access::Write, self.file.link(path))
     }
 

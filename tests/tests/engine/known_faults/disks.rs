@@ -8,7 +8,7 @@ use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
-use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOptions, ReadLimits};
+use spanlog::{CursorOptions, ErrorKind, Message, QueueOptions, ReadLimits};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -171,20 +171,6 @@ fn a_disk_that_was_only_busy_is_not_called_slow() {
     machine.disk.set_latency(&machine.clock, &[], 0);
     machine.probe_after(&store, 0);
     known_fault("busy-disk-seems-slow", store.disks().unwrap()[0].slow.is_none());
-}
-
-#[test]
-fn a_store_without_its_root_leaves_the_options_of_its_successor_alone() {
-    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
-    let store = open(&disk, options()).unwrap();
-    let other = Arc::new(MemDisk::new());
-    open(&other, bare_options()).unwrap().close().unwrap();
-    disk.switch_to(other.clone());
-    let hour = Duration::from_secs(3600);
-    // A refusal would be right.
-    drop(store.configure(&Options::new().retention(hour)));
-    let retention = open(&other, bare_options()).unwrap().options().retention;
-    known_fault("deleted-root-changes-its-successor", retention != hour);
 }
 
 /// Seed 22012179.

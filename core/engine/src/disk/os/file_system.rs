@@ -295,6 +295,11 @@ impl Disk for OsDisk {
         none_if_missing(stat(path)).map_err(failed("read path metadata", path))
     }
 
+    fn identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
+        let found = fs::metadata(path).map(|found| (found.dev(), found.ino()));
+        none_if_missing(found).map_err(failed("read path metadata", path))
+    }
+
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
         self.access("list directory", dir, list)
     }

@@ -8,7 +8,7 @@
 //!   and [`pusher`] by processes that tests kill.
 //! * [`shortage`] tests a process that runs out of descriptors, memory or threads for a while.
 //! * [`small_store`] is a store for tests that corrupt it. [`machine`] has simulated disks for it,
-//!   and [`mounts`] are small real file systems.
+//!   and [`mounts`] are small real file systems. [`stranger`] locks their directories.
 //! * [`known_faults`] lets a test expect a fault that is not fixed yet. [`warnings`] collects
 //!   what a store logs.
 //! * [`rounds`] controls how often randomized tests repeat; [`sleeping`] starts threads that wait.
@@ -34,6 +34,7 @@ pub mod shortage;
 pub mod simulation;
 pub mod sleeping;
 pub mod small_store;
+pub mod stranger;
 pub mod warnings;
 
 use std::path::Path;

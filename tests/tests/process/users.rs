@@ -18,6 +18,7 @@ use spanlog::{ErrorKind, Message, Options, Queue, QueueOptions, Store};
 use spanlog_tests::fork::succeeds_in_child;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::mounts::{Mount, mounted};
+use spanlog_tests::stranger::{lock_in_every_way, unlock};
 use tempfile::TempDir;
 
 use crate::shared::wait_until;
@@ -161,9 +162,9 @@ fn a_user_who_can_list_a_directory_with_other_files_cannot_lock_the_store_out() 
     machine.mount.remount("rw").unwrap();
 
     let listing = File::open(&disk).unwrap();
-    listing.lock().unwrap();
+    lock_in_every_way(&listing);
     let store = open(&root);
-    listing.unlock().unwrap();
+    unlock(&listing);
     assert_eq!(lock_again(), ErrorKind::Locked);
     store.close().unwrap();
     Store::destroy(&root, &Options::new()).unwrap();
@@ -190,9 +191,9 @@ fn the_lock_file_of_a_directory_also_excludes_those_who_cannot_write_to_it() {
 
     // A store that found the directory locked by another user has only the lock file.
     let listing = File::open(&disk).unwrap();
-    listing.lock().unwrap();
+    lock_in_every_way(&listing);
     let _first = OsDisk::new().lock(&disk).unwrap();
-    listing.unlock().unwrap();
+    unlock(&listing);
     assert_eq!(refusal(&read_only), ErrorKind::Locked);
 }
 
@@ -205,7 +206,7 @@ fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_ou
     let granted = machine.create_dir("granted", ROOT, 0, 0o755);
     let disks = [&inside, &outside, &granted];
     let listings = disks.map(|disk| File::open(disk).unwrap());
-    listings.iter().for_each(|listing| listing.lock().unwrap());
+    listings.iter().for_each(lock_in_every_way);
     let store = Store::open(&root, options().directory(&inside).directory(&outside)).unwrap();
     // As `sudo spanlog disks add` does.
     OsDisk::for_store(&root).unwrap().grant_dir(&granted).unwrap();
@@ -219,16 +220,6 @@ fn a_user_who_locks_a_directory_before_it_has_a_store_does_not_keep_the_store_ou
         assert_eq!(OsDisk::new().lock(disk).unwrap_err().kind(), ErrorKind::Locked);
         run_as(STRANGER, 0, || assert!(File::open(disk).is_err()));
     }
-}
-
-/// Takes both kinds of locks that a descriptor of a directory allows.
-fn lock_in_every_way(dir: &File) {
-    // SAFETY: the descriptor is open.
-    assert_eq!(unsafe { libc::flock(dir.as_raw_fd(), libc::LOCK_EX) }, 0);
-    let all =
-        libc::flock { l_type: libc::F_RDLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
-    // SAFETY: the descriptor is open, and the structure outlives the call.
-    assert_eq!(unsafe { libc::fcntl(dir.as_raw_fd(), libc::F_OFD_SETLK, &raw const all) }, 0);
 }
 
 /// A closed store with a directory that another user had opened before it became private.
@@ -287,10 +278,10 @@ fn a_store_that_has_ignored_the_lock_of_another_user_still_excludes_a_copy_of_it
     let Some(watched) = Watched::new() else { return };
     let original = watched.replace_root();
     let open_copy = || Store::open(watched.root.path(), options().shared(false));
-    watched.listing.lock().unwrap();
+    lock_in_every_way(&watched.listing);
     let lock = original.lock(&watched.disk).unwrap();
     assert_eq!(open_copy().unwrap_err().kind(), ErrorKind::Locked);
-    watched.listing.unlock().unwrap();
+    unlock(&watched.listing);
     for _ in 0..2 {
         assert_eq!(open_copy().unwrap_err().kind(), ErrorKind::Locked);
     }
@@ -322,6 +313,38 @@ fn only_one_root_writes_to_a_disk_that_was_read_only_when_both_locked_it() {
 }
 
 #[test]
+fn an_flock_does_not_keep_a_new_root_out() {
+    let Some(watched) = Watched::new() else { return };
+    let original = watched.replace_root();
+    watched.listing.lock().unwrap();
+    let store = Store::open(watched.root.path(), options().shared(false)).unwrap();
+    fill(&store, "orders");
+    assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn a_lock_file_lets_a_new_root_ignore_every_lock_of_another_user() {
+    let Some(watched) = Watched::new() else { return };
+    let original = watched.replace_root();
+    lock_in_every_way(&watched.listing);
+    fs::write(watched.machine.create_dir("disk/.spanlog", ROOT, 0, 0o700).join("lock"), "")
+        .unwrap();
+    let store = Store::open(watched.root.path(), options().shared(false)).unwrap();
+    fill(&store, "orders");
+    assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
+fn a_store_does_not_pass_for_the_successor_of_its_root() {
+    let Some(watched) = Watched::new() else { return };
+    let old = OsDisk::for_store(watched.root.path()).unwrap();
+    let _lock = old.lock(&watched.root.path().join("lock")).unwrap();
+    watched.replace_root();
+    let _successor = open(watched.root.path());
+    assert_eq!(old.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+#[test]
 fn a_user_who_has_opened_a_directory_early_cannot_lock_a_new_root_out() {
     let Some(watched) = Watched::new() else { return };
     watched.replace_root();
@@ -338,13 +361,15 @@ fn a_lock_on_a_read_only_disk_does_not_refuse_an_opening() {
     let disk = machine.create_dir("disk", ROOT, 0, 0o755);
     // So the directory gets a lock file.
     let listing = File::open(&disk).unwrap();
-    listing.lock().unwrap();
+    lock_in_every_way(&listing);
     let options = options().shared(false).directory(&disk).directory(root.path().join("log"));
     fill(&Store::open(root.path(), options.clone()).unwrap(), "orders");
     machine.mount.remount("ro").unwrap();
-    let outcome = Store::open(root.path(), options);
-    known_fault("stranger-locks-a-sick-disk", outcome.is_ok());
-    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Locked);
+    let _store = Store::open(root.path(), options).unwrap();
+    for mode in ["ro", "rw"] {
+        machine.mount.remount(mode).unwrap();
+        assert_eq!(OsDisk::new().lock(&disk).unwrap_err().kind(), ErrorKind::Locked);
+    }
 }
 
 #[test]
@@ -365,7 +390,7 @@ fn only_one_root_has_a_disk_that_was_too_full_for_its_name() {
         Store::open(watched.root.path(), options().shared(false).background(false)).unwrap();
     assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
     watched.machine.mount.remount("nr_inodes=128").unwrap();
-    known_fault("full-disk-admits-two-roots", original.lock(&watched.disk).is_err());
+    assert_eq!(original.lock(&watched.disk).unwrap_err().kind(), ErrorKind::Locked);
 }
 
 #[test]
@@ -387,9 +412,9 @@ fn roots_that_race_with_another_user_never_both_have_a_directory() {
     thread::scope(|scope| {
         let threads = [scope.spawn(|| race(&original)), scope.spawn(|| race(&copy))];
         while !threads.iter().all(|thread| thread.is_finished()) {
-            watched.listing.lock().unwrap();
+            lock_in_every_way(&watched.listing);
             thread::yield_now();
-            watched.listing.unlock().unwrap();
+            unlock(&watched.listing);
             thread::yield_now();
         }
     });

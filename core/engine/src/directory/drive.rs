@@ -591,12 +591,8 @@ impl Drive {
         if self.machine.is_read_only || self.state.lock().is_lock_confirmed {
             return Ok(());
         }
-        match self.disk.confirm_lock(&self.path) {
-            Ok(()) => self.state.lock().is_lock_confirmed = true,
-            // Only retention can make room for it.
-            Err(error) if error.kind() == ErrorKind::Full => {}
-            Err(error) => return Err(error),
-        }
+        self.disk.confirm_lock(&self.path)?;
+        self.state.lock().is_lock_confirmed = true;
         Ok(())
     }
 

@@ -282,13 +282,14 @@ pub trait Disk: Send + Sync + Debug {
     /// holder if the operating system reports it.
     ///
     /// For a file, this locks its first byte exclusively, as RocketMQ's store does, and creates the
-    /// file if necessary. A directory is locked as a whole. RocketMQ has no lock for its log
-    /// directories, so only spanlog honors that one. The root has to be locked before them.
+    /// file if necessary; its name has to end in `lock`. A directory is locked as a whole. RocketMQ
+    /// has no lock for its log directories, so only spanlog honors that one. The root has to be
+    /// locked before them.
     fn lock(&self, path: &Path) -> Result<Lock>;
 
     /// Has to follow the locking of a directory before anything in it is changed. Until then, the
     /// root that had it before may also get it; this fails with `Locked` if it has. It may write
-    /// to the disk, which locking only does for a new directory or one that is locked already.
+    /// to the disk, which locking only does for a new directory.
     fn confirm_lock(&self, _dir: &Path) -> Result<()> {
         Ok(())
     }

@@ -140,9 +140,7 @@ impl Disk for MonitoredDisk {
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
-        // Also outside the root: the directory would take this store for its successor.
-        self.monitor.check_anchor(path)?;
-        self.observe(path, Access::Write, self.monitor.disk.lock(path))
+        self.change(path, |disk| disk.lock(path))
     }
 
     fn confirm_lock(&self, dir: &Path) -> Result<()> {

@@ -19,8 +19,9 @@ use spanlog::repair::{Finding, FindingKind, Verification};
 use spanlog::report::{DirectoryReport, SegmentReport};
 use spanlog::{Durability, Error, ErrorKind, Options, Position, Store};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::mounts::{Frozen, Kind, Mount, mounted};
+use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::{Survivors, bare_options, body, check, survivors, try_append};
+use spanlog_tests::stranger::lock_in_every_way;
 use tempfile::TempDir;
 
 const MIB: u64 = 1 << 20;
@@ -349,24 +350,12 @@ fn a_lock_on_a_frozen_disk_does_not_hold_up_an_opening() {
         cell.finish_segment(&store);
         store.close().unwrap();
         let stranger = fs::File::open(cell.sick()).unwrap();
-        stranger.lock().unwrap();
-        let mut store = None;
-        let has_returned = returns_before_thaw(cell.disk.freeze(), || store = Some(cell.open()));
-        known_fault("stranger-locks-a-sick-disk", has_returned);
-        cell.check(&store.unwrap());
-    });
-}
-
-/// Runs a call that is known to wait for a frozen disk, and thaws that after a while. Such a call
-/// cannot return earlier on any machine, so the result does not depend on speed.
-fn returns_before_thaw(frozen: Frozen, call: impl FnOnce() + Send) -> bool {
-    thread::scope(|scope| {
-        let caller = scope.spawn(call);
-        thread::sleep(Duration::from_secs(1));
-        let has_returned = caller.is_finished();
+        lock_in_every_way(&stranger);
+        let frozen = cell.disk.freeze();
+        let store = cell.open();
         drop(frozen);
-        has_returned
-    })
+        cell.check(&store);
+    });
 }
 
 /// The disk dies with a finished segment, and with the active one, whose end is not flushed yet.

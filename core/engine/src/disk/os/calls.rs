@@ -7,6 +7,7 @@ use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::mem::MaybeUninit;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
@@ -64,42 +65,48 @@ pub fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
 /// Locks the first byte exclusively without blocking. The lock belongs to the open file
 /// description, not to the process.
 pub fn lock(file: &File) -> io::Result<()> {
-    request_lock(file, libc::F_OFD_SETLK, libc::F_WRLCK as _).map(drop)
+    request_lock(file, libc::F_OFD_SETLK, libc::F_WRLCK as _, 0..1).map(drop)
 }
 
-/// Like [`lock`], for a file that is open only for reading. It excludes only exclusive locks.
-pub fn lock_shared(file: &File) -> io::Result<()> {
-    request_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK as _).map(drop)
+/// Like [`lock`], for any byte of a file that is open only for reading, or of a directory. It
+/// excludes only exclusive locks.
+pub fn lock_shared(file: &File, byte: u8) -> io::Result<()> {
+    request_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK as _, byte..byte + 1).map(drop)
 }
 
-/// Releases the lock immediately, even if a forked process still has a copy of the descriptor.
+/// Releases these locks immediately, even if a forked process still has a copy of the descriptor.
 pub fn unlock(file: &File) -> io::Result<()> {
-    request_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK as _).map(drop)
+    request_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK as _, 0..u8::MAX).map(drop)
 }
 
 /// Returns the process that holds a conflicting lock. Returns `None` if the lock was released in
 /// the meantime or belongs to an open file description instead of a process.
 pub fn lock_holder(file: &File) -> Option<u32> {
-    let found = request_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK as _).ok()?;
+    let found = request_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK as _, 0..1).ok()?;
     let is_held = found.l_type != libc::F_UNLCK as libc::c_short;
     u32::try_from(found.l_pid).ok().filter(|pid| is_held && *pid > 0)
 }
 
-/// Returns true if another open file description has a lock on the first byte.
-pub fn is_locked(file: &File) -> io::Result<bool> {
-    let found = request_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK as _)?;
+/// Returns true if another open file description has a lock on `byte`.
+pub fn is_locked(file: &File, byte: u8) -> io::Result<bool> {
+    let found = request_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK as _, byte..byte + 1)?;
     Ok(found.l_type != libc::F_UNLCK as libc::c_short)
 }
 
-/// Sets or queries a lock on the first byte of a file, and returns the kernel's answer. rustix has
+/// Sets or queries a lock on some bytes of a file, and returns the kernel's answer. rustix has
 /// no locks of open file descriptions.
-fn request_lock(file: &File, command: c_int, kind: libc::c_short) -> io::Result<libc::flock> {
+fn request_lock(
+    file: &File,
+    command: c_int,
+    kind: libc::c_short,
+    bytes: Range<u8>,
+) -> io::Result<libc::flock> {
     assert!(matches!(command, libc::F_OFD_SETLK | libc::F_OFD_GETLK), "the command takes a lock");
     let mut request = libc::flock {
         l_type: kind,
         l_whence: libc::SEEK_SET as libc::c_short,
-        l_start: 0,
-        l_len: 1,
+        l_start: bytes.start.into(),
+        l_len: (bytes.end - bytes.start).into(),
         l_pid: 0,
     };
     // SAFETY: both commands take a pointer to this structure, which outlives the call.

@@ -13,13 +13,13 @@ use memmap2::{MmapOptions, MmapRaw};
 
 use super::fork::{CloseOnFork, ForkDelay};
 use super::mode::Mode;
-use super::opening::{PRIVATE_DIR, open_file, open_to_read};
+use super::opening::{PRIVATE_DIR, open_file, open_to_read, presence};
 use super::paths::{UNNAMED_PREFIX, rename_no_replace};
 use super::resources::is_resource_error;
 use super::rights::Rights;
 use super::{calls, system};
 use crate::base::sync::Mutex;
-use crate::disk::access::{failed, none_if_missing};
+use crate::disk::access::failed;
 use crate::disk::file_path::FilePath;
 use crate::disk::{Access, File, Map, Presence, vanished};
 use crate::error::{Error, ErrorKind, Result};
@@ -295,15 +295,7 @@ impl File for OsFile {
     }
 
     fn presence(&self, path: &Path) -> Presence {
-        let Ok(open) = self.file.metadata() else { return Presence::Present };
-        let Ok(named) = none_if_missing(fs::metadata(path)) else { return Presence::Present };
-        match named {
-            Some(named) if named.dev() == open.dev() && named.ino() == open.ino() => {
-                Presence::Present
-            }
-            _ if open.nlink() == 0 => Presence::Deleted,
-            _ => Presence::Elsewhere,
-        }
+        presence(&self.file, path)
     }
 
     fn map(&self, access: Access) -> Result<Arc<Map>> {

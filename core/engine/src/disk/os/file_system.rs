@@ -7,20 +7,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::file::{OsFile, allocated_bytes};
-use super::fork::{CloseOnFork, ForkDelay};
+use super::fork::ForkDelay;
 use super::lock::{
-    directory_locked, held_by, initialize_lock_file, is_held, lock_file_of, locked_by,
-    open_lock_file,
+    ANNOUNCED, Claim, HAS_RECORD_LOCKS_ON_DIRECTORIES, directory_locked, held_by,
+    initialize_lock_file, is_granted, lock_file_of, locked_by, open_lock_file,
 };
 use super::mode::{Mode, is_writable_by_all};
 use super::opening::{
     LOCK, MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_to_read, parent_of, read,
 };
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
+use super::resources::is_out_of_resources;
 use super::rights::Rights;
 use super::trial::{check_writable, try_out};
 use super::{calls, holder, label, owner, system};
-use crate::base::sync::Mutex;
 use crate::disk::access::{failed, none_if_missing};
 use crate::disk::{Access, Disk, Entry, EntryKind, File, FileSystem, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
@@ -125,81 +125,77 @@ impl OsDisk {
         self.access("set permissions", dir, |dir| mode.restrict(dir))
     }
 
-    fn lock_file(&self, path: &Path) -> Result<Lock> {
+    fn lock_file(&self, path: &Path) -> Result<Claim> {
         let mode = self.rights.mode();
         let file = self.access("open lock file", path, |path| open_lock_file(path, mode))?;
-        match calls::lock(&file) {
-            Ok(()) => {
-                initialize_lock_file(&file);
-                Ok(held_by(file, calls::unlock))
-            }
-            Err(error) if is_held(&error) => Err(locked_by(calls::lock_holder(&file), path)),
-            Err(error) => Err(Error::io("lock file", path, error)),
+        let claim = Claim { file };
+        let is_locked = is_granted(calls::lock(&claim.file)).map_err(failed("lock file", path))?;
+        if !is_locked || !claim.is_at(path) {
+            return Err(locked_by(calls::lock_holder(&claim.file), path));
         }
+        self.rights.note_lock(&claim.file).map_err(failed("lock file", path))?;
+        initialize_lock_file(&claim.file);
+        Ok(claim)
     }
 
-    /// Takes a shared lock on a lock file, which needs no write access.
-    fn share_lock_file(&self, path: &Path) -> Result<Lock> {
-        let file = self.access("open lock file", path, open_to_read)?;
-        match calls::lock_shared(&file) {
-            Ok(()) => Ok(held_by(file, calls::unlock)),
-            Err(error) if is_held(&error) => Err(locked_by(calls::lock_holder(&file), path)),
-            Err(error) => Err(Error::io("lock file", path, error)),
+    /// Locks the lock file of a directory, whose disk may be read-only or frozen.
+    fn lock_without_writing(&self, path: &Path) -> Result<Claim> {
+        let claim = Claim { file: self.access("open lock file", path, open_to_read)? };
+        if !claim.announce().map_err(failed("lock file", path))? || !claim.is_at(path) {
+            return Err(locked_by(None, path));
         }
+        Ok(claim)
     }
 
     fn lock_directory(&self, path: &Path) -> Result<Lock> {
-        let dir = self.access("open directory", path, open_dir)?;
-        let lock = match calls::lock_directory(&dir) {
-            Ok(()) => held_by(dir, calls::unlock_directory),
-            Err(error) if is_held(&error) => return self.lock_held_directory(path, dir),
-            Err(error) => return Err(Error::io("lock directory", path, error)),
-        };
-        if let Err(error) = self.exclude_other_users(path) {
+        let dir = Claim { file: self.access("open directory", path, open_dir)? };
+        let is_alone = dir.lock_directory(path).map_err(failed("lock directory", path))?;
+        if !dir.is_at(path) {
+            return Err(directory_locked(path));
+        }
+        if is_alone && let Err(error) = self.exclude_other_users(path) {
             log::warn!("other users may be able to lock {}: {error}", path.display());
         }
         let file = lock_file_of(path);
-        if !file.exists() {
-            let holder = self.rights.holder();
-            if self.access("lock directory", path, |dir| holder.is_excluded(&*open_dir(dir)?))? {
-                return Err(directory_locked(path));
-            }
-            return Ok(lock);
-        }
-        let file_lock = match self.lock_file(&file) {
-            // On a read-only disk. The lock of the directory excludes the others who share it.
-            Err(error) if error.kind() != ErrorKind::Locked => self.share_lock_file(&file),
-            outcome => outcome,
-        };
-        match file_lock {
-            Ok(file_lock) => {
-                let both = Mutex::new(Some((lock, file_lock)));
-                Ok(Lock::new(move || drop(both.lock().take())))
-            }
-            Err(error) if error.kind() == ErrorKind::Locked => Err(error),
-            // The file cannot be opened on a disk that is failing.
-            Err(_) => Ok(lock),
-        }
-    }
-
-    /// Locks a directory whose own lock is held, unless a store may have that.
-    fn lock_held_directory(&self, path: &Path, dir: CloseOnFork<fs::File>) -> Result<Lock> {
-        let file = lock_file_of(path);
         if file.exists() {
-            return match self.lock_file(&file) {
-                // On a read-only disk, a store shares the file and relies on the other lock.
-                Err(error) if error.kind() != ErrorKind::Locked => Err(directory_locked(path)),
-                outcome => outcome,
+            return match self.lock_without_writing(&file) {
+                Ok(file) => Ok(held_by(vec![file, dir])),
+                Err(error) if error.kind() == ErrorKind::Locked || is_out_of_resources(&error) => {
+                    Err(error)
+                }
+                // The file cannot be opened on a disk that is failing.
+                Err(_) if is_alone => Ok(held_by(vec![dir])),
+                Err(_) => Err(directory_locked(path)),
             };
         }
+        if is_alone {
+            return Ok(held_by(vec![dir]));
+        }
         if self.is_exposed(path)? {
-            return self.lock_despite_other_user(path);
+            return Ok(held_by(vec![self.lock_despite_other_user(path)?, dir]));
         }
         let holder = self.rights.holder();
-        if self.access("lock directory", path, |_| holder.enter(&dir))? {
-            return Ok(held_by(dir, calls::unlock));
+        if self.access("lock directory", path, |_| holder.enter(&dir.file))? {
+            return Ok(held_by(vec![dir]));
         }
         Err(directory_locked(path))
+    }
+
+    /// Names this root as the holder of a locked directory that needs one. Without that, the store
+    /// merely cannot ignore the lock of another user. Requires: no other root has entered.
+    fn name_holder(&self, dir: &Path) {
+        if !self.needs_holder(dir) {
+            return;
+        }
+        let holder = self.rights.holder();
+        let outcome = self.rights.access(dir, |dir| {
+            let dir = open_dir(dir)?;
+            // The target of a link has a label too, but no lock.
+            if calls::is_locked(&dir, ANNOUNCED)? { holder.initialize(&dir) } else { Ok(()) }
+        });
+        if let Err(error) = outcome {
+            log::debug!("cannot name the holder of {}: {error}", dir.display());
+        }
     }
 
     /// Makes an exposed directory private. Gives it a lock file if that fails, or if it can have no
@@ -224,11 +220,11 @@ impl OsDisk {
     fn needs_holder(&self, dir: &Path) -> bool {
         let is_private = fs::metadata(dir).is_ok_and(|found| found.mode() & GROUP_AND_OTHERS == 0);
         let is_hidden = is_private && self.rights.is_in_root(dir);
-        !is_hidden && matches!(self.label(dir), Ok(Some(_)))
+        !is_hidden && can_have_holder(dir) && matches!(self.label(dir), Ok(Some(_)))
     }
 
     /// Creates and locks the lock file of an exposed directory whose own lock is held.
-    fn lock_despite_other_user(&self, dir: &Path) -> Result<Lock> {
+    fn lock_despite_other_user(&self, dir: &Path) -> Result<Claim> {
         let file = lock_file_of(dir);
         self.make_dir(parent_of(&file))?;
         let lock = self.lock_file(&file)?;
@@ -334,10 +330,16 @@ impl Disk for OsDisk {
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
         let mode = self.rights.mode();
+        let is_new = matches!(self.label(dir), Ok(None));
         self.access("set directory label", dir, |dir| match label {
             Some(label) => label::set(dir, label.as_bytes(), mode),
             None => label::remove(dir),
-        })
+        })?;
+        // No root has entered a new directory, even if another user pretends that.
+        if is_new {
+            self.name_holder(dir);
+        }
+        Ok(())
     }
 
     fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>> {
@@ -349,22 +351,23 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
-        if path.is_dir() { self.lock_directory(path) } else { self.lock_file(path) }
+        let is_dir = match fs::metadata(path) {
+            Ok(found) => found.is_dir(),
+            // A directory that was just removed must not become a lock file.
+            Err(_) => !path.to_string_lossy().ends_with(LOCK),
+        };
+        if is_dir { self.lock_directory(path) } else { Ok(held_by(vec![self.lock_file(path)?])) }
     }
 
     fn confirm_lock(&self, dir: &Path) -> Result<()> {
-        if lock_file_of(dir).exists() {
+        if !can_have_holder(dir) {
             return Ok(());
         }
         let holder = self.rights.holder();
-        if !self.access("lock directory", dir, |dir| holder.take_over(&*open_dir(dir)?))? {
+        if !self.access("lock directory", dir, |dir| holder.exclude_others(&*open_dir(dir)?))? {
             return Err(directory_locked(dir));
         }
-        if self.needs_holder(dir)
-            && let Err(error) = self.rights.access(dir, |dir| holder.initialize(&*open_dir(dir)?))
-        {
-            log::debug!("cannot name the holder of {}: {error}", dir.display());
-        }
+        self.name_holder(dir);
         Ok(())
     }
 
@@ -401,6 +404,10 @@ impl Disk for OsDisk {
     fn remove(&self, path: &Path) -> Result<()> {
         self.access("remove file", path, remove)
     }
+}
+
+fn can_have_holder(dir: &Path) -> bool {
+    HAS_RECORD_LOCKS_ON_DIRECTORIES && !lock_file_of(dir).exists()
 }
 
 /// Returns true if an entry of a new directory may belong to another program.

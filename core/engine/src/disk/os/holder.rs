@@ -3,19 +3,20 @@
 //! A process that has opened a directory can lock it, even after it has lost the permission. So the
 //! directory names its holder in an attribute, which that process cannot change. The holder may
 //! ignore the lock of the directory, because the lock of its root admits only one store. It then
-//! *enters* with a shared record lock, which nobody can prevent: an exclusive one needs a
-//! descriptor for writing. Another root replaces the holder before its first write, under the lock
-//! of the directory, and only while there is no such record lock.
+//! *enters* with a second shared lock. Another root removes the name before its first write, which
+//! even a full disk allows, and only writes if nobody has entered by then.
 
 use std::ffi::CStr;
 use std::fs::{File, Metadata};
 use std::io;
-use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::os::unix::fs::MetadataExt;
 
 use super::calls;
 
 const ATTRIBUTE: &CStr = c"user.spanlog.holder";
+
+/// The byte that the holder locks when it enters.
+const ENTERED: u8 = 1;
 
 /// A root, identified by its lock file. A path would not do: two containers can each have a copy of
 /// the root at the same path.
@@ -33,63 +34,45 @@ impl Holder {
         Self { device: lock_file.dev(), inode: lock_file.ino() }
     }
 
-    /// All values have the same length, so that replacing one takes no more space.
     fn encode(self) -> Vec<u8> {
         format!("{:016x} {:016x}", self.device, self.inode).into_bytes()
     }
 
-    /// Becomes the first holder of `dir`, unless that has one.
-    /// Requires: the caller has the lock of the directory.
+    /// Becomes the holder of `dir`, unless that has one.
+    /// Requires: the caller has the lock of the directory, and nobody has entered.
     pub fn initialize(self, dir: &File) -> io::Result<()> {
-        // Elsewhere, record locks conflict with the lock of the directory.
-        if !cfg!(target_os = "linux") || read(dir)?.is_some() {
+        if self == Self::NOBODY || read(dir)?.is_some() {
             return Ok(());
         }
-        write(dir, &self.encode())
+        calls::set_attribute(dir, ATTRIBUTE, &self.encode())
     }
 
-    /// Returns true if another holder may have entered `dir`.
-    pub fn is_excluded(self, dir: &File) -> io::Result<bool> {
-        Ok(self.other(dir)?.is_some() && calls::is_locked(dir)?)
-    }
-
-    /// Replaces the holder of `dir`, if that has another one. Returns false if it has entered.
+    /// Keeps any other root from entering `dir`. Returns false if one has entered.
     /// Requires: the caller has the lock of the directory, or is its holder.
-    pub fn take_over(self, dir: &File) -> io::Result<bool> {
-        let Some(old) = self.other(dir)? else { return Ok(true) };
-        if calls::is_locked(dir)? {
+    pub fn exclude_others(self, dir: &File) -> io::Result<bool> {
+        let old = read(dir)?;
+        if old == Some(self.encode()) {
+            return Ok(true);
+        }
+        if calls::is_locked(dir, ENTERED)? {
             return Ok(false);
+        }
+        if old.is_none() {
+            return Ok(true);
         }
         // A store that enters meanwhile either finds no holder, or is found by the next query.
-        write(dir, &Self::NOBODY.encode())?;
-        if calls::is_locked(dir)? {
-            write(dir, &old)?;
-            return Ok(false);
-        }
-        write(dir, &self.encode())?;
-        Ok(true)
+        calls::remove_attribute(dir, ATTRIBUTE)?;
+        Ok(!calls::is_locked(dir, ENTERED)?)
     }
 
-    /// Returns true if this is the holder of `dir`. It then remains so until `dir` is unlocked.
-    /// Requires: the caller has the lock of the root.
+    /// Returns true if this is the holder of `dir`. No other root can then change it until `dir` is
+    /// unlocked. Requires: the caller has the lock of the root.
     pub fn enter(self, dir: &File) -> io::Result<bool> {
         if self == Self::NOBODY || read(dir)? != Some(self.encode()) {
             return Ok(false);
         }
-        calls::lock_shared(dir)?;
-        if read(dir)? != Some(self.encode()) {
-            return Ok(false);
-        }
-        // If the disk is too full for this, another root may write without having taken over.
-        match write(dir, &self.encode()) {
-            Err(error) => Ok(!matches!(error.kind(), StorageFull | QuotaExceeded)),
-            Ok(()) => Ok(true),
-        }
-    }
-
-    /// Returns the attribute, if it names another holder.
-    fn other(self, dir: &File) -> io::Result<Option<Vec<u8>>> {
-        Ok(read(dir)?.filter(|found| *found != self.encode()))
+        calls::lock_shared(dir, ENTERED)?;
+        Ok(read(dir)? == Some(self.encode()))
     }
 }
 
@@ -103,8 +86,4 @@ fn read(dir: &File) -> io::Result<Option<Vec<u8>>> {
         Err(error) if calls::is_unsupported(&error) => Ok(None),
         outcome => outcome,
     }
-}
-
-fn write(dir: &File, value: &[u8]) -> io::Result<()> {
-    calls::set_attribute(dir, ATTRIBUTE, value)
 }

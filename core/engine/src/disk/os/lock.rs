@@ -1,5 +1,9 @@
 //! Locks on files and directories.
 //!
+//! An exclusive record lock needs a descriptor for writing, which no directory and no read-only
+//! disk allows. There, a store *announces* itself with a shared one, which nobody can prevent, and
+//! has the lock if it then finds no other. That writes nothing.
+//!
 //! Any user who can list a directory can lock it. A new segment directory is therefore made private
 //! as soon as it is locked. If that is impossible, or if it is already locked, it gets a lock file,
 //! which then decides. No store relies on the lock of a new directory that others can list, so one
@@ -9,26 +13,74 @@
 
 use std::fs::{File as SystemFile, OpenOptions};
 use std::io;
+use std::io::ErrorKind::{PermissionDenied, WouldBlock};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::calls;
 use super::fork::CloseOnFork;
 use super::mode::Mode;
-use super::opening::{LOCK, PRIVATE_DIR, open_file};
-use crate::disk::Lock;
+use super::opening::{LOCK, PRIVATE_DIR, open_file, presence};
+use crate::base::sync::Mutex;
+use crate::disk::{Lock, Presence};
 use crate::error::{Error, ErrorKind};
 
 /// The content of RocketMQ's lock file.
 const LOCK_TEXT: &[u8] = b"lock";
+
+/// Elsewhere than on Linux, segment directories are only locked with `flock`.
+pub const HAS_RECORD_LOCKS_ON_DIRECTORIES: bool = cfg!(target_os = "linux");
+
+/// The byte on which a store announces itself. It is also that of an exclusive lock.
+pub const ANNOUNCED: u8 = 0;
+
+/// An open file or directory. Dropping it releases its locks: closing the descriptor would do so
+/// only after all copies of it are closed, such as those of a child that starts.
+pub struct Claim {
+    pub file: CloseOnFork<SystemFile>,
+}
+
+impl Claim {
+    /// Returns false if there is another lock. Of two concurrent calls, at most one returns true.
+    pub fn announce(&self) -> io::Result<bool> {
+        Ok(is_granted(calls::lock_shared(&self.file, ANNOUNCED))?
+            && !calls::is_locked(&self.file, ANNOUNCED)?)
+    }
+
+    /// Returns false if another process has the lock of this directory, which is at `path`.
+    pub fn lock_directory(&self, path: &Path) -> io::Result<bool> {
+        // The clients of a shared store all compete for that one at once, and one has to win.
+        if HAS_RECORD_LOCKS_ON_DIRECTORIES && !path.ends_with(PRIVATE_DIR) {
+            return self.announce();
+        }
+        is_granted(calls::lock_directory(&self.file))
+    }
+
+    /// Returns false if the previous owner of the lock has removed the file from `path`. Its lock
+    /// then excludes nobody.
+    pub fn is_at(&self, path: &Path) -> bool {
+        presence(&self.file, path) == Presence::Present
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        drop(calls::unlock(&self.file));
+        drop(calls::unlock_directory(&self.file));
+    }
+}
 
 /// Returns the path of the lock file that a directory may have.
 pub fn lock_file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join(LOCK)
 }
 
-pub fn is_held(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::PermissionDenied)
+/// Returns false if a request for a lock has failed because that is held.
+pub fn is_granted(outcome: io::Result<()>) -> io::Result<bool> {
+    match outcome {
+        Err(error) if matches!(error.kind(), WouldBlock | PermissionDenied) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
 }
 
 pub fn locked_by(pid: Option<u32>, path: &Path) -> Error {
@@ -57,10 +109,10 @@ pub fn open_lock_file(path: &Path, mode: Mode) -> io::Result<CloseOnFork<SystemF
     }
 }
 
-/// Returns the lock that the descriptor `file` holds. `unlock` releases it: closing the descriptor
-/// would do so only after all copies of it are closed, such as those of a child that starts.
-pub fn held_by(file: CloseOnFork<SystemFile>, unlock: fn(&SystemFile) -> io::Result<()>) -> Lock {
-    Lock::new(move || drop(unlock(&file)))
+/// Returns a lock that lasts as long as it keeps `claims`.
+pub fn held_by(claims: Vec<Claim>) -> Lock {
+    let claims = Mutex::new(claims);
+    Lock::new(move || claims.lock().clear())
 }
 
 /// Writes the content of RocketMQ's lock file, if the file is empty. The lock works without it, so

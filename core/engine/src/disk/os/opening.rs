@@ -3,13 +3,15 @@
 //! The contents of a store's directories are untrusted (`docs/guides/embedding.md`). A file may
 //! have been replaced by a symbolic link to another file, or by a FIFO that blocks on opening.
 
-use std::fs::{File as SystemFile, OpenOptions};
+use std::fs::{self, File as SystemFile, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use super::fork::CloseOnFork;
 use super::system::OPEN_NO_ACCESS_TIME;
+use crate::disk::Presence;
+use crate::disk::access::none_if_missing;
 
 /// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
 /// directory has one only if it is needed. RocketMQ 5 ignores it.
@@ -65,6 +67,17 @@ pub fn open_dir(dir: &Path) -> io::Result<CloseOnFork<SystemFile>> {
 pub fn open_real_dir(dir: &Path) -> io::Result<CloseOnFork<SystemFile>> {
     let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
     CloseOnFork::new(|| OpenOptions::new().read(true).custom_flags(flags).open(dir))
+}
+
+/// Returns whether `path` leads to `file`.
+pub fn presence(file: &SystemFile, path: &Path) -> Presence {
+    let Ok(open) = file.metadata() else { return Presence::Present };
+    let Ok(named) = none_if_missing(fs::metadata(path)) else { return Presence::Present };
+    match named {
+        Some(named) if named.dev() == open.dev() && named.ino() == open.ino() => Presence::Present,
+        _ if open.nlink() == 0 => Presence::Deleted,
+        _ => Presence::Elsewhere,
+    }
 }
 
 /// Returns the directory that contains `path`.

@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
+use std::sync::OnceLock;
 
 use super::calls::is_root;
 use super::credentials::Credentials;
@@ -23,6 +24,8 @@ pub struct Rights {
     root: Option<PathBuf>,
     /// Set if this process is root, and the store belongs to another user.
     delegation: Option<Delegation>,
+    /// The root that was at that path when it was first locked.
+    locked_root: OnceLock<Holder>,
 }
 
 /// How root acts for the owner of a store.
@@ -55,7 +58,7 @@ impl Rights {
                 delegation = Some(Delegation::new(owner, &absolute, &found.metadata)?);
             }
         }
-        Ok(Self { root: Some(absolute), delegation })
+        Ok(Self { root: Some(absolute), delegation, locked_root: OnceLock::new() })
     }
 
     /// Returns the permissions for new files. An operator can change them at any time.
@@ -66,7 +69,21 @@ impl Rights {
     /// Returns the root of the store, as its directories name it.
     pub fn holder(&self) -> Holder {
         let Some(root) = &self.root else { return Holder::NOBODY };
-        fs::symlink_metadata(root.join(LOCK)).map_or(Holder::NOBODY, |found| Holder::of(&found))
+        let Ok(found) = fs::symlink_metadata(root.join(LOCK)) else { return Holder::NOBODY };
+        match self.locked_root.get() {
+            // A store must not pass for its successor.
+            Some(locked) if *locked != Holder::of(&found) => Holder::NOBODY,
+            _ => Holder::of(&found),
+        }
+    }
+
+    /// Remembers a file that was just locked, if it is that of the root.
+    pub fn note_lock(&self, file: &fs::File) -> io::Result<()> {
+        let locked = Holder::of(&file.metadata()?);
+        if locked == self.holder() {
+            self.locked_root.get_or_init(|| locked);
+        }
+        Ok(())
     }
 
     /// Returns true if `path` is in the root of the store, and that exists.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::OptionChange;
+use spanlog_engine::directory::{OptionChange, undoing_creation};
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::engine::background::Next;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -147,7 +147,12 @@ impl Store {
         if options.background || options.read_only {
             share_as_saved(disk.as_ref(), root.as_ref(), &mut options);
         }
-        let opened = StoreBackend::open(&disk, &clock, root.as_ref(), &options, false)?;
+        let open = || StoreBackend::open(&disk, &clock, root.as_ref(), &options, false);
+        let opened = if options.read_only {
+            open()?
+        } else {
+            undoing_creation(disk.as_ref(), root.as_ref(), &options.directories, open)?
+        };
         if !options.shared {
             return Ok(Self(Arc::new(PerProcess::new(opened))));
         }

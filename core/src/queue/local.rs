@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::directory::undoing_creation;
 use spanlog_engine::disk::{Clock, Disk, Lock};
 use spanlog_engine::engine::background::{Next, Workers};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -44,7 +45,8 @@ impl LocalQueue {
         let open::Opened { queue, recovery, lock } = if options.read_only {
             open::open_read_only(&disk, &clock, root, options)?
         } else {
-            open::open(disk, clock, root, options)?
+            let open = || open::open(Arc::clone(&disk), clock, root, options.clone());
+            undoing_creation(disk.as_ref(), root, &options.directories, open)?
         };
         let local = Self {
             workers: Mutex::new(Workers::new(&queue.root, &queue.clock, &queue.status)),

@@ -4,28 +4,15 @@
 use std::collections::BTreeMap;
 use std::fs::{self};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rusty_fork::rusty_fork_test;
 use spanlog::internal::OffsetTable;
-use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::Bounds;
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open};
-
-#[test]
-fn a_failed_opening_leaves_nothing() {
-    let mem = Arc::new(MemDisk::new());
-    mem.set_capacity(Path::new("/disk"), 1 << 30);
-    mem.make_dir(Path::new("/disk")).unwrap();
-    mem.set_read_only(Path::new("/disk"), true);
-    open(&mem, bare_options().directory("/first").directory("/disk/second")).unwrap_err();
-    let exists = |path: &str| mem.stat(Path::new(path)).unwrap().is_some();
-    known_fault("failed-opening-leaves-directories", !exists(ROOT) && !exists("/first"));
-}
+use spanlog_tests::small_store::{TOPIC, append, bare_options};
 
 fn copy(source: &Path, target: &Path) -> Result<()> {
     let source = Store::open(source, bare_options().read_only(true))?;

@@ -481,3 +481,53 @@ fn small_store_stays_small_when_its_segments_end_early_or_are_copied() {
     while copy.step().unwrap().is_some() {}
     check_small("copying a trimmed store");
 }
+
+#[test]
+fn a_failed_opening_leaves_nothing() {
+    let mem = Arc::new(MemDisk::new());
+    mem.make_dir(Path::new("/disk")).unwrap();
+    mem.set_read_only(Path::new("/disk"), true);
+    open(&mem, defaults().directory("/first").directory("/disk/second")).unwrap_err();
+    assert_eq!(mem.list(Path::new("/")).unwrap().len(), 1);
+}
+
+#[test]
+fn a_locked_directory_leaves_only_what_existed_before() {
+    let top = tempfile::tempdir().unwrap();
+    let [root, new, empty, locked] =
+        ["new/root", "new/disk/log", "empty", "locked"].map(|name| top.path().join(name));
+    fs::create_dir(&empty).unwrap();
+    fs::create_dir(&locked).unwrap();
+    let _lock = OsDisk::for_store(top.path().join("other")).unwrap().lock(&locked).unwrap();
+    let check = |kind| {
+        assert_eq!(kind, ErrorKind::Locked);
+        assert_eq!(fs::read_dir(top.path()).unwrap().count(), 2);
+        assert!(empty.exists() && locked.exists());
+    };
+    let directories = [&new, &empty, &locked];
+    for is_shared in [false, true] {
+        let options =
+            directories.into_iter().fold(Options::new().shared(is_shared), Options::directory);
+        check(Store::open(&root, options).unwrap_err().kind());
+    }
+    let options = directories.into_iter().fold(QueueOptions::new(), QueueOptions::directory);
+    check(Queue::open(&root, options).unwrap_err().kind());
+}
+
+#[test]
+fn a_failed_opening_takes_no_directory_from_another_store() {
+    let mem = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let options = defaults().directory("/a").directory("/b");
+    let pause = disk.pause(Operation::Lock);
+    std::thread::scope(|scope| {
+        let late = scope.spawn(|| open(&disk, options.clone()).unwrap_err());
+        pause.wait();
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        drop(Store::open_on(mem.clone(), clock, "/other", options.clone()).unwrap());
+        pause.wait();
+        assert_eq!(late.join().unwrap().kind(), ErrorKind::Foreign);
+    });
+    let exists = |path| mem.stat(Path::new(path)).unwrap().is_some();
+    assert!(exists("/a") && exists("/b") && !exists(ROOT));
+}

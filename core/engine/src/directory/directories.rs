@@ -18,7 +18,9 @@ use crate::directory::registry::{Abandoned, is_lost, is_queue_file_len, parse_la
 use crate::directory::reserve::Reserve;
 use crate::directory::resolve::follow_labels;
 use crate::directory::retention::Directory;
-use crate::directory::root::{default_directory, put_label, refuse_removed, write_registry};
+use crate::directory::root::{
+    default_directory, default_queue_directory, put_label, refuse_removed, write_registry,
+};
 use crate::directory::segment_size::segment_len_for;
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
@@ -103,7 +105,8 @@ impl Directories {
         let mut named_count = requested.len();
         if requested.is_empty() && is_new {
             let is_queue = options.queue_file_size == NO_QUEUE_FILES;
-            let default = if is_queue { root.join("segments") } else { default_directory(root) };
+            let default =
+                if is_queue { default_queue_directory(root) } else { default_directory(root) };
             // It may be a link to the log of another store.
             if !is_link_to_segments(disk.as_ref(), &default)? {
                 named_count = 1;

@@ -15,7 +15,7 @@ use crate::options::{DirectoryOptions, Role};
 /// Finds every directory of the store: first the requested ones in the given order, then the others
 /// in the registry. A registered directory that is offline is not an error here. A new directory
 /// gets an id that is not registered. With `create`, it is made if it is missing, once all
-/// directories have passed the checks: removing it again could take it from another process.
+/// directories have passed the checks.
 ///
 /// # Errors
 /// `Invalid` if a directory is given twice or inside another one. `Foreign` if a directory

@@ -21,6 +21,11 @@ pub fn default_directory(root: &Path) -> PathBuf {
     root.join("commitlog")
 }
 
+/// Returns the default segment directory of a record queue.
+pub(super) fn default_queue_directory(root: &Path) -> PathBuf {
+    root.join("segments")
+}
+
 /// Returns the path of a store's registry.
 #[must_use]
 pub fn registry_path(root: &Path) -> PathBuf {

@@ -225,14 +225,45 @@ fn a_reader_opens_beside_a_writer_that_lacks_a_disk() {
 
 #[test]
 fn an_older_registry_hides_no_segment() {
+    for names in [&["store"][..], &["store", "marks"]] {
+        let (mut mem, _store, mut next) = running();
+        let mut older = Vec::new();
+        // The second round cuts the directory again.
+        for _ in 0..2 {
+            mem = Arc::new(mem.kill());
+            let store = open(&without(&mem, "/d1"), bare_options()).unwrap();
+            for name in &names[older.len()..] {
+                let path = Path::new("/store/.spanlog").join(name);
+                older.push((mem.read(&path).unwrap().unwrap(), path));
+            }
+            drop(store);
+            let store = open(&mem, bare_options()).unwrap();
+            next = append_until(&store, next, "/d1");
+            next = append_until(&store, next, "/d0");
+            run_background(&store);
+            mem = Arc::new(mem.kill());
+
+            let restored = Arc::new(mem.kill());
+            for (bytes, path) in &older {
+                restored.write(path, bytes);
+            }
+            check(&open(&restored, bare_options().read_only(true)).unwrap(), 0..next);
+            check(&open(&restored, bare_options()).unwrap(), 0..next);
+        }
+    }
+}
+
+#[test]
+fn a_cut_hides_no_segment_that_was_moved_by_hand() {
     let (mem, _store, next) = running();
     let mem = Arc::new(mem.kill());
-    open(&without(&mem, "/d1"), bare_options()).unwrap();
-    let path = Path::new("/store/.spanlog/store");
-    let older = mem.read(path).unwrap().unwrap();
-    append(&open(&mem, bare_options()).unwrap(), next..200);
-    mem.write(path, &older);
-    known_fault("older-registry-hides-segments", open(&mem, bare_options()).is_ok());
+    let store = open(&without(&mem, "/d1"), bare_options()).unwrap();
+    let next = append_until(&store, next, "/d2");
+    let path = store.segments().unwrap().pop().unwrap().path;
+    append_until(&store, next, "/d0");
+    drop(store);
+    mem.rename(&path, &Path::new("/d1").join(path.file_name().unwrap())).unwrap();
+    known_fault("cut-hides-foreign-segments", open(&mem, bare_options()).is_ok());
 }
 
 #[test]

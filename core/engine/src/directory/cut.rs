@@ -4,11 +4,15 @@
 //! missing directory gets a *cut* in the registry instead. Its files from that position on are not
 //! listed, and it takes no segments until they were set aside. It also gets one if the last segment
 //! is replaced, which shows that it has none of the later ones.
+//!
+//! Cuts are numbered, and the manifests say which were applied. So an older copy of the registry
+//! does not hide the segments that the directory has got since.
 
 use super::aside::set_aside;
 use super::change::ChangeGuard;
 use super::directories::Directories;
 use super::inventory::{Inventory, holds_records};
+use super::manifest::manifest_registries;
 use super::retention::Directory;
 use super::watermarks::SavedWatermarks;
 use crate::base::offsets::Position;
@@ -24,6 +28,22 @@ pub(crate) fn cut_missing(directories: &Directories, end: Position) {
     set_cuts(directories, |row| {
         if row.is_missing() { Some(row.cut.unwrap_or(end).min(end)) } else { row.cut }
     });
+}
+
+/// Forgets the cuts that were applied according to a manifest, without saving that.
+pub(crate) fn drop_applied_cuts(directories: &Directories) {
+    if !has_cut(directories) {
+        return;
+    }
+    for copy in manifest_registries(directories) {
+        let applied = |id| copy.find(id).map_or(0, |row| row.cut_number);
+        set_cuts(directories, |row| {
+            if (1..=applied(row.id)).contains(&row.cut_number) { None } else { row.cut }
+        });
+        for row in &mut directories.drives.state.lock().registry.directories {
+            row.cut_number = row.cut_number.max(applied(row.id));
+        }
+    }
 }
 
 /// Forgets the cuts, without saving that, if a RocketMQ broker has continued the log: it does not
@@ -54,9 +74,15 @@ pub(crate) fn drop_outdated_cuts(
 }
 
 fn set_cuts(directories: &Directories, cut_of: impl Fn(&Directory) -> Option<Position>) {
+    let now_ms = directories.clock().now_ms().unsigned_abs();
     let state = &mut *directories.drives.state.lock();
     for row in &mut state.registry.directories {
-        row.cut = cut_of(row);
+        let cut = cut_of(row);
+        if cut.is_some() && row.cut.is_none() {
+            // The manifests may have a higher number than an older registry.
+            row.cut_number = row.cut_number.saturating_add(1).max(now_ms);
+        }
+        row.cut = cut;
         state.drives[&row.id].with_leftovers(|leftovers| leftovers.has_cut = row.cut.is_some());
     }
 }

@@ -25,7 +25,7 @@ const LOCK_SLICES: u32 = 5;
 /// Copies of files of the root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
-    /// Without cuts: an outdated one would hide segments.
+    /// Without cuts: an outdated one would hide segments. Those up to each number were applied.
     registry: String,
     pub(crate) policy: String,
     /// An offset table with the queue ends that the log does not show, or nothing.
@@ -64,7 +64,9 @@ impl Manifest {
     fn of(directories: &Directories, ends: Vec<u8>) -> (Self, bool) {
         let mut registry = directories.registry();
         for row in &mut registry.directories {
-            row.cut = None;
+            if row.cut.take().is_some() {
+                row.cut_number = row.cut_number.saturating_sub(1);
+            }
         }
         let policy = directories.options.encode();
         let is_tidy = registry.directories.iter().all(|row| row.is_online())
@@ -173,6 +175,13 @@ pub(crate) fn with_logged<T>(
     access(directories.drives.state.lock().manifests.logged.get_or_insert(found))
 }
 
+/// Returns the registries of all manifests that can be read.
+pub(super) fn manifest_registries(directories: &Directories) -> Vec<Registry> {
+    // A directory with a cut is not ready.
+    let manifests = read_selected(directories, Drive::is_online).into_values();
+    manifests.filter_map(|(_, manifest)| manifest.registry(&directories.root).ok()).collect()
+}
+
 fn read_latest(directories: &Directories) -> Option<Manifest> {
     let (_, latest) = read_all(directories).into_values().max_by_key(|(number, _)| *number)?;
     Some(latest)
@@ -261,11 +270,18 @@ fn outdated_drives(directories: &Directories) -> BTreeMap<u64, Arc<Drive>> {
 
 /// Returns the manifests that can be read, by the ids of their directories.
 fn read_all(directories: &Directories) -> BTreeMap<u64, (u64, Manifest)> {
+    read_selected(directories, Drive::is_ready)
+}
+
+fn read_selected(
+    directories: &Directories,
+    is_selected: fn(&Drive) -> bool,
+) -> BTreeMap<u64, (u64, Manifest)> {
     let store = directories.machine.store;
     let mut found = BTreeMap::new();
     for (id, drive) in directories.drives.by_id() {
         let disk = Arc::clone(&drive);
-        if drive.is_ready()
+        if is_selected(&drive)
             && let Ok(Some(one)) = drive.call(move || Manifest::read(&*disk, &disk.path, store))
         {
             found.insert(id, one);

@@ -74,7 +74,7 @@ pub use watermarks::SavedWatermarks;
 
 pub(crate) use allocate::Limit;
 pub(crate) use change::ChangeGuard;
-pub(crate) use cut::{apply_cuts, cut_missing, drop_outdated_cuts};
+pub(crate) use cut::{apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts};
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
 pub(crate) use inventory::holds_records;

@@ -159,7 +159,11 @@ impl Registry {
             writeln!(text, "directory {} {} {path}", directory.id, directory.role)
                 .expect("writing to a String cannot fail");
         }
-        for Directory { id, cut, .. } in &self.directories {
+        for Directory { id, cut, cut_number, .. } in &self.directories {
+            if *cut_number > 0 {
+                writeln!(text, "cut_number {id} {cut_number}")
+                    .expect("writing to a String cannot fail");
+            }
             if let Some(cut) = cut {
                 writeln!(text, "cut {id} {cut}").expect("writing to a String cannot fail");
             }
@@ -236,7 +240,16 @@ impl Registry {
         for line in lines {
             match line.split_once(' ')? {
                 ("min_id", id) => registry.min_id = u64::from(id.parse::<u32>().ok()?),
-                ("cut", cut) => set_cut(&mut registry.directories, cut)?,
+                ("cut", text) => {
+                    let (directory, position) =
+                        directory_and_number(&mut registry.directories, text)?;
+                    directory.cut = Some(Position::new(position));
+                }
+                ("cut_number", text) => {
+                    let (directory, number) =
+                        directory_and_number(&mut registry.directories, text)?;
+                    directory.cut_number = number;
+                }
                 ("lost", range) => registry.lost.push(lost_range(range)?),
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
                 ("bridged", range) => registry.bridged.push(lost_range(range)?),
@@ -255,12 +268,14 @@ pub(crate) fn is_queue_file_len(len: u64) -> bool {
     len == NO_QUEUE_FILES || (len.is_multiple_of(20) && len <= *LENGTHS.end())
 }
 
-fn set_cut(directories: &mut [Directory], text: &str) -> Option<()> {
-    let (id, position) = text.split_once(' ')?;
+fn directory_and_number<'a>(
+    directories: &'a mut [Directory],
+    text: &str,
+) -> Option<(&'a mut Directory, u64)> {
+    let (id, number) = text.split_once(' ')?;
     let id: u64 = id.parse().ok()?;
     let directory = directories.iter_mut().find(|directory| directory.id == id)?;
-    directory.cut = Some(Position::new(position.parse().ok()?));
-    Some(())
+    Some((directory, number.parse().ok()?))
 }
 
 fn lost_range(text: &str) -> Option<Range<u64>> {

@@ -18,7 +18,9 @@ use std::time::Duration;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::watermark::Published;
-use crate::directory::{Directories, SavedWatermarks, ValidEnds, read_registry, registry_path};
+use crate::directory::{
+    Directories, SavedWatermarks, ValidEnds, drop_applied_cuts, read_registry, registry_path,
+};
 use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
@@ -390,7 +392,9 @@ impl ReadOnlyView {
         {
             options.directories.clear();
         }
-        Directories::find(disk, clock, budget, root, &options, registry)
+        let directories = Directories::find(disk, clock, budget, root, &options, registry)?;
+        drop_applied_cuts(&directories);
+        Ok(directories)
     }
 
     /// A reader that has fallen behind continues at the start of the log, which is also what the

@@ -8,8 +8,9 @@ use std::sync::{Arc, OnceLock};
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks, read_registry,
-    refuse_dledger_root, refuse_segment_directory, set_manifest_start, split_lists, with_reserve,
+    drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks,
+    read_registry, refuse_dledger_root, refuse_segment_directory, set_manifest_start, split_lists,
+    with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -262,6 +263,7 @@ impl Survey {
         let has_no_registry = registry.is_none();
         let budget = Budget::new(options.max_maps);
         let directories = Directories::find(disk, clock, &budget, root, options, registry)?;
+        drop_applied_cuts(&directories);
         let disk = &directories.root_disk();
         if has_no_registry {
             let lost = saved_losses(disk.as_ref(), root)?;

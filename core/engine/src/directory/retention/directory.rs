@@ -19,6 +19,8 @@ pub struct Directory {
     pub role: Role,
     /// Its segment files from this position on are not a part of the log: see `directory/cut.rs`.
     pub cut: Option<Position>,
+    /// The number of its latest cut, even if that was applied, or 0. Each cut has a higher one.
+    pub cut_number: u64,
     /// Whether this is the store's root, which contains the consume queues and no segments.
     /// `clean_on` and `refuse_on` do not apply to it: its disk triggers cleaning and refusal by
     /// itself.
@@ -82,6 +84,7 @@ impl Directory {
             path: path.into(),
             role,
             cut: None,
+            cut_number: 0,
             is_root: false,
             thresholds: Thresholds::default(),
             device: 0,

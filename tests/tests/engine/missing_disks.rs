@@ -9,7 +9,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::report::Usage;
 use spanlog::{CursorOptions, ErrorKind, Message, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
@@ -384,4 +384,19 @@ fn a_directory_returns_after_another_one_was_abandoned() {
         store.get(lost + store.options().segment_size).unwrap();
         assert!(store.losses().unwrap().iter().all(|loss| !loss.is_offline));
     }
+}
+
+/// Using it without its lock would admit a second writer once the disk recovers.
+#[test]
+fn a_directory_is_missing_until_its_disk_can_be_locked() {
+    let (mem, store, next) = running();
+    drop(store);
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    // The locks of the root and of the first directory precede it.
+    disk.fail_nth(Operation::Lock, 3, Failure::Io);
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(numbers(&store, 0).unwrap_err().kind(), ErrorKind::Offline);
+    bring_back(&disk, &store, "/d1");
+    check(&store, 0..next);
+    assert_eq!(mem.lock(Path::new("/d1")).unwrap_err().kind(), ErrorKind::Locked);
 }

@@ -28,7 +28,8 @@ use crate::directory::{
     Inventory, NO_QUEUE_FILES, Registry, SavedWatermarks, ValidEnds, resolve, select_given,
 };
 use crate::disk::{
-    Access, Clock, Disk, EntryKind, Lock, MonitoredDisk, ok_unless_exhausted, random_number,
+    Access, Clock, Disk, EntryKind, Lock, MonitoredDisk, is_device_error, ok_unless_exhausted,
+    random_number,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
@@ -134,7 +135,7 @@ impl Directories {
                 }
             }
         }
-        let locks = lock(disk.as_ref(), root, options, &found, named_count)?;
+        let locks = lock(disk.as_ref(), root, options, &mut found, named_count, registry.as_ref())?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
         let ids: Vec<_> = found.iter().map(|directory| directory.id).collect();
         let mut new_ids = ids.clone();
@@ -507,13 +508,14 @@ pub fn check_present(directories: &[Directory], why: &str) -> Result<()> {
 }
 
 /// Checks that the store can use the directories, and locks them. The first `requested_count` were
-/// requested by the caller.
+/// requested by the caller. A registered one is missing if its disk fails.
 fn lock(
     disk: &dyn Disk,
     root: &Path,
     options: &Options,
-    found: &[Directory],
+    found: &mut [Directory],
     requested_count: usize,
+    registry: Option<&Registry>,
 ) -> Result<BTreeMap<u64, Lock>> {
     if options.read_only {
         return Ok(BTreeMap::new());
@@ -524,9 +526,13 @@ fn lock(
         }
     }
     let mut locks = BTreeMap::new();
-    for directory in found {
-        if directory.is_online() {
-            locks.insert(directory.id, disk.lock(&directory.path)?);
+    for directory in found.iter_mut().filter(|directory| directory.is_online()) {
+        let is_registered = registry.is_some_and(|known| known.find(directory.id).is_some());
+        match disk.lock(&directory.path) {
+            Err(error) if is_registered && is_device_error(&error) => {
+                directory.offline = Some(error.to_string());
+            }
+            lock => drop(locks.insert(directory.id, lock?)),
         }
     }
     Ok(locks)

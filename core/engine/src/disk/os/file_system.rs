@@ -17,7 +17,6 @@ use super::opening::{
     LOCK, MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, open_to_read, parent_of, read,
 };
 use super::paths::{make_dir, make_dir_with, remove, rename_no_replace, replace, sync_dir};
-use super::resources::is_out_of_resources;
 use super::rights::Rights;
 use super::trial::{check_writable, try_out};
 use super::{calls, holder, label, owner, system};
@@ -157,16 +156,8 @@ impl OsDisk {
             log::warn!("other users may be able to lock {}: {error}", path.display());
         }
         let file = lock_file_of(path);
-        if file.exists() {
-            return match self.lock_without_writing(&file) {
-                Ok(file) => Ok(held_by(vec![file, dir])),
-                Err(error) if error.kind() == ErrorKind::Locked || is_out_of_resources(&error) => {
-                    Err(error)
-                }
-                // The file cannot be opened on a disk that is failing.
-                Err(_) if is_alone => Ok(held_by(vec![dir])),
-                Err(_) => Err(directory_locked(path)),
-            };
+        if self.identity(&file)?.is_some() {
+            return Ok(held_by(vec![self.lock_without_writing(&file)?, dir]));
         }
         if is_alone {
             return Ok(held_by(vec![dir]));

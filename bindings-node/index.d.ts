@@ -226,7 +226,7 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
    * popped. `range` is the dropped range; the next call continues after it.
    * @throws `SPANLOG_CORRUPT` if there is no valid record at the reader's position: see
    * {@link QueueReader.skipDamaged}.
-   * @throws `SPANLOG_OFFLINE` if the segment file of the next record is missing.
+   * @throws `SPANLOG_OFFLINE` if the file or the disk of the next record is missing.
    * @throws `SPANLOG_IO` if a disk operation failed.
    * @throws The reason of `signal` if it is aborted.
    */
@@ -278,6 +278,7 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
   stat(): ReaderStat;
   /**
    * Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
+   * It also skips offline records, which an acknowledgement then gives up for good.
    *
    * Returns `undefined` and skips nothing if the next record is valid, if there is none, or if the
    * next pop has to report dropped records first.
@@ -2949,7 +2950,10 @@ export interface QueueStat {
   end: bigint;
   /** Position before which all records are durable. */
   flushed: bigint;
-  /** Number of records pushed since the queue was created, without those lost in a power loss. */
+  /**
+   * Number of records pushed since the queue was created, without those lost in a power loss. It
+   * includes the numbers that were skipped after a crash without the last segment.
+   */
   pushed: number;
   /** Number of records kept because a reader has not acknowledged them. */
   records: number;

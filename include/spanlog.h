@@ -1076,7 +1076,7 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_reader(
  *   acknowledged a later record.
  * - SPANLOG_STATUS_CORRUPT: there is no valid record at the reader's position. See
  *   spanlog_reader_skip_damaged().
- * - SPANLOG_STATUS_OFFLINE: the segment file of the next record is missing.
+ * - SPANLOG_STATUS_OFFLINE: the file or the disk of the next record is missing.
  * - SPANLOG_STATUS_FULL: records in use hold all mappings (`max_maps`). Free some.
  * - SPANLOG_STATUS_CLOSED: the queue was closed, the reader was removed or its handle was freed,
  *   even during the call.
@@ -1150,6 +1150,7 @@ SPANLOG_API spanlog_status spanlog_reader_stat(
 
 /**
  * Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
+ * It also skips offline records, which an acknowledgement then gives up for good.
  * `from` and `to` can be NULL.
  *
  * Returns SPANLOG_STATUS_END and skips nothing if the next record is valid, if there is none, or

@@ -1505,7 +1505,7 @@ public:
         }).value();
         return info;
     }
-    /// Skips corrupt bytes up to the next valid record. Returns the skipped range, if there is one.
+    /// Skips corrupt bytes and offline records. Returns the skipped range, if there is one.
     std::optional<std::pair<std::uint64_t, std::uint64_t>> skip_damaged() {
         std::pair<std::uint64_t, std::uint64_t> range;
         const auto status = detail::called([&](auto error) {

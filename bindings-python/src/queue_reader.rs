@@ -64,7 +64,7 @@ impl QueueReader {
     ///     GoneError: The queue was full and dropped records that this call would have popped.
     ///         `range` is the dropped range; the next call continues after it.
     ///     CorruptError: There is no valid record at the reader's position. See skip_damaged.
-    ///     OfflineError: The segment file of the next record is missing.
+    ///     OfflineError: The file or the disk of the next record is missing. See skip_damaged.
     ///     FullError: Records in use hold all mappings (see the option max_maps).
     ///     StorageError: A disk operation failed.
     ///     ClosedError: The queue was closed or the reader was removed.
@@ -168,7 +168,7 @@ impl QueueReader {
         reports::report(py, &self.queue.call_briefly(|_| self.reader.stat())?)
     }
 
-    /// Skips corrupt bytes up to the next valid record.
+    /// Skips corrupt bytes and offline records up to the next valid record.
     ///
     /// Returns:
     ///     The skipped range of positions, in bytes, or None if the next record is valid or there

@@ -259,9 +259,11 @@ impl QueueWorld {
         let copy = self.mem.kill();
         let queue = self.try_open().map_err(|error| format!("open: {error}"))?;
         let stat = queue.stat().unwrap();
-        self.check_lost_disk(copy, stat.pushed)?;
+        self.check_lost_disk(copy, &stat)?;
         let len = self.options.segment_size;
-        self.backlog_segments = stat.end.get().div_ceil(len) - stat.start.get() / len;
+        // The segments within a bridge have no files.
+        let spanned = stat.end.get().div_ceil(len) - stat.start.get() / len;
+        self.backlog_segments = spanned.min(stat.segments);
         self.queue = Some(queue);
         self.check_recovered(power)?;
         self.faulted = false;
@@ -302,7 +304,7 @@ impl QueueWorld {
                 is_reopened: true,
             };
         }
-        self.verify()
+        self.verify(self.queue())
     }
 
     /// Returns how many records were ever pushed, according to the opened queue.
@@ -321,9 +323,13 @@ impl QueueWorld {
         Ok(total)
     }
 
-    fn verify(&mut self) -> Checked {
-        let found = self.queue().verify().map_err(|error| format!("verify: {error}"))?;
-        let records = self.queue().stat().unwrap().records;
+    fn verify(&self, queue: &Queue) -> Checked {
+        let found = queue.verify().map_err(|error| format!("verify: {error}"))?;
+        let records = queue.stat().unwrap().records;
+        let mut ranges = found.findings.iter().map(|finding| finding.range.clone().unwrap());
+        if !found.is_sound && ranges.all(|range| self.was_left_unflushed(range.start)) {
+            return Ok(());
+        }
         ensure!(found.is_sound, "corrupt records: {:?}", found.findings);
         ensure!(found.records == records, "{} valid records, expected {records}", found.records);
         Ok(())

@@ -797,7 +797,7 @@ class QueueStat:
         end: Position of the end of the newest record.
         flushed: Position before which all records are durable.
         pushed: Number of records pushed since the queue was created, without those lost in a power
-            loss.
+            loss. It includes the numbers that were skipped after a crash without the last segment.
         records: Number of records kept because a reader has not acknowledged them.
         bytes: Number of bytes from `start` to `end`, including record headers.
         dropped: Number of records dropped because the queue was full.

@@ -36,7 +36,7 @@ pub struct PopArgs {
     /// How long to wait for the next record if the queue is empty [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = quantity::parse_duration)]
     pub wait: Option<Duration>,
-    /// Skip corrupt ranges with a warning instead of failing
+    /// Give up corrupt and offline records with a warning instead of failing
     #[arg(long)]
     pub skip_damaged: bool,
     #[command(flatten)]
@@ -119,9 +119,13 @@ fn pop_batch(
         }) {
             Ok(1..) => return Ok(true),
             Ok(0) => {}
-            Err(error) if args.skip_damaged && error.kind() == ErrorKind::Corrupt => {
+            Err(error)
+                if args.skip_damaged
+                    && matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) =>
+            {
                 if let Some(range) = reader.skip_damaged()? {
-                    log::warn!("skipped corrupt bytes {}..{}: {error}", range.start, range.end);
+                    let kind = error.kind();
+                    log::warn!("skipped {kind} bytes {}..{}: {error}", range.start, range.end);
                 }
                 continue;
             }

@@ -73,7 +73,7 @@ impl Queue {
     /// * [`ErrorKind::Invalid`]: an option is out of range, `root` contains a store, or there is no
     ///   queue and `create` is false.
     /// * [`ErrorKind::Locked`]: the queue is already open in this or another process.
-    /// * [`ErrorKind::Offline`]: a directory or a segment file is missing.
+    /// * [`ErrorKind::Offline`]: a segment file is missing, or too many directories are.
     /// * [`ErrorKind::Foreign`]: a directory belongs to another queue or store.
     /// * [`ErrorKind::Version`]: a later release of spanlog wrote the queue.
     /// * [`ErrorKind::Corrupt`]: a file of the queue is corrupt.
@@ -299,6 +299,8 @@ impl Queue {
     ///   pushes and flushes then fail with [`ErrorKind::Poisoned`] until the queue is reopened.
     ///   Otherwise each push first repeats the flush, until that succeeds.
     /// * [`ErrorKind::Offline`]: a disk is not mounted. Each push first repeats the flush.
+    ///   Or the queue has left a dead disk with unflushed records, which are still kept. All others
+    ///   are durable then, and pushes continue.
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn flush(&self) -> Result<()> {
@@ -379,7 +381,7 @@ impl Queue {
     /// # Errors
     /// The first error that prevented a clean close, such as [`ErrorKind::Io`] or
     /// [`ErrorKind::Poisoned`]. The queue is closed nevertheless and recovers when it is next
-    /// opened.
+    /// opened. It also fails if [`Queue::flush`] would.
     pub fn close(&self) -> Result<()> {
         match self.inner.close() {
             Some(local) => local.close(),

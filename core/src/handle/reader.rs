@@ -51,7 +51,7 @@ impl QueueReader {
     ///   reader has acknowledged a later record.
     /// * [`ErrorKind::Corrupt`]: there is no valid record at the reader's position. See
     ///   [`QueueReader::skip_damaged`].
-    /// * [`ErrorKind::Offline`]: the segment file of the next record is missing.
+    /// * [`ErrorKind::Offline`]: the file or the disk of the next record is missing.
     /// * [`ErrorKind::Full`]: batches and records in use hold all
     ///   [mappings](crate::QueueOptions::max_maps). Drop some of them.
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
@@ -198,6 +198,7 @@ impl QueueReader {
     }
 
     /// Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
+    /// It also skips offline records, which an acknowledgement then gives up for good.
     ///
     /// Returns `None` and skips nothing if the next record is valid, if there is none, or if the
     /// next pop has to report dropped records first.

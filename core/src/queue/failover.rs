@@ -1,7 +1,8 @@
 //! Failover: moves the segments that are not durable yet off a disk that fails or is full.
 //!
 //! As in a store, a file is never flushed again after a failure, and its copy is only used if all
-//! records that were not durable are valid. Older segments stay where they are.
+//! records that were not durable are valid. Older segments stay where they are. So do these ones
+//! if they cannot be read, and the queue continues after a bridge.
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
@@ -12,13 +13,15 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::StoreFile;
 use spanlog_engine::log::LogState;
 
+use crate::queue::bridge::BridgeState;
+use crate::queue::frame::RecordBoundary;
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::tail::QueueTail;
 
 impl RecordQueue {
     /// Repeats `work`, which has failed with `error`, as long as the end of the queue can leave the
-    /// disk that is to blame.
+    /// disk that is to blame. That may advance the end.
     #[cold]
     pub fn fail_over(
         &self,
@@ -27,12 +30,8 @@ impl RecordQueue {
         mut work: impl FnMut(&mut QueueTail) -> Result<()>,
     ) -> Result<()> {
         let mut directories = self.directories.registry().directories;
-        while directories.len() > 1 && is_of_disk(&error) && !self.status.is(LogState::Poisoned) {
-            let Some(path) = error.path() else { break };
-            let Some(at) = directories
-                .iter()
-                .position(|row| path == row.path || path.parent() == Some(&row.path))
-            else {
+        while directories.len() > 1 && !self.status.is(LogState::Poisoned) {
+            let Some(at) = directories.iter().position(|row| is_to_blame(row, &error)) else {
                 break;
             };
             let directory = directories.swap_remove(at);
@@ -55,6 +54,13 @@ impl RecordQueue {
             log::debug!("cannot erase the data of a failed push yet: {cause}");
         }
         Err(error)
+    }
+
+    /// Returns the id of the directory whose disk has caused `error`, unless it is the only one.
+    pub fn directory_to_blame(&self, error: &Error) -> Option<u64> {
+        let directories = self.directories.registry().directories;
+        let found = directories.iter().find(|row| is_to_blame(row, error))?;
+        (directories.len() > 1).then_some(found.id)
     }
 
     /// Like [`QueueTail::erase_failed_push`], but waits for disks that hang.
@@ -101,13 +107,19 @@ impl RecordQueue {
         let mut copies = Vec::new();
         for segment in &segments {
             self.evict_for(segment);
-            copies.push(files.copy(segment, start.position..tail.end)?);
+            match files.copy(segment, start.position..tail.end) {
+                Err(error) if error.path() == Some(segment.path()) && is_of_disk(&error) => {
+                    return self.leave_behind(tail, durable);
+                }
+                copy => copies.push(copy?),
+            }
         }
         // After a failed flush, the system may drop pages. They never become valid again.
         let mut frames = ReadBuffer { is_wary: true, ..ReadBuffer::default() };
-        let found = self.find_end(&mut frames, durable, Published::until(tail.end))?.position;
-        if found < tail.end {
-            return Err(self.corrupt(found));
+        match self.find_end(&mut frames, durable, Published::until(tail.end)) {
+            Ok(found) if found.position == tail.end => {}
+            Err(error) if !is_of_disk(&error) => return Err(error),
+            _ => return self.leave_behind(tail, durable),
         }
         files.mark(id, &copies)?;
         tail.open.retain(|open| open.segment.directory() != id);
@@ -120,6 +132,30 @@ impl RecordQueue {
         }
         outcome.inspect_err(|error| self.fail(&format!("cannot move a segment: {error}")))
     }
+
+    /// Continues the queue after a bridge. Requires: the locks of `move_segments` are held.
+    fn leave_behind(&self, tail: &mut QueueTail, durable: RecordBoundary) -> Result<()> {
+        // With the durability `each`, no reader has seen the last push, so it can be repeated.
+        let end = if self.appended.load() == durable.position { durable } else { tail.boundary() };
+        let added = self.add_bridge(BridgeState::Unflushed, durable..end);
+        // If the bridge was saved after all, it would hide any further records before it.
+        let to = added.inspect_err(|error| self.fail(&format!("cannot save a bridge: {error}")))?;
+        log::warn!("records before {} are offline; pushes resume at {}", end.position, to.position);
+        tail.open.iter().for_each(|open| open.segment.close_file());
+        *tail = QueueTail::at(to);
+        self.preallocated.lock().clear();
+        self.remove_bridged_files();
+        self.allocated.reset(to.position);
+        self.appended.publish(to.position);
+        self.meta.lock().flushed = to;
+        self.flushed.publish(to.position);
+        Ok(())
+    }
+}
+
+fn is_to_blame(directory: &Directory, error: &Error) -> bool {
+    let Some(path) = error.path() else { return false };
+    is_of_disk(error) && (path == directory.path || path.parent() == Some(&directory.path))
 }
 
 fn is_of_disk(error: &Error) -> bool {

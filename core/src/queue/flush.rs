@@ -4,14 +4,14 @@
 //!
 //! A failure that may have lost written bytes poisons the queue, unless a failover succeeds. After
 //! any other one the flush can be repeated, and each push does so first: see
-//! [`RecordQueue::repeat_failed_flush`].
+//! [`RecordQueue::repeat_failed_flush`]. A failover may also leave records behind, which `flushed`
+//! then passes: see [`RecordQueue::check_durable`].
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::QueueFiles;
 use spanlog_engine::disk::{File, GAUGE_PERIOD_MS, Presence, is_out_of_resources, vanished};
 use spanlog_engine::engine::background::{Next, keep_pace};
 use spanlog_engine::error::{ErrorKind, Result};
@@ -316,8 +316,9 @@ impl RecordQueue {
         let elapsed_ms = now_ms.abs_diff(self.probed_ms.load(Ordering::Relaxed));
         if elapsed_ms >= PROBE_INTERVAL_MS && self.directories.drives().has_several() {
             self.probed_ms.store(now_ms, Ordering::Relaxed);
-            QueueFiles::of(&self.directories).adopt_returned(|id| self.ring.has_file_in(id));
+            self.adopt_returned();
             self.directories.probe_and_recover();
+            self.settle_bridges();
         }
     }
 

@@ -20,6 +20,7 @@ use crate::queue::frame::RecordBoundary;
 use crate::queue::local_reader::LocalReader;
 use crate::queue::open::{self, QueueRecovery};
 use crate::queue::options::{OnFull, QueueOptions};
+use crate::queue::read::is_skippable;
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::{QueueStat, ReaderStat};
@@ -103,7 +104,8 @@ impl LocalQueue {
 
     pub fn flush(&self) -> Result<()> {
         self.queue.check_open()?;
-        self.queue.persist()
+        self.queue.persist()?;
+        self.queue.check_durable(Position::ZERO..Position::MAX_STORED)
     }
 
     pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
@@ -121,13 +123,14 @@ impl LocalQueue {
         let queue = &self.queue;
         let (meta, end) = queue.lock_with_end();
         let start = meta.start;
+        let unflushed = meta.bridges.first_unflushed(start.position..end.position);
         QueueStat {
             start: start.position,
             end: end.position,
-            flushed: queue.flushed.load(),
+            flushed: unflushed.map_or(queue.flushed.load(), |range| range.start),
             pushed: end.number,
-            records: end.number.saturating_sub(start.number),
-            bytes: end.position.since(start.position),
+            records: meta.bridges.records(start..end),
+            bytes: meta.bridges.bytes(start..end),
             dropped: meta.dropped,
             segment_size: queue.options.segment_size,
             capacity_segments: queue.capacity(),
@@ -136,7 +139,7 @@ impl LocalQueue {
             readers: meta
                 .readers
                 .iter()
-                .map(|positions| ReaderStat::new(positions, start, end))
+                .map(|positions| ReaderStat::new(positions, &meta, end))
                 .collect(),
         }
     }
@@ -145,33 +148,40 @@ impl LocalQueue {
         let queue = &self.queue;
         queue.check_open()?;
         let visible = queue.appended.published();
-        let start = queue.meta.lock().start.position;
+        let start = queue.meta.lock().start;
         let mut at = start;
         let mut frames = ReadBuffer::default();
-        let mut report =
-            VerificationReport { range: start..visible.end(), ..VerificationReport::default() };
+        let mut report = VerificationReport {
+            range: start.position..visible.end(),
+            ..VerificationReport::default()
+        };
         if queue.options.read_only && self.recovery.meta_lost {
             let text = "the meta page is lost: all readers start at the oldest record again";
             let finding = Finding::new(FindingKind::File, queue.meta_path(), text);
             report.findings.push(finding.repairable_if(false));
         }
-        while at < visible.end() {
-            let read = queue.read_frame(&mut frames, at, visible);
-            if let Ok(Some(head)) = read {
-                report.records += 1;
-                at = RecordBoundary::after(&head).position;
-                continue;
-            }
+        while at.position < visible.end() {
+            let error = match queue.read_next(&mut frames, &mut at) {
+                Ok(None) => break,
+                Ok(Some(head)) => {
+                    report.records += 1;
+                    at = RecordBoundary::after(&head);
+                    continue;
+                }
+                Err(error) => error,
+            };
             // The record may have been acknowledged in the meantime, and its file reused.
-            let kept = queue.current_start()?.position;
+            let kept = queue.current_start()?;
             if at < kept {
                 at = kept;
                 continue;
             }
-            read?;
-            let next = queue.find_record(&mut frames, at)?.position;
-            if at >= queue.current_start()?.position {
-                report.findings.push(queue.corrupt_range(at, next));
+            if !is_skippable(&error) {
+                return Err(error);
+            }
+            let next = queue.find_record(&mut frames, at.position)?;
+            if at >= queue.current_start()? {
+                report.findings.push(queue.finding(&error, at.position, next.position));
             }
             at = next;
         }
@@ -230,7 +240,8 @@ impl LocalQueue {
         let outcome = if queue.options.read_only {
             Ok(())
         } else {
-            queue.persist().and_then(|()| queue.sync_meta(true))
+            let saved = queue.persist().and_then(|()| queue.sync_meta(true));
+            saved.and_then(|()| queue.check_durable(Position::ZERO..Position::MAX_STORED))
         };
         queue.meta.lock().close();
         // No call may change the files of the next opening.
@@ -270,7 +281,12 @@ impl RecordQueue {
         Ok(if has_more { Next::Again } else { next })
     }
 
-    fn corrupt_range(&self, from: Position, to: Position) -> Finding {
+    fn finding(&self, error: &Error, from: Position, to: Position) -> Finding {
+        if error.kind() == ErrorKind::Offline {
+            let path = error.path().unwrap_or(&self.root);
+            let finding = Finding::new(FindingKind::Missing, path, error.message());
+            return finding.repairable_if(false).with_range(from..to);
+        }
         let segment = self.ring.get(self.ring.number_of(from));
         let (path, base) = match &segment {
             Some(segment) => (segment.path(), segment.base()),

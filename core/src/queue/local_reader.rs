@@ -15,8 +15,9 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::queue::batch::QueueBatch;
 use crate::queue::frame::{FrameHead, RecordBoundary};
+use crate::queue::read::is_skippable;
 use crate::queue::read_buffer::ReadBuffer;
-use crate::queue::reader::Reader;
+use crate::queue::reader::{Reader, removed};
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::ReaderStat;
 
@@ -56,14 +57,17 @@ impl LocalReader {
         let start = meta.start;
         let progress = meta.progress(&self.reader)?;
         let acknowledged = progress.acknowledged;
-        let mut known = progress.skipped.iter().chain([&progress.next, &acknowledged, &start]);
-        if let Some(&found) = known.find(|boundary| boundary.position == end) {
+        let next = progress.next;
+        let known = progress.skipped.iter().chain([&next, &acknowledged, &start]);
+        if let Some(found) = known.copied().find(|boundary| boundary.position == end) {
             return Ok(Some(found));
         }
         if end < acknowledged.max(start).position {
             return Ok(Some(acknowledged));
         }
-        Ok(None)
+        // No record follows there that could tell the number.
+        let mut ends = meta.bridges.list.iter().map(|bridge| bridge.from);
+        Ok(ends.find(|boundary| boundary.position == end && *boundary < next))
     }
 
     /// Reads the boundary at `end`, which must be the end of a popped record.
@@ -91,23 +95,26 @@ impl LocalReader {
 
     pub fn stat(&self) -> Result<ReaderStat> {
         self.queue.check_open()?;
-        let (mut meta, end) = self.queue.lock_with_end();
-        let start = meta.start;
-        Ok(ReaderStat::new(meta.progress(&self.reader)?, start, end))
+        let (meta, end) = self.queue.lock_with_end();
+        let positions = meta.readers.iter().find(|one| Arc::ptr_eq(&one.reader, &self.reader));
+        Ok(ReaderStat::new(positions.ok_or_else(removed)?, &meta, end))
     }
 
     pub fn skip_damaged(&self) -> Result<Option<Range<Position>>> {
         let queue = &self.queue;
         let mut frames = self.open()?;
-        let visible = queue.appended.published();
-        let before = queue.meta.lock().progress(&self.reader)?.next;
-        let from = before.position;
-        if from < self.next_kept()?.position
-            || from >= visible.end()
-            || queue.read_frame(&mut frames, from, visible)?.is_some()
-        {
+        let mut meta = queue.meta.lock();
+        let next = meta.progress(&self.reader)?.next;
+        let mut before = meta.bridges.pass(next);
+        if before.position < meta.start.position {
             return Ok(None);
         }
+        drop(meta);
+        match queue.read_next(&mut frames, &mut before) {
+            Err(error) if is_skippable(&error) => {}
+            read => return read.map(|_| None),
+        }
+        let from = before.position;
         let next = queue.find_record(&mut frames, from)?;
         let mut meta = queue.meta.lock();
         let progress = meta.progress(&self.reader)?;
@@ -183,8 +190,7 @@ impl LocalReader {
     ) -> Result<usize> {
         debug_assert!(batch.is_empty(), "the limits apply to the whole batch");
         let mut frames = self.open()?;
-        let mut next = self.skip_dropped(&mut frames)?;
-        let visible = self.queue.appended.published();
+        let (mut next, mut visible) = self.skip_dropped(&mut frames)?;
         while batch.len() < max_records && next.position < visible.end() {
             match self.read_record(&mut frames, next, visible) {
                 Ok(head) => {
@@ -200,11 +206,12 @@ impl LocalReader {
                 Err(error) => {
                     // The record may have been dropped in the meantime and its file reused.
                     self.queue.current_start()?;
-                    let kept = self.skip_dropped(&mut frames)?;
+                    let (kept, readable) = self.skip_dropped(&mut frames)?;
                     if kept == next {
                         return Err(error);
                     }
                     next = kept;
+                    visible = readable;
                 }
             }
         }
@@ -219,24 +226,25 @@ impl LocalReader {
         Ok(batch.len())
     }
 
-    /// Moves past dropped records and returns the next record. Fails with `Gone` if any were
-    /// dropped that the reader would have read next; each range is reported once.
-    fn skip_dropped(&self, frames: &mut ReadBuffer) -> Result<RecordBoundary> {
+    /// Moves past dropped records and unused positions. Returns the next record, and what can be
+    /// read from there. Fails with `Gone` if records were dropped that the reader would have read
+    /// next; each range is reported once.
+    fn skip_dropped(&self, frames: &mut ReadBuffer) -> Result<(RecordBoundary, Published)> {
         let mut meta = self.queue.meta.lock();
         let start = meta.start;
-        let progress = meta.progress(&self.reader)?;
-        let next = progress.next;
-        if start.position <= next.position {
-            return Ok(next);
+        let before = meta.progress(&self.reader)?.next;
+        let next = meta.bridges.pass(before);
+        let kept = if start.position <= next.position { next } else { meta.bridges.pass(start) };
+        if kept != before {
+            meta.progress(&self.reader)?.next = kept;
+            frames.release_unless_covering(kept.position);
         }
-        progress.next = start;
-        frames.release_unless_covering(start.position);
-        // The positions differ only by unused bytes at the end of a segment.
-        if start.number <= next.number {
-            return Ok(start);
+        // The positions may differ only by unused bytes at the end of a segment.
+        if kept == next || start.number <= next.number {
+            return Ok((kept, self.queue.visible_from(&meta, kept.position)?));
         }
-        progress.reported = start;
-        let lost = start.number - next.number;
+        meta.progress(&self.reader)?.reported = start;
+        let lost = meta.bridges.records(next..start);
         let text =
             format!("the queue was full and dropped {lost} records before they were acknowledged");
         let range = next.position.get()..start.position.get();
@@ -252,9 +260,9 @@ impl LocalReader {
         at: RecordBoundary,
         visible: Published,
     ) -> Result<FrameHead> {
-        match self.queue.read_frame(frames, at.position, visible)? {
-            Some(head) if head.number == at.number => Ok(head),
-            _ => Err(self.queue.corrupt(at.position)),
+        match self.queue.read_frame(frames, at.position, visible) {
+            Ok(Some(head)) if head.number == at.number => Ok(head),
+            read => Err(self.queue.explain(frames, at.position, read.err())),
         }
     }
 }

@@ -20,6 +20,7 @@ use spanlog_engine::disk::slots::Slots;
 use spanlog_engine::disk::{Disk, File};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
+use crate::queue::bridge::Bridges;
 use crate::queue::frame::RecordBoundary;
 use crate::queue::reader::{Reader, ReaderPositions, removed};
 
@@ -42,6 +43,8 @@ pub struct Meta {
     pub dropped: u64,
     /// The readers, in the order of their creation.
     pub readers: Vec<ReaderPositions>,
+    /// They are saved in the registry, since the page has no room for them.
+    pub bridges: Bridges,
     /// Identity of the queue.
     pub identity: u64,
     /// None once the queue is closed, because another process may then write the file.
@@ -60,6 +63,7 @@ pub struct Meta {
 pub struct MetaVersion {
     changes: u64,
     flushed: Position,
+    writing: Position,
 }
 
 /// The bytes of `flushed` and `writing`. Recovery finds later records without them.
@@ -179,12 +183,17 @@ impl Meta {
     /// Returns the version of the page. Requires: it was just written.
     pub fn version(&self) -> MetaVersion {
         debug_assert!(!self.written.is_empty(), "the page was written");
-        MetaVersion { changes: self.changes, flushed: self.flushed.position }
+        MetaVersion { changes: self.changes, flushed: self.flushed.position, writing: self.writing }
     }
 
     /// Records that a version of the page is durable.
     pub fn set_synced(&mut self, version: MetaVersion) {
         self.synced = self.synced.max(version);
+    }
+
+    /// Returns the value of `writing` that is known to be durable.
+    pub fn synced_writing(&self) -> Position {
+        self.synced.writing
     }
 
     /// Returns true if the written page has changes that must become durable, such as an

@@ -6,8 +6,8 @@
 //! removed if it is not needed.
 //!
 //! `RecordQueue` is the shared state. `open`, `push`, `preallocate`, `flush`, `failover`,
-//! `shrink`, `read` and `readers` each add one activity to it. [`LocalQueue`] and [`LocalReader`]
-//! are what the public handles call.
+//! `offline`, `shrink`, `read` and `readers` each add one activity to it. [`LocalQueue`] and
+//! [`LocalReader`] are what the public handles call.
 //!
 //! # Lock order
 //!
@@ -17,6 +17,7 @@
 //! while it holds `tail`.
 
 mod batch;
+mod bridge;
 mod configure;
 mod eviction;
 mod failover;
@@ -26,6 +27,7 @@ mod live;
 mod local;
 mod local_reader;
 mod meta;
+mod offline;
 mod open;
 mod open_segment;
 mod options;

@@ -18,13 +18,14 @@ use spanlog_engine::disk::{
     Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::segment::Budget;
+use spanlog_engine::files::segment::{Budget, SegmentLocation};
 use spanlog_engine::files::{LOCK, QUEUE_META, discard};
 use spanlog_engine::log::{as_precaution, rewrite};
 use spanlog_engine::options::millis;
 use spanlog_engine::options::{OptionScope, Setting, Table};
 use spanlog_engine::read::retry_reading;
 
+use crate::queue::bridge::{BridgeState, Bridges};
 use crate::queue::frame::{RecordBoundary, frame_seed};
 use crate::queue::live::LiveOptions;
 use crate::queue::meta::Meta;
@@ -127,7 +128,11 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
         }
         // Record that the queue is open before anything is pushed.
         queue.sync_meta(false)?;
+        if let Err(error) = queue.forget_passed_bridges() {
+            log::debug!("cannot remove the bridges before the start yet: {error}");
+        }
     }
+    queue.settle_bridges();
     Ok(Opened { queue, recovery, lock })
 }
 
@@ -223,7 +228,12 @@ impl RecordQueue {
         let path = root.join(PRIVATE_DIR).join(QUEUE_META);
         let readable = Waiters::default();
         let open = if options.read_only { Meta::read } else { Meta::open };
-        let meta = open(disk.as_ref(), &path, identity, &readable)?;
+        let mut meta = open(disk.as_ref(), &path, identity, &readable)?;
+        meta.bridges = Bridges::decode(&directories.registry().queue_bridges).ok_or_else(|| {
+            Error::new(ErrorKind::Corrupt, "the registry has an invalid bridge").at(&root)
+        })?;
+        // The page is only written after a bridge is saved.
+        meta.flushed = meta.flushed.max(meta.bridges.end());
         // Without saved options, the meta page still knows the capacity.
         let keeps_capacity = policy.is_none() && !has_capacity && meta.capacity_segments > 0;
         if options.read_only || keeps_capacity {
@@ -280,11 +290,19 @@ impl RecordQueue {
         let mut inventory = QueueFiles::of(&self.directories).inventory(start)?;
         let start = self.current_start()?.position;
         let first = self.ring.base_of(self.ring.number_of(start));
-        inventory.check_not_emptied(first..self.flushed_boundary().position)?;
+        let bridges = self.meta.lock().bridges.clone();
+        for part in bridges.durable_parts(first..self.flushed_boundary().position) {
+            inventory.check_not_emptied(part)?;
+        }
         let segment_len = self.options.segment_size;
-        let is_free = |base: Position| base.get().saturating_add(segment_len) <= start.get();
+        let is_free = |found: &SegmentLocation| {
+            // A power failure can leave an empty file where nothing was flushed.
+            let bridge = bridges.next(found.base).filter(|one| one.durable.position <= found.base);
+            found.base.get().saturating_add(segment_len) <= start.get()
+                || found.len == 0 && bridge.is_some()
+        };
         let mut faults = std::mem::take(&mut inventory.faults);
-        if let Some(at) = faults.iter().position(|fault| !is_free(fault.found.base)) {
+        if let Some(at) = faults.iter().position(|fault| !is_free(&fault.found)) {
             return Err(faults.swap_remove(at).error);
         }
         if !self.options.read_only {
@@ -302,43 +320,63 @@ impl RecordQueue {
     /// the queue yet.
     fn recover(&self, found: &Inventory, recovery: &mut QueueRecovery) -> Result<()> {
         assert_eq!(self.appended.load(), Position::ZERO, "recovery precedes all pushes");
-        let start = self.find_start(recovery.meta_lost)?;
-        let durable = self.flushed_boundary().max(start);
-        self.check_segments_exist(start, durable)?;
-        let mut frames = ReadBuffer::default();
-        let end = self.find_end(&mut frames, durable, Published::all())?;
-        // Without a meta page, not even the start is known.
-        if frames.has_met_gap && !recovery.was_clean || self.meta.lock().capacity_segments == 0 {
-            QueueFiles::of(&self.directories).require_directories()?;
+        let files = QueueFiles::of(&self.directories);
+        if self.meta.lock().capacity_segments == 0 {
+            files.require_directories(Position::ZERO, "the meta page is lost too")?;
         }
-        drop(frames);
+        let start = self.find_start(recovery.meta_lost)?;
+        let mut durable = self.flushed_boundary().max(start);
+        let mut cut = self.end_of_offline_segments(start, durable)?;
+        let (mut end, mut bridge) = self.find_known_end(start, durable)?;
         assert!(end >= durable, "recovery keeps every durable record");
         recovery.found_records = end.number - durable.number;
+        if bridge == Some(BridgeState::Open) {
+            cut = self.bridge_end(end.position);
+        }
+        let directories = self.directories.registry().directories;
+        if cut > Position::ZERO
+            && let Err(error) = files.require_directories(start.position, "records may be there")
+        {
+            if directories.iter().all(|row| row.is_missing()) {
+                return Err(error);
+            }
+            log::warn!("continuing without a disk: {error}");
+        }
         if !self.options.read_only {
-            if !self.directories.drives().offline().is_empty() {
-                // A power failure must not bring back the need for a missing file.
+            if directories.iter().any(|row| row.is_missing() || row.cut.is_some()) {
+                // A power failure must not bring back the need for a file that is discarded.
                 self.meta.lock().file()?.sync()?;
             }
-            QueueFiles::of(&self.directories).discard_unused(found)?;
-            self.clean_tail(start, durable, end)?;
+            files.discard_unused(found, cut)?;
+            if bridge.is_none()
+                && let Err(error) = self.clean_tail(start, durable, end)
+            {
+                if !self.directory_to_blame(&error).is_some_and(|id| files.leave(id, &error)) {
+                    return Err(error);
+                }
+                bridge = Some(BridgeState::Unflushed);
+            }
+            if bridge.is_some() {
+                self.meta.lock().file()?.sync()?;
+            }
+        }
+        // Readers may be after the known records, but only those of an open bridge can return.
+        if bridge != Some(BridgeState::Open) {
+            recovery.clamped = self.clamp_readers(end);
+        }
+        if let Some(state) = bridge {
+            end = self.add_bridge(state, durable..end)?;
+            durable = end;
+        }
+        if !self.options.read_only {
             self.remove_excess_files(start, end)?;
         }
 
         let mut meta = self.meta.lock();
+        meta.bridges.opened_at = end.position;
         meta.capacity_segments = self.capacity();
         meta.flushed = durable;
         self.set_start(&mut meta, start);
-        // A reader before the start keeps its position, so that the dropped records are reported to
-        // it.
-        for positions in meta
-            .readers
-            .iter_mut()
-            .filter(|positions| positions.acknowledged.position > end.position)
-        {
-            recovery.clamped.push(positions.name().to_owned());
-            positions.acknowledged = end;
-            positions.next = end;
-        }
         drop(meta);
         self.appended.reset(end.position);
         self.flushed.reset(durable.position);
@@ -346,6 +384,58 @@ impl RecordQueue {
         *self.tail.lock() = QueueTail::at(end);
         self.schedule_flush(self.clock.now_ms());
         Ok(())
+    }
+
+    /// Returns the end of the records that can be found, and the bridge that has to follow if the
+    /// queue cannot continue there.
+    fn find_known_end(
+        &self,
+        start: RecordBoundary,
+        durable: RecordBoundary,
+    ) -> Result<(RecordBoundary, Option<BridgeState>)> {
+        let ring = &self.ring;
+        let was_clean = self.meta.lock().clean;
+        let mut frames = ReadBuffer::default();
+        let end = match self.find_end(&mut frames, durable, Published::all()) {
+            Err(error) if !self.options.read_only && self.directory_to_blame(&error).is_some() => {
+                self.tolerate_offline(&mut frames, durable.position, error)?;
+                let state = if was_clean { BridgeState::Settled } else { BridgeState::Open };
+                return Ok((durable, Some(state)));
+            }
+            found => found?,
+        };
+        let files = QueueFiles::of(&self.directories);
+        if !was_clean && frames.gap.is_some_and(|base| !files.missing_with(base).is_empty()) {
+            return Ok((end, Some(BridgeState::Open)));
+        }
+        let tail = ring.number_of(end.position);
+        let has_records = start.position.max(ring.base_of(tail)) < end.position;
+        Ok((end, (has_records && !ring.has(tail)).then_some(BridgeState::Settled)))
+    }
+
+    /// Moves the readers after `end` back to it, and returns their names. A reader before the start
+    /// keeps its position, so that the dropped records are reported to it.
+    fn clamp_readers(&self, end: RecordBoundary) -> Vec<String> {
+        let mut names = Vec::new();
+        for positions in &mut self.meta.lock().readers {
+            if positions.acknowledged.position > end.position {
+                names.push(positions.name().to_owned());
+                positions.acknowledged = end;
+                positions.next = end;
+            }
+        }
+        names
+    }
+
+    /// Forgets the bridges before which no reader and no file is left. Requires: the meta page is
+    /// durable, and no other thread uses the queue yet.
+    fn forget_passed_bridges(&self) -> Result<()> {
+        let first_file = self.ring.base_of(self.ring.first_from(0).unwrap_or(0));
+        let meta = self.meta.lock();
+        let readers = meta.readers.iter().map(|positions| positions.acknowledged.position);
+        let first = readers.fold(meta.start.position.min(first_file), Position::min);
+        drop(meta);
+        self.change_bridges(|bridges| bridges.list.retain(|bridge| first < bridge.to.position))
     }
 
     /// Returns the first record kept: from the meta page, or else the first valid one in the
@@ -360,24 +450,32 @@ impl RecordQueue {
         Ok(found.unwrap_or(start))
     }
 
-    /// Fails if a segment between the start and the last durable position is missing.
-    fn check_segments_exist(&self, start: RecordBoundary, durable: RecordBoundary) -> Result<()> {
+    /// Returns the position from which no missing directory has a record that is kept and before
+    /// `durable`. Fails if a durable segment is missing that none of them can have.
+    fn end_of_offline_segments(
+        &self,
+        start: RecordBoundary,
+        durable: RecordBoundary,
+    ) -> Result<Position> {
         let ring = &self.ring;
-        if start.position >= durable.position {
-            return Ok(());
-        }
-        let last = ring.number_of(Position::new(durable.position.get() - 1));
-        let missing = (ring.number_of(start.position)..=last).find(|&number| !ring.has(number));
-        match missing {
-            None => Ok(()),
-            Some(number) => {
-                QueueFiles::of(&self.directories).require_directories()?;
+        let bridges = self.meta.lock().bridges.clone();
+        let mut end = Position::ZERO;
+        for part in bridges.durable_parts(start.position..durable.position) {
+            let Some(last) = ring.numbers_of(part).rfind(|&at| !ring.has(at)) else { continue };
+            let base = ring.base_of(last);
+            end = ring.base_of(last + 1);
+            if QueueFiles::of(&self.directories).missing_with(base).is_empty() {
                 let text = "a segment file is missing; is one of the queue's directories offline?";
-                Err(Error::new(ErrorKind::Offline, text)
-                    .at(&self.root)
-                    .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()))
+                let error = Error::new(ErrorKind::Offline, text).at(&self.root);
+                return Err(error.with_range(base.get()..end.get()));
             }
         }
+        for bridge in bridges.list.iter().filter(|bridge| start < bridge.to) {
+            if bridge.is_open() || bridge.durable < bridge.from {
+                end = end.max(bridge.to.position);
+            }
+        }
+        Ok(end)
     }
 
     /// Removes everything after the end. These positions are reused, so leftover bytes must never

@@ -79,6 +79,7 @@ impl RecordQueue {
     fn preallocate_next(&self) -> Result<()> {
         let number = self.ring.number_of(self.allocated.load());
         debug_assert_eq!(self.ring.base_of(number), self.allocated.load(), "segments are whole");
+        self.raise_ceiling(self.allocated.load())?;
         let segment = match self.ring.get(number) {
             Some(segment) => segment,
             None => self.new_segment_on_healthy_disk(number)?,

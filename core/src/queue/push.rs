@@ -63,6 +63,7 @@ impl RecordQueue {
         // Also if the durability has become `each` since the records were written.
         if self.live.is_group() || self.live.is_each() {
             self.wait_flushed(pushed.position)?;
+            self.check_durable(start..pushed.position)?;
         }
         if pushed.number >= self.flush_at.load(Ordering::Relaxed) {
             self.flush_notifier.notify();
@@ -101,19 +102,23 @@ impl RecordQueue {
         self.status.check_not(LogState::Poisoned)?;
         // Checked under the lock: `close` waits for it.
         self.check_open()?;
-        let start = tail.end;
-        let end = self.end_after(start, bodies);
-        debug_assert!(end > start, "a push has at least one record");
-        self.check_space(start, end)?;
         let needs_flush = self.live.is_each() || self.live.is_group();
         if needs_flush && self.flushed.load() < tail.opened_at {
             // The segments of an earlier process need descriptors too: see `prepare_flush`.
             self.flush_before(tail.boundary(), Some(&mut tail))?;
         }
+        let mut start = tail.end;
+        let mut end = self.end_after(start, bodies);
+        debug_assert!(end > start, "a push has at least one record");
+        self.check_space(start, end)?;
         if let Err(error) = self.write_push(&mut tail, bodies, first_checksum, (end, needs_flush)) {
             self.fail_over(&mut tail, error, move |tail| {
+                let end = self.end_after(tail.end, bodies);
+                self.check_space(tail.end, end)?;
                 self.write_push(tail, bodies, first_checksum, (end, needs_flush))
             })?;
+            start = tail.end;
+            end = self.end_after(start, bodies);
         }
         if self.live.drops_oldest() {
             self.save_first_records(&mut tail, bodies);
@@ -124,8 +129,13 @@ impl RecordQueue {
         if self.live.is_each() {
             // Readers must see only durable records.
             self.flush_before(boundary, Some(&mut tail))?;
+            if tail.number < boundary.number {
+                // A bridge has left the records out.
+                drop(tail);
+                return self.try_push(bodies, first_checksum);
+            }
         }
-        self.appended.publish(boundary.position);
+        self.appended.publish(tail.end);
         if let Some(first) = tail.open.front()
             && first.segment.end() <= end
         {

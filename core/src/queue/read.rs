@@ -1,8 +1,11 @@
 //! Reads records from segments, whose files can be reused at any time.
 
+use std::ops::Range;
+
 use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
+use spanlog_engine::directory::QueueFiles;
 use spanlog_engine::disk::Access;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
@@ -10,13 +13,57 @@ use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::frame::{
     FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES, FrameHead, RecordBoundary, frame_start,
 };
+use crate::queue::meta::Meta;
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 
 /// Maximum memory that a reader keeps for the bodies of short records.
 const KEPT_BYTES: usize = 1 << 20;
 
+const OFFLINE_ADVICE: &str = "bring its disk back, or give the records up with skip_damaged";
+
+/// Returns true if [`RecordQueue::find_record`] continues after the cause of `error`.
+pub fn is_skippable(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
+}
+
 impl RecordQueue {
+    /// Returns what can be read from `at` on: the records up to the next bridge. The bytes after
+    /// them may look valid, but be those of a push that has failed or is incomplete.
+    ///
+    /// # Errors
+    /// `Offline` if a bridge begins at `at`. Requires: it is open then.
+    #[inline]
+    pub fn visible_from(&self, meta: &Meta, at: Position) -> Result<Published> {
+        let visible = self.appended.published();
+        let Some(bridge) = meta.bridges.next(at) else { return Ok(visible) };
+        if at == bridge.from.position {
+            return Err(self.offline(at..bridge.to.position));
+        }
+        let end = if at < bridge.from.position { bridge.from } else { bridge.to };
+        Ok(visible.min(Published::until(end.position)))
+    }
+
+    /// Moves `at` past unused positions, and returns the header of the record there, or `None` at
+    /// the end of the queue.
+    pub fn read_next(
+        &self,
+        frames: &mut ReadBuffer,
+        at: &mut RecordBoundary,
+    ) -> Result<Option<FrameHead>> {
+        let meta = self.meta.lock();
+        *at = meta.bridges.pass(*at);
+        let visible = self.visible_from(&meta, at.position)?;
+        drop(meta);
+        if at.position >= visible.end() {
+            return Ok(None);
+        }
+        match self.read_frame(frames, at.position, visible) {
+            Ok(Some(head)) => Ok(Some(head)),
+            read => Err(self.explain(frames, at.position, read.err())),
+        }
+    }
+
     /// Returns the header of the record that follows `at`, the end of the previous one. Returns
     /// None if there is no valid record that ends at or before the end of `visible`.
     ///
@@ -104,8 +151,10 @@ impl RecordQueue {
     #[inline(never)]
     fn map_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
         frames.current = None;
-        let Some(segment) = self.ring.get(self.ring.number_of(position)) else {
-            frames.has_met_gap = true;
+        frames.gap = None;
+        let number = self.ring.number_of(position);
+        let Some(segment) = self.ring.get(number) else {
+            frames.gap = Some(self.ring.base_of(number));
             return Ok(false);
         };
         // The process that writes the queue may remove the file, and needs its space then.
@@ -124,7 +173,7 @@ impl RecordQueue {
     }
 
     /// Returns the start of the first valid record at or after `from`, or None if there is none
-    /// before the end of `visible`.
+    /// before the end of `visible`. Passes segments that are offline.
     ///
     /// # Errors
     /// Same as [`RecordQueue::read_frame`].
@@ -137,11 +186,20 @@ impl RecordQueue {
         let mut at = Position::new(from.get().next_multiple_of(FRAME_ALIGN_BYTES));
         let end = visible.end().min(self.ring.base_of(self.ring.end()));
         while at < end {
-            if let Some(head) = self.read_frame(frames, at, visible)? {
-                let position = Position::new(head.position);
-                return Ok(Some(RecordBoundary { position, number: head.number }));
+            match self.read_frame(frames, at, visible) {
+                Ok(Some(head)) => {
+                    let position = Position::new(head.position);
+                    return Ok(Some(RecordBoundary { position, number: head.number }));
+                }
+                Ok(None) if frames.gap.take().is_none_or(|gap| at < gap) => {
+                    at += FRAME_ALIGN_BYTES;
+                    continue;
+                }
+                Ok(None) => {}
+                Err(error) => self.tolerate_offline(frames, at, error)?,
             }
-            at += FRAME_ALIGN_BYTES;
+            let Some(next) = self.ring.first_from(self.ring.number_of(at) + 1) else { break };
+            at = self.ring.base_of(next);
         }
         Ok(None)
     }
@@ -168,11 +226,25 @@ impl RecordQueue {
         Ok(end)
     }
 
-    /// Returns the first valid record at or after `from`, or the end of the queue.
+    /// Returns the first valid record at or after `from`, or else the next end of a bridge or of
+    /// the queue.
     pub fn find_record(&self, frames: &mut ReadBuffer, from: Position) -> Result<RecordBoundary> {
         // Loaded first: a record that is pushed in the meantime must be found, not skipped.
-        let end = self.end_boundary();
-        Ok(self.find_frame(frames, from, self.appended.published())?.unwrap_or(end))
+        let (meta, end) = self.lock_with_end();
+        let bridge = meta.bridges.next(from);
+        drop(meta);
+        let (from, end) = match bridge {
+            None => (from, end),
+            Some(bridge) if from < bridge.from.position => (from, bridge.from),
+            // Other disks may have records that were pushed after the missing ones.
+            Some(bridge) if bridge.is_open() => {
+                let next_segment = self.ring.number_of(bridge.from.position) + 1;
+                (from.max(self.ring.base_of(next_segment)), bridge.to)
+            }
+            Some(bridge) => return Ok(bridge.to),
+        };
+        let visible = self.appended.published().min(Published::until(end.position));
+        Ok(self.find_frame(frames, from, visible)?.unwrap_or(end))
     }
 
     /// Returns the record that a new reader would pop first.
@@ -180,35 +252,76 @@ impl RecordQueue {
         let mut frames = ReadBuffer::default();
         loop {
             let start = self.current_start()?;
-            let visible = self.appended.published();
-            if start.position >= visible.end() {
-                return Ok(None);
-            }
-            match self.read_frame(&mut frames, start.position, visible) {
+            let mut at = start;
+            match self.read_next(&mut frames, &mut at) {
+                Ok(None) => return Ok(None),
                 Ok(Some(head)) => {
                     let mut batch = QueueBatch::new();
                     batch.add(&head, &frames)?;
                     return Ok(batch.get(0));
                 }
                 // The record was acknowledged or dropped in the meantime.
-                _ if self.current_start()? != start => {}
-                Ok(None) => return Err(self.corrupt(start.position)),
+                Err(_) if self.current_start()? != start => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Returns the error for a position without a valid record.
-    pub fn corrupt(&self, at: Position) -> Error {
+    /// Fails unless the `error` of a read at `at` is that of a segment that is offline.
+    pub fn tolerate_offline(
+        &self,
+        frames: &mut ReadBuffer,
+        at: Position,
+        error: Error,
+    ) -> Result<()> {
+        let error = self.explain(frames, at, Some(error));
+        if error.kind() == ErrorKind::Offline { Ok(()) } else { Err(error) }
+    }
+
+    /// Returns the error for a read at `at` that has failed with `cause`, or found no valid record.
+    #[cold]
+    pub fn explain(&self, frames: &mut ReadBuffer, at: Position, cause: Option<Error>) -> Error {
         let ring = &self.ring;
         let number = ring.number_of(at);
-        match ring.get(number) {
-            Some(segment) => Error::new(ErrorKind::Corrupt, "no valid record at this position")
-                .at(segment.path())
-                .with_offset(at.get()),
-            None => Error::new(ErrorKind::Offline, "the segment file is missing")
-                .at(&self.root)
-                .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()),
+        if let Some(cause) = cause {
+            let Some(id) = self.directory_to_blame(&cause) else { return cause };
+            frames.release();
+            ring.unmap(id, ring.number_of(self.flushed.load()));
+            let Err(error) = QueueFiles::of(&self.directories).check_online(id) else {
+                return cause;
+            };
+            let range = cause.range().unwrap_or(at.get()..ring.base_of(number + 1).get());
+            return error.with_advice(OFFLINE_ADVICE).with_range(range);
         }
+        let bridge = self.meta.lock().bridges.at(at);
+        match (bridge, frames.gap.take(), ring.get(number)) {
+            (Some(bridge), ..) => self.offline(at..bridge.to.position),
+            (None, None, Some(segment)) => {
+                let error = Error::new(ErrorKind::Corrupt, "no valid record at this position");
+                error.at(segment.path()).with_offset(at.get())
+            }
+            (None, gap, _) => {
+                let base = gap.unwrap_or(ring.base_of(number));
+                self.offline(base..base + self.options.segment_size)
+            }
+        }
+    }
+
+    /// Returns the error for a `range` that lacks a file.
+    #[cold]
+    fn offline(&self, range: Range<Position>) -> Error {
+        let files = QueueFiles::of(&self.directories);
+        let ids = self.ring.directories_in(self.ring.numbers_of(range.clone()));
+        let mut checked = files.require_directories(range.start, "the next records may be there");
+        for row in self.directories.registry().directories {
+            if ids.contains(&row.id) && row.offline.is_some() {
+                let error = Error::new(ErrorKind::Offline, "the directory is offline");
+                checked = checked.and(Err(error.at(&row.path)));
+            }
+        }
+        let error = checked.err().unwrap_or_else(|| {
+            Error::new(ErrorKind::Offline, "the segment file is missing").at(&self.root)
+        });
+        error.with_advice(OFFLINE_ADVICE).with_range(range.start.get()..range.end.get())
     }
 }

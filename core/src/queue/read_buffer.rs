@@ -14,8 +14,8 @@ pub struct ReadBuffer {
     /// Offset of the last body in the mapping. None if it was copied to `gathered`.
     pub body_at: Option<u64>,
     pub gathered: Vec<u8>,
-    /// A read has needed a segment without a file.
-    pub has_met_gap: bool,
+    /// The base of the segment that the last read needed, if that has no file.
+    pub gap: Option<Position>,
     /// A disk has failed, so only the bytes of the records are touched, and only by a copy.
     pub is_wary: bool,
 }

@@ -125,7 +125,9 @@ impl RecordQueue {
     /// Sets the first record kept, and the end of the capacity accordingly.
     pub fn set_start(&self, meta: &mut Meta, start: RecordBoundary) {
         meta.start = start;
-        let end = self.ring.number_of(start.position) + self.capacity();
+        let first = self.ring.number_of(start.position);
+        let unused = meta.bridges.unused_segments(first, self.options.segment_size);
+        let end = first + unused + self.capacity();
         self.limit.store(self.ring.base_of(end).get(), Ordering::Release);
     }
 
@@ -157,7 +159,7 @@ impl RecordQueue {
             return Ok(true);
         }
         debug_assert!(boundary.position > start.position, "dropping records advances the start");
-        meta.dropped += boundary.number - start.number;
+        meta.dropped += meta.bridges.records(start..boundary);
         self.set_start(&mut meta, boundary);
         self.write_meta(&mut meta, false)?;
         // An idle reader must not keep a file in use whose records were dropped.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 
 use crate::queue::frame::RecordBoundary;
+use crate::queue::meta::Meta;
 use crate::queue::reader::ReaderPositions;
 
 /// Statistics of a [`Queue`](crate::Queue).
@@ -17,6 +18,7 @@ pub struct QueueStat {
     /// Position before which all records are durable.
     pub flushed: Position,
     /// Number of records pushed since the queue was created, without those lost in a power loss.
+    /// It includes the numbers that were skipped after a crash without the last segment.
     pub pushed: u64,
     /// Number of records kept because a reader has not acknowledged them.
     pub records: u64,
@@ -55,21 +57,18 @@ pub struct ReaderStat {
 }
 
 impl ReaderStat {
-    /// Returns the statistics of a reader. The queue contains the records from `start` to `end`.
-    pub(super) fn new(
-        positions: &ReaderPositions,
-        start: RecordBoundary,
-        end: RecordBoundary,
-    ) -> Self {
+    /// Returns the statistics of a reader of a queue that ends at `end`.
+    pub(super) fn new(positions: &ReaderPositions, meta: &Meta, end: RecordBoundary) -> Self {
+        let start = meta.start;
         let acknowledged = positions.acknowledged.max(start);
         let next = positions.next.max(start);
         Self {
             name: positions.name().to_owned(),
             acknowledged: acknowledged.position,
             reading: next.position,
-            records: end.number.saturating_sub(acknowledged.number),
-            unread_records: end.number.saturating_sub(next.number),
-            unread_bytes: end.position.since(next.position),
+            records: meta.bridges.records(acknowledged..end),
+            unread_records: meta.bridges.records(next..end),
+            unread_bytes: meta.bridges.bytes(next..end),
         }
     }
 }

@@ -4,7 +4,8 @@
 //! A queue has thousands of segments but uses only a few at a time. For the others, only the index
 //! of the directory is kept here, instead of a [`Segment`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -113,6 +114,15 @@ impl Ring {
         position.get() / self.segment_len
     }
 
+    /// Returns the numbers of the segments that contain a part of `range`.
+    #[must_use]
+    pub fn numbers_of(&self, range: Range<Position>) -> Range<u64> {
+        if range.is_empty() {
+            return 0..0;
+        }
+        self.number_of(range.start)..range.end.get().div_ceil(self.segment_len)
+    }
+
     /// Returns the position of the first byte of a segment.
     #[must_use]
     pub fn base_of(&self, number: u64) -> Position {
@@ -149,10 +159,10 @@ impl Ring {
         self.files.lock().end()
     }
 
-    /// Adds an existing file after all others.
+    /// Adds an existing file. Requires: its segment has none.
     pub fn add_existing(&self, base: Position, directory: u64) {
         let directory = self.index_of(directory);
-        self.files.lock().push(self.number_of(base), directory);
+        self.files.lock().directories.insert(self.number_of(base), directory);
     }
 
     /// Adds a new segment after all others.
@@ -173,11 +183,47 @@ impl Ring {
         files.activate(number, copy);
     }
 
-    /// Returns true if the directory `id` has one of the files.
+    /// Returns the first segment from `number` on that has a file.
     #[must_use]
-    pub fn has_file_in(&self, id: u64) -> bool {
-        let directory = self.index_of(id);
-        self.files.lock().directories.values().any(|other| *other == directory)
+    pub fn first_from(&self, number: u64) -> Option<u64> {
+        self.files.lock().directories.range(number..).next().map(|(number, _)| *number)
+    }
+
+    /// Returns the ids of the directories that have the files of these segments.
+    #[must_use]
+    pub fn directories_in(&self, numbers: Range<u64>) -> BTreeSet<u64> {
+        let files = self.files.lock();
+        let known = self.directories.lock();
+        files.directories.range(numbers).map(|(_, at)| known[usize::from(*at)].0).collect()
+    }
+
+    /// Returns the id of the directory that has the file of a segment.
+    #[must_use]
+    pub fn directory_of(&self, number: u64) -> Option<u64> {
+        self.directories_in(number..number + 1).pop_first()
+    }
+
+    /// Closes and unmaps the unused files before `below` in the directory `id`. The mappings of a
+    /// dead disk never work again, and keep it from being unmounted.
+    pub fn unmap(&self, id: u64, below: u64) {
+        self.files.lock().active.retain(|number, segment| {
+            *number >= below || segment.directory() != id || is_held(segment)
+        });
+    }
+
+    /// Removes the files of segments that are never used again, now or when their disks allow it.
+    pub fn discard(&self, numbers: Range<u64>) {
+        let drives = self.owner.drives();
+        let mut files = self.files.lock();
+        while let Some((&number, &directory)) = files.directories.range(numbers.start..).next()
+            && number < numbers.end
+        {
+            let SegmentLocation { directory: id, path, .. } = self.location(number, directory);
+            files.remove(number);
+            if !drives.is_ready(id) || drives.remove_path(id, &path).is_err() {
+                drives.remove_later(id, &path, Removal::Incomplete);
+            }
+        }
     }
 
     /// Leaves the unused files before `below` in the directory `id` to the next check of that

@@ -12,7 +12,7 @@ use crate::queue::open_segment::OpenSegment;
 /// The end of the queue. Protected by its lock.
 #[derive(Debug, Default)]
 pub struct QueueTail {
-    /// End of the queue when this process opened it.
+    /// End of the queue when this process opened it, or after its last bridge.
     pub opened_at: Position,
     pub end: Position,
     pub number: u64,

@@ -1,10 +1,12 @@
 //! Faults of a whole disk, which last until they are ended or the queue is reopened.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::{ErrorKind, Queue};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::report::QueueStat;
+use spanlog::{ErrorKind, Position, Queue};
 
 use super::{Checked, QueueWorld, ROOT, UNLIMITED_BYTES, ensure};
 use crate::fault_disk::{Conditions, FaultDisk};
@@ -75,8 +77,8 @@ impl QueueWorld {
     }
 
     /// Takes a disk from a `copy` of the closed queue, before its opening or after it. Checks that
-    /// it continues after its `pushed` records, and has all of them when the disk is back.
-    pub(super) fn check_lost_disk(&self, copy: MemDisk, pushed: u64) -> Checked {
+    /// it continues after the `expected` records, and has all of them when the disk is back.
+    pub(super) fn check_lost_disk(&self, copy: MemDisk, expected: &QueueStat) -> Checked {
         if self.dirs.len() == 1 {
             return Ok(());
         }
@@ -84,30 +86,50 @@ impl QueueWorld {
         let mut rng = self.rng.clone();
         let dir = &self.dirs[rng.usize(..self.dirs.len())];
         let options = self.options.clone().capacity(64 * self.options.segment_size).max_maps(64);
-        let open =
-            |disk: Arc<dyn Disk>| Queue::open_on(disk, self.clock.clone(), ROOT, options.clone());
+        let clock = Arc::new(Clock::manual(self.clock.now_ms()));
+        let open = |disk: Arc<dyn Disk>| Queue::open_on(disk, clock.clone(), ROOT, options.clone());
+        let was_flushed = expected.flushed == expected.end && unflushed_ranges(&copy).is_empty();
         let mem = Arc::new(copy);
         let disk = Arc::new(FaultDisk::new(mem.clone()));
         let unmounted = rng.bool().then(|| dir.clone());
         disk.set_conditions(Conditions { unmounted: unmounted.clone(), ..Conditions::default() });
         let queue = match open(disk.clone()) {
-            Err(error) if error.kind() == ErrorKind::Offline && unmounted.is_some() => {
+            // Another disk has failed before, and still has the old file of a segment.
+            Err(error) if error.message().contains("a newer copy") && unmounted.is_some() => {
                 return Ok(());
             }
             opened => opened.map_err(|error| format!("open a copy: {error}"))?,
         };
-        let push = |len| queue.push(&vec![7; len]).and_then(|_| queue.flush());
-        push(1).map_err(|error| format!("push to a copy: {error}"))?;
+        let push = |len| queue.push(&vec![7; len]).and_then(|end| queue.flush().map(|()| end));
+        let end = push(1).map_err(|error| format!("push to a copy: {error}"))?;
+        ensure!(end > expected.end, "without {dir:?}, the position {end} is used again");
         disk.kill_disk(dir);
         for _ in 0..4 {
             push(rng.usize(..6000)).map_err(|error| format!("push without {dir:?}: {error}"))?;
         }
-        let crashed = Arc::new(mem.crash(&mut || rng.bool()));
+        if unmounted.is_some() && rng.bool() {
+            disk.heal();
+            disk.set_conditions(Conditions::default());
+            clock.advance(60_000);
+            queue.run().map_err(|error| format!("run with {dir:?} again: {error}"))?;
+            self.check_returned(&queue, expected.records + 5)?;
+        }
+        // Records that a kill has left unflushed can only be flushed once their disk is back.
+        let is_durable = was_flushed || unflushed_ranges(&mem).is_empty();
+        let crashed = Arc::new(if is_durable { mem.crash(&mut || rng.bool()) } else { mem.kill() });
         let whole = open(crashed).map_err(|error| format!("open with {dir:?} again: {error}"))?;
-        let found = whole.stat().unwrap().pushed;
-        ensure!(found == pushed + 5, "without {dir:?}, {pushed} + 5 records became {found}");
-        ensure!(whole.verify().is_ok_and(|report| report.is_sound), "{dir:?} has returned corrupt");
-        Ok(())
+        self.check_returned(&whole, expected.records + 5)
+    }
+
+    fn check_returned(&self, queue: &Queue, expected: u64) -> Checked {
+        let found = queue.stat().unwrap().records;
+        ensure!(found == expected, "without a disk, {expected} records became {found}");
+        self.verify(queue).map_err(|what| format!("after the return of a disk: {what}"))
+    }
+
+    /// Returns true if the record at `position` was unflushed when its disk became unreadable.
+    pub(super) fn was_left_unflushed(&self, position: Position) -> bool {
+        unflushed_ranges(&self.mem).iter().any(|range| range.contains(&position.get()))
     }
 
     /// Ends all faults, also the planned ones.
@@ -144,4 +166,19 @@ impl QueueWorld {
         }
         self.record_push(vec![body], outcome)
     }
+}
+
+/// Returns the ranges of the bridges in the registry that may have records which are not durable.
+fn unflushed_ranges(mem: &MemDisk) -> Vec<Range<u64>> {
+    let registry = mem.read(&Path::new(ROOT).join(".spanlog/store")).unwrap().unwrap();
+    let mut ranges = Vec::new();
+    for line in String::from_utf8(registry).unwrap().lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        if let ["queue_bridge", state, durable, _, from, _, to, _] = words[..] {
+            let end = if state == "open" { to } else { from };
+            ranges.push(durable.parse().unwrap()..end.parse().unwrap());
+        }
+    }
+    ranges.retain(|range| !range.is_empty());
+    ranges
 }

@@ -93,7 +93,8 @@ impl QueueWorld {
     fn check_flushes_keep_up(&self) -> Checked {
         let flushed = self.queue().stat().unwrap().flushed;
         let due = self.due;
-        ensure!(flushed >= due, "a push succeeded, but the queue is flushed to {flushed} of {due}");
+        let keeps_up = flushed >= due || self.was_left_unflushed(flushed);
+        ensure!(keeps_up, "a push succeeded, but the queue is flushed to {flushed} of {due}");
         Ok(())
     }
 
@@ -119,7 +120,9 @@ impl QueueWorld {
                     ErrorKind::Poisoned => pushed > self.entries.len() + self.uncertain.len(),
                     _ => has_written || pushed > self.entries.len(),
                 };
-                if may_be_stored {
+                if error.message().starts_with("records are not durable") {
+                    self.entries.extend(entries);
+                } else if may_be_stored {
                     self.uncertain = entries;
                 }
             }
@@ -190,11 +193,30 @@ impl QueueWorld {
                 ensure!(!self.held.is_empty() || self.note_faults(), "pop: {error}");
                 Ok(())
             }
-            _ => {
-                ensure!(self.note_faults(), "pop: {error}");
-                Ok(())
-            }
+            _ if self.note_faults() => Ok(()),
+            _ => self.skip_unflushed(at, error),
         }
+    }
+
+    fn reading_position(&self, at: usize) -> Position {
+        self.reader(at).and_then(|reader| reader.stat()).unwrap().reading
+    }
+
+    /// Checks that the record at which reader `at` has failed was never durable, and skips it.
+    fn skip_unflushed(&mut self, at: usize, error: &Error) -> Checked {
+        let reader = self.reader(at).map_err(|error| error.to_string())?;
+        ensure!(self.was_left_unflushed(self.reading_position(at)), "pop: {error}");
+        self.release()?;
+        let skipped = reader.skip_damaged();
+        ensure!(matches!(skipped, Ok(Some(_))) || self.note_faults(), "skip: {skipped:?}");
+        let unread = reader.stat().unwrap().unread_records;
+        let reading = (self.queue().stat().unwrap().pushed - unread) as usize;
+        // Only popped records can be acknowledged.
+        for entry in &mut self.entries[self.readers[at].reading..reading] {
+            entry.end = None;
+        }
+        self.readers[at].reading = reading;
+        Ok(())
     }
 
     /// Checks reader `at` after it was notified that the queue now starts at `start`.
@@ -205,7 +227,8 @@ impl QueueWorld {
             Ok(None) => self.entries.len(),
             Err(error) => {
                 let is_held = error.kind() == ErrorKind::Full && !self.held.is_empty();
-                ensure!(is_held || self.note_faults(), "peek at {start}: {error}");
+                let is_lost = self.was_left_unflushed(self.reading_position(at));
+                ensure!(is_held || is_lost || self.note_faults(), "peek at {start}: {error}");
                 let stat = self.queue().stat().unwrap();
                 (stat.pushed - stat.records) as usize
             }

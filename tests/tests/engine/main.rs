@@ -37,6 +37,7 @@ mod parked;
 mod policy;
 mod queue_corruption;
 mod queue_disks;
+mod queue_offline;
 mod queue_simulation;
 mod races;
 mod recovery;

@@ -580,6 +580,7 @@ fn new_registry(options: &Options) -> Registry {
         directories: Vec::new(),
         lost: Vec::new(),
         doubtful: Vec::new(),
+        queue_bridges: Vec::new(),
         bridged: Vec::new(),
         unsealed: Vec::new(),
         min_id: 0,

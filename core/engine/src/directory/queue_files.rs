@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::cut::{apply_cuts, cut_missing};
-use crate::directory::directories::{Directories, check_present};
+use crate::directory::directories::Directories;
 use crate::directory::inventory::Inventory;
 use crate::directory::leftovers::Removal;
 use crate::directory::registry::{Abandoned, Registry};
 use crate::directory::retention::Directory;
 use crate::directory::watermarks::SavedWatermarks;
 use crate::disk::slots::Slots;
-use crate::disk::{Entry, HEAD_BYTES, lacks_space};
+use crate::disk::{Entry, EntryKind, HEAD_BYTES, lacks_space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::parse_segment_name;
 use crate::files::segment::{Segment, SegmentLocation};
@@ -41,37 +41,92 @@ impl<'a> QueueFiles<'a> {
     /// # Errors
     /// `Offline` if a missing directory may have the copy of one of them.
     pub fn inventory(&self, start: Position) -> Result<Inventory> {
-        let Some(mut saved) = self.read_marks()? else { return self.directories.inventory(None) };
-        // Gaps between free files are normal, so no file counts as truncated.
-        saved.flushed = Position::MAX_STORED;
+        let mut saved = self.read_marks()?;
+        if let Some(saved) = &mut saved {
+            // Gaps between free files are normal, so no file counts as truncated.
+            saved.flushed = Position::MAX_STORED;
+        }
         let Registry { directories, segment_len, .. } = self.directories.registry();
         let disk = self.directories.disk.as_ref();
         let none = Abandoned::default();
-        let found = Inventory::collect(disk, &directories, Some(segment_len), Some(&saved), &none)?;
-        let mut needed = found.segments.iter().filter(|one| start < one.base + one.len);
-        if needed.any(|one| saved.has_failed(one.directory, one.base)) {
-            self.require_directories()?;
+        let mut found = match &saved {
+            Some(_) => {
+                Inventory::collect(disk, &directories, Some(segment_len), saved.as_ref(), &none)?
+            }
+            None => self.directories.inventory(None)?,
+        };
+        let is_free = |one: &SegmentLocation| one.base + one.len <= start;
+        for one in found.segments.iter().filter(|one| !is_free(one)) {
+            if saved.as_ref().is_some_and(|saved| saved.has_failed(one.directory, one.base)) {
+                self.require_directories(one.base, "a newer copy of a segment may be there")?;
+            }
         }
+        // A free file that recovery has missed may have records whose positions are used again.
+        let has_cut = |id| directories.iter().any(|row| row.id == id && row.cut.is_some());
+        let missed = found.segments.extract_if(.., |one| is_free(one) && has_cut(one.directory));
+        found.failed_segments.extend(missed);
         Ok(found)
     }
 
-    /// Fails with `Offline` if a directory is missing, unless an earlier opening has done without.
-    pub fn require_directories(&self) -> Result<()> {
-        let mut directories = self.directories.all();
-        directories.retain(|row| row.cut.is_none());
-        check_present(&directories, "records of the queue may be there")
+    /// Returns the directories that were never listed, and may have the segment at `base`.
+    #[must_use]
+    pub fn missing_with(&self, base: Position) -> Vec<Directory> {
+        let mut rows = self.directories.registry().directories;
+        rows.retain(|row| self.directories.drives.is_unlisted(row.id) && !row.is_cut(base));
+        rows
     }
 
-    /// Keeps the files that were replaced, and those of missing directories, out of the queue.
-    /// Requires: it is being opened for writing, and durably needs none of them.
-    pub fn discard_unused(&self, inventory: &Inventory) -> Result<()> {
+    /// Fails with `Offline`, and names them, if there are such directories. `why` says what needs
+    /// them.
+    pub fn require_directories(&self, base: Position, why: &str) -> Result<()> {
+        let missing = self.missing_with(base);
+        let Some((first, others)) = missing.split_first() else { return Ok(()) };
+        let cause = first.offline.as_deref().unwrap_or_default();
+        let mut text = format!("a directory of the queue is offline: {cause}");
+        for other in others {
+            text += &format!("; so is {}", other.path.display());
+        }
+        Err(Error::new(ErrorKind::Offline, format!("{text}; {why}")).at(&first.path))
+    }
+
+    /// Checks the directory `id` now, and fails with `Offline` if it is sick.
+    pub fn check_online(&self, id: u64) -> Result<()> {
+        let Some(drive) = self.directories.drives.drive(id) else { return Ok(()) };
+        if drive.is_online() {
+            self.directories.probe();
+        }
+        if drive.is_online() { Ok(()) } else { Err(drive.offline_error()) }
+    }
+
+    /// Replaces [`Registry::queue_bridges`]. After an error, an opening may find either list.
+    pub fn save_bridges(&self, bridges: &[String]) -> Result<()> {
+        if self.directories.registry().queue_bridges == bridges {
+            return Ok(());
+        }
+        self.directories.drives.check_root()?;
+        let change = self.directories.begin_change()?;
+        change.save_registry(|registry| registry.queue_bridges = bridges.to_vec())
+    }
+
+    /// Keeps the files that were replaced out of the queue, and those of missing directories from
+    /// `cut` on. Requires: it is being opened for writing, and durably needs none of them.
+    pub fn discard_unused(&self, inventory: &Inventory, cut: Position) -> Result<()> {
         let directories = self.directories;
         if !directories.drives.offline().is_empty() {
-            cut_missing(directories, Position::ZERO);
+            cut_missing(directories, cut);
             directories.write_with_reserve(|| directories.persist())?;
         }
-        apply_cuts(directories);
-        let Some(mut saved) = self.read_marks()? else { return Ok(()) };
+        self.remove_replaced(inventory)?;
+        self.apply_cuts();
+        Ok(())
+    }
+
+    fn remove_replaced(&self, inventory: &Inventory) -> Result<()> {
+        let directories = self.directories;
+        let saved = self.read_marks()?;
+        if saved.is_none() && inventory.failed_segments.is_empty() {
+            return Ok(());
+        }
         // A killed process may have left the name of a copy, or a removal, in the cache.
         let mut unsettled = Vec::new();
         for row in directories.registry().directories {
@@ -89,22 +144,63 @@ impl<'a> QueueFiles<'a> {
                 unsettled.push(old.directory);
             }
         }
+        let Some(mut saved) = saved else { return Ok(()) };
         saved.failed_segments.retain(|(id, _)| unsettled.contains(id));
         self.write_marks(&saved)
     }
 
-    /// Takes the directories back that have returned, unless `is_in_use` for their ids. They get
-    /// new segments once all their files are removed.
-    pub fn adopt_returned(&self, is_in_use: impl Fn(u64) -> bool) {
+    /// Takes the directories back that have returned, unless `is_in_use` for their ids. `adopt`
+    /// gets the bases of their files that fill gaps in `kept`. They get new segments once the files
+    /// that the queue does not use are removed. `is_in` returns whether the queue's file for a base
+    /// is in a directory, or `None` if it has none.
+    pub fn adopt_returned(
+        &self,
+        kept: Range<Position>,
+        is_in_use: impl Fn(u64) -> bool,
+        is_in: impl Fn(u64, Position) -> Option<bool>,
+        adopt: impl Fn(u64, &[Position]),
+    ) {
         let drives = &self.directories.drives;
         let check = |row: &Directory, entries: &[Entry]| {
-            let files = entries.iter().filter(|entry| parse_segment_name(&entry.name).is_some());
-            let paths: Vec<_> = files.map(|entry| row.path.join(&entry.name)).collect();
-            if is_in_use(row.id) { None } else { Some((row.id, paths)) }
+            let saved = self.read_marks().ok()?.unwrap_or_default();
+            let mut bases = Vec::new();
+            let mut unused = Vec::new();
+            for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
+                let Some(base) = parse_segment_name(&entry.name) else { continue };
+                match is_in(row.id, base) {
+                    Some(true) => {}
+                    None if kept.contains(&base) && !row.is_cut(base) && entry.len > 0 => {
+                        let len = drives.segment_len();
+                        let may_have_copy = saved.has_failed(row.id, base)
+                            && self.missing_with(base).iter().any(|other| other.id != row.id);
+                        if may_have_copy || entry.len != len || !base.get().is_multiple_of(len) {
+                            return None;
+                        }
+                        bases.push(base);
+                    }
+                    _ => unused.push(row.path.join(&entry.name)),
+                }
+            }
+            if is_in_use(row.id) { None } else { Some((row.id, bases, unused)) }
         };
-        self.directories.adopt_returned(check, |(id, paths)| {
-            paths.iter().for_each(|path| drives.remove_later(id, path, Removal::Incomplete));
+        self.directories.adopt_returned(check, |(id, bases, unused)| {
+            unused.iter().for_each(|path| drives.remove_later(id, path, Removal::Incomplete));
+            adopt(id, &bases);
         });
+        self.apply_cuts();
+    }
+
+    /// Applies the cuts once the free files are removed too: only a cut tells an opening that they
+    /// must not be reused.
+    fn apply_cuts(&self) {
+        let drives = &self.directories.drives;
+        for row in self.directories.registry().directories.iter().filter(|row| row.cut.is_some()) {
+            let Some(drive) = drives.drive(row.id) else { continue };
+            let paths = drive.with_leftovers(|leftovers| leftovers.blocking());
+            if paths.iter().any(|path| drives.remove_path(row.id, path).is_err()) {
+                return;
+            }
+        }
         apply_cuts(self.directories);
     }
 
@@ -136,6 +232,7 @@ impl<'a> QueueFiles<'a> {
     }
 
     /// Returns a durable file without a name in another directory, with the `bytes` of `old`.
+    /// An error has the path of `old` if they cannot be read.
     pub fn copy(&self, old: &Arc<Segment>, bytes: Range<Position>) -> Result<Arc<Segment>> {
         let base = old.base();
         let avoided = [old.directory()];
@@ -147,7 +244,8 @@ impl<'a> QueueFiles<'a> {
         }
         let end = bytes.end.min(old.end()).since(base);
         for at in (bytes.start.since(base)..end).step_by(CHUNK_BYTES as usize) {
-            file.write_at(at, &old.map()?.read_chunk(at..end.min(at + CHUNK_BYTES))?)?;
+            let chunk = old.map().and_then(|map| map.read_chunk(at..end.min(at + CHUNK_BYTES)));
+            file.write_at(at, &chunk.map_err(|error| error.at(old.path()))?)?;
         }
         file.sync()?;
         Ok(copy)

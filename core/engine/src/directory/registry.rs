@@ -36,6 +36,8 @@ pub struct Registry {
     pub segment_len: u64,
     /// Length of every consume queue file in bytes.
     pub queue_file_len: u64,
+    /// The bridges of a record queue, which encodes and checks them.
+    pub queue_bridges: Vec<String>,
     /// The segment directories, in the order in which they were given. Only their ids, roles,
     /// paths and cuts are saved.
     pub directories: Vec<Directory>,
@@ -168,6 +170,9 @@ impl Registry {
                 writeln!(text, "cut {id} {cut}").expect("writing to a String cannot fail");
             }
         }
+        for bridge in &self.queue_bridges {
+            writeln!(text, "queue_bridge {bridge}").expect("writing to a String cannot fail");
+        }
         if self.min_id > 0 {
             writeln!(text, "min_id {}", self.min_id).expect("writing to a String cannot fail");
         }
@@ -230,6 +235,7 @@ impl Registry {
             store,
             segment_len,
             queue_file_len,
+            queue_bridges: vec![],
             directories: vec![],
             min_id: 0,
             lost: vec![],
@@ -250,6 +256,7 @@ impl Registry {
                         directory_and_number(&mut registry.directories, text)?;
                     directory.cut_number = number;
                 }
+                ("queue_bridge", text) => registry.queue_bridges.push(text.to_owned()),
                 ("lost", range) => registry.lost.push(lost_range(range)?),
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
                 ("bridged", range) => registry.bridged.push(lost_range(range)?),
@@ -406,6 +413,7 @@ mod tests {
             queue_file_len,
             directories,
             lost,
+            queue_bridges: Vec::new(),
             bridged: Vec::new(),
             unsealed: Vec::new(),
             doubtful,

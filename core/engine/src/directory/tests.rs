@@ -29,6 +29,7 @@ fn registry(paths: &[&str]) -> Registry {
         directories,
         lost: Vec::new(),
         doubtful: Vec::new(),
+        queue_bridges: Vec::new(),
         bridged: Vec::new(),
         unsealed: Vec::new(),
         min_id: 0,

@@ -8,7 +8,7 @@ use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
-use spanlog::{CursorOptions, ErrorKind, Message, QueueOptions, ReadLimits};
+use spanlog::{CursorOptions, ErrorKind, Message, ReadLimits};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -228,16 +228,6 @@ fn changes_on_an_offline_disk_outlive_a_later_change() {
     let store = open(&mem, bare_options()).unwrap();
     assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
     known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
-}
-
-#[test]
-fn a_record_queue_opens_without_a_disk() {
-    let machine = Machine::default();
-    let options = QueueOptions::new().segment_size(4096).directory("/d0").directory("/d1");
-    machine.open_queue(options.clone()).push(&[7; 8000]).unwrap();
-    machine.set_unmounted(Some(Path::new("/d1")));
-    let opened = spanlog::Queue::open_on(machine.disk, machine.clock, ROOT, options);
-    known_fault("missing-disk-stops-a-record-queue", opened.is_ok());
 }
 
 /// No probe has ended the segment in between.

@@ -9,6 +9,24 @@ use spanlog::{Error, ErrorKind};
 use crate::calls::{Detached, call};
 use crate::errors::{forked, into_exception};
 
+/// A store or a queue.
+pub trait Storage: Send + Sync {
+    /// Returns true if any call may have to wait while a segment leaves a disk that hangs.
+    fn may_wait(&self) -> bool;
+}
+
+impl Storage for spanlog::Store {
+    fn may_wait(&self) -> bool {
+        self.may_wait_for_failover()
+    }
+}
+
+impl Storage for spanlog::Queue {
+    fn may_wait(&self) -> bool {
+        self.may_wait_for_failover()
+    }
+}
+
 /// An open store or queue.
 pub struct Handle<T: Send> {
     /// Name for error messages: "store" or "queue".
@@ -20,7 +38,7 @@ pub struct Handle<T: Send> {
     process: u32,
 }
 
-impl<T: Send + Sync> Handle<T> {
+impl<T: Storage> Handle<T> {
     /// Creates the handle of a store or queue that this process has opened.
     pub fn new(name: &'static str, inner: T, is_shared: bool) -> Self {
         let inner = Detached::new(inner);
@@ -42,13 +60,13 @@ impl<T: Send + Sync> Handle<T> {
     }
 
     /// Like [`call`], for work that takes less time than releasing the interpreter lock, unless
-    /// another process does it.
+    /// another process does it, or it meets a failover. No call can know that in advance.
     pub fn call_briefly<R: Send>(
         &self,
         work: impl FnOnce(&T) -> spanlog::Result<R> + Send,
     ) -> PyResult<R> {
         let inner = self.get()?;
-        if self.is_shared {
+        if self.is_shared || inner.may_wait() {
             Python::attach(|py| call(py, || work(inner)))
         } else {
             work(inner).map_err(into_exception)

@@ -371,6 +371,13 @@ impl Queue {
         self.inner.get()?.run()
     }
 
+    /// Returns true if any call may have to wait while a segment leaves a disk that hangs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_wait_for_failover(&self) -> bool {
+        self.inner.get().is_ok_and(|local| local.queue.directories.may_leave_disk())
+    }
+
     /// Flushes and closes the queue.
     ///
     /// Calls that wait in other threads return [`ErrorKind::Closed`]. Batches and records stay

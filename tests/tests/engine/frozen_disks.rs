@@ -9,7 +9,7 @@ use spanlog_tests::fault_disk::Operation;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
-use spanlog_tests::small_store::{ROOT, append, check, options};
+use spanlog_tests::small_store::{ROOT, append, bare_options, check, options};
 
 use crate::active_disk::active_directory;
 
@@ -36,6 +36,16 @@ fn a_fast_stream_makes_one_system_call_in_each_tick_and_leaves_a_frozen_disk() {
     assert!(scheduler.waited_ms() < PATIENCE_MS);
     check(&store, 0..3101);
     scheduler.set_delay(None);
+}
+
+/// Python then releases its interpreter lock.
+#[test]
+fn bindings_know_whether_a_call_may_wait_for_a_failover() {
+    let store = Machine::default().open(bare_options().directory("/d0"));
+    assert!(!store.may_wait_for_failover());
+    store.add_directory(&"/d1".into()).unwrap();
+    assert!(store.may_wait_for_failover());
+    assert!(Machine::default().open(options()).may_wait_for_failover());
 }
 
 /// `close` waits for that step.

@@ -81,6 +81,8 @@ pub struct Directories {
     pub(super) refuses_appends: AtomicBool,
     /// The number of disks that took segments at the last probe.
     pub(super) writing_disks: AtomicUsize,
+    /// Whether segments could leave a disk that hangs at the last probe.
+    pub(super) may_leave_disk: AtomicBool,
     /// Measures the files of the store, for its capacity.
     pub(super) meter: OnceLock<Weak<dyn Meter>>,
 }
@@ -192,6 +194,7 @@ impl Directories {
             probing: Mutex::new(()),
             refuses_appends: AtomicBool::new(false),
             writing_disks: AtomicUsize::new(0),
+            may_leave_disk: AtomicBool::new(false),
             meter: OnceLock::new(),
         })
     }

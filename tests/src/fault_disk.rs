@@ -627,6 +627,12 @@ impl Disk for FaultDisk {
         }
     }
 
+    fn progress(&self, device: u64) -> Option<u64> {
+        let scheduler = self.plan().scheduler.clone()?;
+        let (mount, progress) = scheduler.progress()?;
+        (self.inner().stat(&mount).ok()??.device == device).then_some(progress)
+    }
+
     fn is_read_only(&self, path: &Path) -> bool {
         self.inner().is_read_only(path)
     }

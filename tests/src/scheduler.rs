@@ -28,6 +28,8 @@ const THAW_MS: i64 = 25_000;
 pub enum Delay {
     /// Changes and flushes below the path do not return.
     Frozen(PathBuf),
+    /// The device completes nothing. Flushes and reads of files wait, and the cache does the rest.
+    Stopped(PathBuf),
     /// Each call below the path that needs the device takes up to this many milliseconds.
     Slow(PathBuf, i64),
 }
@@ -93,7 +95,7 @@ struct State {
 impl State {
     fn is_awake(&self, wake: Wake, now_ms: i64) -> bool {
         match (wake, &self.delay) {
-            (Wake::Thaw, Some(Delay::Frozen(_))) => false,
+            (Wake::Thaw, Some(Delay::Frozen(_) | Delay::Stopped(_))) => false,
             (Wake::At(time_ms), Some(Delay::Slow(..))) => time_ms <= now_ms,
             _ => true,
         }
@@ -124,6 +126,15 @@ impl Scheduler {
     /// Returns true if `path` is on a frozen disk.
     pub fn is_frozen(&self, path: &Path) -> bool {
         matches!(&self.state().delay, Some(Delay::Frozen(mount)) if path.starts_with(mount))
+    }
+
+    /// Returns a disk that has requests to complete, and a number that grows as it does.
+    pub fn progress(&self) -> Option<(PathBuf, u64)> {
+        match self.state().delay.clone()? {
+            Delay::Frozen(_) => None,
+            Delay::Stopped(mount) => Some((mount, 0)),
+            Delay::Slow(mount, _) => Some((mount, self.clock.steady_ms().unsigned_abs())),
+        }
     }
 
     /// Returns the time for which callers have waited since [`Scheduler::begin_step`].
@@ -183,6 +194,9 @@ impl Scheduler {
             Delay::Frozen(mount) if path.starts_with(mount) => {
                 (is_flush || operation.changes()).then_some(Wake::Thaw)
             }
+            Delay::Stopped(mount) if path.starts_with(mount) => {
+                (needs_device || operation == Operation::ReadAt).then_some(Wake::Thaw)
+            }
             Delay::Slow(mount, most_ms) if path.starts_with(mount) && needs_device => {
                 Some(Wake::At(self.clock.steady_ms() + state.rng.i64(0..=*most_ms)))
             }
@@ -211,7 +225,7 @@ impl Scheduler {
         if now_ms >= end_ms || state.is_stopped {
             return false;
         }
-        let is_frozen = matches!(state.delay, Some(Delay::Frozen(_)));
+        let is_frozen = matches!(state.delay, Some(Delay::Frozen(_) | Delay::Stopped(_)));
         let mut next_ms = end_ms;
         if is_frozen {
             next_ms = next_ms.min(now_ms + THAW_MS - state.waited_ms);

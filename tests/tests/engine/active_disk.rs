@@ -509,3 +509,23 @@ fn unflushed_records_leave_a_dead_disk_before_the_durable_ones() {
     check(&store, 0..ALL);
     assert_eq!(store.losses().unwrap()[0].messages, 1);
 }
+
+/// Unlike a frozen file system, such a disk passes each check, and does not answer reads.
+#[test]
+fn durable_appends_leave_a_device_that_has_stopped() {
+    for options in both_durabilities() {
+        let machine = Machine::default();
+        let scheduler = machine.schedule();
+        let store = machine.open(options);
+        append(&store, 0..OLD);
+        store.flush().unwrap();
+        scheduler.set_delay(Some(Delay::Stopped("/d0".into())));
+        append(&store, OLD..ALL);
+        store.flush().unwrap();
+        assert!(scheduler.waited_ms() < 5000, "{} ms", scheduler.waited_ms());
+        assert_ne!(active_directory(&store), Path::new("/d0"));
+        scheduler.set_delay(None);
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, ALL);
+    }
+}

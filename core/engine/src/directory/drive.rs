@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use crate::base::sync::Mutex;
 use crate::directory::aside::{SavedFile, list_aside};
-use crate::directory::health::{Health, Sickness, Symptom};
+use crate::directory::health::{DeviceWatch, Health, Sickness, Symptom};
 use crate::directory::leftovers::{Leftovers, Removal};
 use crate::directory::registry::parse_label;
 use crate::directory::retention::Directory;
@@ -103,6 +103,7 @@ struct State {
     checked_ms: i64,
     /// Calls for which nobody waits any more, each with the steady time at which it hangs.
     abandoned: Vec<(Weak<()>, i64)>,
+    watch: DeviceWatch,
     leftovers: Leftovers,
     /// The last known length of its file with the blocks for new segments, or 0.
     reserved_bytes: u64,
@@ -348,7 +349,7 @@ impl Drive {
     }
 
     /// Returns true if the active segment should leave the directory now. A disk that was frozen
-    /// only for a moment is not worth the copy, and one that answers no reads cannot be copied.
+    /// only for a moment is not worth the copy, and one that answers no reads is left by a write.
     pub(crate) fn should_be_left(&self) -> bool {
         let mut state = self.state.lock();
         let hangs = state.has_abandoned_calls();
@@ -449,9 +450,34 @@ impl Drive {
 
     /// Checks the directory now. Returns true if its disk hangs.
     pub(crate) fn is_found_hanging(self: &Arc<Self>) -> bool {
+        if self.has_stopped() {
+            return true;
+        }
         let is_written = self.state.lock().is_written;
         self.check_now(Depth::Freeze, is_written);
         self.hangs()
+    }
+
+    /// Takes the directory offline, and returns true, if its device has completed nothing since an
+    /// earlier call some seconds ago. A check would not show that, because the cache answers it.
+    fn has_stopped(&self) -> bool {
+        let progress = self.device().and_then(|device| self.disk.progress(device));
+        let has_stopped =
+            self.state.lock().watch.has_stopped(progress, self.machine.clock.steady_ms());
+        if has_stopped {
+            self.fall_sick(no_answer(Symptom::Unreadable));
+        }
+        has_stopped
+    }
+
+    /// Returns a function that says whether to give up a read that begins now.
+    pub(super) fn read_timeout(&self) -> impl Fn() -> bool {
+        let limit_ms = self.machine.call_limit_ms();
+        move || {
+            self.has_stopped()
+                || self.is_unresponsive()
+                || self.machine.clock.steady_ms() >= limit_ms
+        }
     }
 
     /// Like [`Drive::start_check`], but waits for the check.

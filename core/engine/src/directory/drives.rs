@@ -233,10 +233,7 @@ impl Drives {
         if drive.is_unresponsive() {
             return Err(drive.offline_error());
         }
-        let limit_ms = self.machine.call_limit_ms();
-        let outcome = drive.start(work).wait(CALL_LIMIT, || {
-            drive.is_unresponsive() || self.machine.clock.steady_ms() >= limit_ms
-        });
+        let outcome = drive.start(work).wait(CALL_LIMIT, drive.read_timeout());
         outcome.unwrap_or_else(|| Err(drive.offline_error()))
     }
 

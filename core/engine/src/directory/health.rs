@@ -15,6 +15,9 @@ const MAX_DELAY_MS: u64 = 32_000;
 /// A directory that worked for this long starts with the first delay again.
 const STABLE_MS: u64 = 60_000;
 
+/// A device hangs if it completes none of its requests for this long.
+const STOPPED_MS: i64 = 3000;
+
 /// The way in which a directory is sick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Symptom {
@@ -66,6 +69,24 @@ pub(super) struct RootHealth {
     pub(super) checked_ms: i64,
     /// Alive while the calls that were given up hang.
     pub(super) hanging_calls: Vec<Weak<()>>,
+}
+
+/// Tells a device that hangs from one that is busy, which still completes requests.
+#[derive(Debug, Default)]
+pub(super) struct DeviceWatch {
+    progress: Option<u64>,
+    /// The steady time at which it was first seen.
+    since_ms: i64,
+}
+
+impl DeviceWatch {
+    /// Takes the result of [`Disk::progress`](crate::disk::Disk::progress) at a steady time.
+    pub(super) fn has_stopped(&mut self, progress: Option<u64>, now_ms: i64) -> bool {
+        if progress != self.progress {
+            *self = Self { progress, since_ms: now_ms };
+        }
+        progress.is_some() && now_ms - self.since_ms >= STOPPED_MS
+    }
 }
 
 /// The health of one directory.

@@ -17,6 +17,7 @@ mod health;
 mod history;
 mod identified;
 mod inventory;
+mod leaving;
 mod leftovers;
 mod manifest;
 mod moving;
@@ -78,6 +79,7 @@ pub(crate) use cut::{apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_c
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
 pub(crate) use inventory::holds_records;
+pub(crate) use leaving::Leaving;
 pub(crate) use manifest::{
     Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_watermarks,
     save_manifests, set_manifest_ends, set_manifest_start, void_ceilings, with_logged,

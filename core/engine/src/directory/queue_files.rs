@@ -9,6 +9,7 @@ use crate::base::offsets::Position;
 use crate::directory::cut::{apply_cuts, cut_missing};
 use crate::directory::directories::Directories;
 use crate::directory::inventory::Inventory;
+use crate::directory::leaving::Leaving;
 use crate::directory::leftovers::Removal;
 use crate::directory::registry::{Abandoned, Registry};
 use crate::directory::retention::Directory;
@@ -242,9 +243,10 @@ impl<'a> QueueFiles<'a> {
             // Without the marks, an opening would take the copy for an empty file.
             file.write_at(0, &[0xFF; HEAD_BYTES])?;
         }
+        let mut source = Leaving::new(&self.directories.drives, old, None);
         let end = bytes.end.min(old.end()).since(base);
         for at in (bytes.start.since(base)..end).step_by(CHUNK_BYTES as usize) {
-            let chunk = old.map().and_then(|map| map.read_chunk(at..end.min(at + CHUNK_BYTES)));
+            let chunk = source.read(at..end.min(at + CHUNK_BYTES));
             file.write_at(at, &chunk.map_err(|error| error.at(old.path()))?)?;
         }
         file.sync()?;

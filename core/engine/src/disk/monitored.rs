@@ -119,6 +119,10 @@ impl Disk for MonitoredDisk {
         self.observe(path, Access::Read, self.monitor.disk.space(path))
     }
 
+    fn progress(&self, device: u64) -> Option<u64> {
+        self.monitor.disk.progress(device)
+    }
+
     fn is_read_only(&self, path: &Path) -> bool {
         self.monitor.disk.is_read_only(path)
     }

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::Directories;
+use crate::directory::{Directories, Leaving};
 use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, Segment, SegmentList};
@@ -73,26 +73,14 @@ impl SegmentCopy {
         Ok(())
     }
 
-    /// Copies the bytes up to `end` from `file`, which is that of the source. What cannot be read
-    /// there, or everything without a file, is taken from the mapping: it still shows the cached
-    /// pages of a file system that has shut down.
-    pub(crate) fn copy_to(&mut self, file: Option<&dyn File>, end: Position) -> CopyResult<()> {
+    /// Copies the bytes up to `end`.
+    pub(crate) fn copy_to(&mut self, source: &mut Leaving, end: Position) -> CopyResult<()> {
         assert!(self.copied <= end && end <= self.source.end(), "the range is within the segment");
         let target = self.target.file().map_err(CopyError::Target)?;
-        let mut chunk = vec![0; CHUNK_BYTES.min(end - self.copied) as usize];
         while self.copied < end {
-            chunk.truncate((end - self.copied) as usize);
             let at = self.copied - self.source.base();
-            match file.map(|file| file.read_at(at, &mut chunk)) {
-                Some(Ok(())) => {}
-                Some(Err(error)) if !self.source.is_mapped() => {
-                    return Err(CopyError::Source(error));
-                }
-                Some(Err(_)) | None => {
-                    let map = self.source.map().map_err(CopyError::Source)?;
-                    map.read(at, &mut chunk).map_err(CopyError::Source)?;
-                }
-            }
+            let len = CHUNK_BYTES.min(end - self.copied);
+            let chunk = source.read(at..at + len).map_err(CopyError::Source)?;
             write_used(target.as_ref(), at, &chunk).map_err(CopyError::Target)?;
             self.copied += chunk.len() as u64;
         }
@@ -102,7 +90,7 @@ impl SegmentCopy {
     /// Like [`SegmentCopy::copy_to`], but does not read the `known` writes, which are in order.
     pub(super) fn copy_around(
         &mut self,
-        file: Option<&dyn File>,
+        source: &mut Leaving,
         known: &VecDeque<(Position, Arc<Vec<u8>>)>,
         end: Position,
     ) -> CopyResult<()> {
@@ -110,13 +98,13 @@ impl SegmentCopy {
             if *at < self.copied || end < *at + bytes.len() as u64 {
                 continue;
             }
-            self.copy_to(file, *at)?;
+            self.copy_to(source, *at)?;
             self.add(*at, bytes)?;
             if is_padding(bytes, self.source.end() - *at) {
                 return Ok(());
             }
         }
-        self.copy_to(file, end)
+        self.copy_to(source, end)
     }
 
     /// Adds bytes that were never written to the source. Requires: they follow those of the copy.

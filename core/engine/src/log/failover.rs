@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::Leaving;
 use crate::disk::{File, is_out_of_resources, lacks_space, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, used_bytes};
@@ -124,13 +125,14 @@ struct Failover<'a> {
 impl Failover<'_> {
     /// Copies the segment to the first directory that can take it, and installs the copy.
     fn relocate(&self, reason: &mut MoveReason) -> CopyResult<Arc<Segment>> {
-        let source = ok_unless_exhausted(self.segment.file_to_read()).map_err(CopyError::Source)?;
-        let used = self.used_bytes(source.as_deref());
+        let file = ok_unless_exhausted(self.segment.file_to_read()).map_err(CopyError::Source)?;
+        let used = self.used_bytes(file.as_deref());
+        let mut source = Leaving::new(self.log.directories.drives(), self.segment, file);
         self.log.directories.revive_other_than(self.segment.directory());
         self.log.forget_removed_files();
         let mut target = self.replace(self.segment, used, reason)?;
         loop {
-            match self.copy(source.as_deref(), &target, reason) {
+            match self.copy(&mut source, &target, reason) {
                 Ok(()) => return Ok(target),
                 // A lack of process resources says nothing about the new directory.
                 Err(CopyError::Target(error)) if !is_out_of_resources(&error) => {
@@ -236,10 +238,10 @@ impl Failover<'_> {
         failed_files::clear(self.log, target)
     }
 
-    /// Copies the segment from its file `source` to `target`, and lets the log continue there.
+    /// Copies the segment from `source` to `target`, and lets the log continue there.
     fn copy(
         &self,
-        source: Option<&dyn File>,
+        source: &mut Leaving,
         target: &Arc<Segment>,
         reason: &MoveReason,
     ) -> CopyResult<()> {
@@ -277,11 +279,7 @@ impl Failover<'_> {
     }
 
     /// Continues `copy` up to the current end of the file, and returns that.
-    fn copy_appended(
-        &self,
-        source: Option<&dyn File>,
-        copy: &mut SegmentCopy,
-    ) -> CopyResult<Position> {
+    fn copy_appended(&self, source: &mut Leaving, copy: &mut SegmentCopy) -> CopyResult<Position> {
         let tail = self.log.tail.lock();
         let end = tail.written_end(self.segment);
         let unflushed = tail.unflushed.clone();
@@ -291,10 +289,10 @@ impl Failover<'_> {
     }
 
     /// Adds the durable records to `copy`, which has the later ones up to `end`, and verifies all.
-    /// Returns those that it has left out because their disk is dead.
+    /// Returns those that it has left out because their disk is dead or hangs.
     fn copy_durable(
         &self,
-        source: Option<&dyn File>,
+        source: &mut Leaving,
         copy: &mut SegmentCopy,
         end: Position,
         reason: &MoveReason,
@@ -303,23 +301,24 @@ impl Failover<'_> {
         let base = segment.base();
         let durable = self.durable_end();
         copy.copied = base;
-        let mut copy_without = |prefix: Option<&Prefix>| {
+        let mut copy_without = |source: &mut Leaving, prefix: Option<&Prefix>| {
             if let Some(prefix) = prefix {
                 copy.omit(prefix, log.directories.clock().now_ms())?;
             }
             copy.copy_to(source, durable)?;
             copy.verify_records(end)
         };
-        let mut error = match copy_without(self.prefix.as_ref()) {
+        let mut error = match copy_without(source, self.prefix.as_ref()) {
             Err(CopyError::Source(error)) if self.may_omit(&error, reason) => error,
             outcome => return outcome.map(|()| None),
         };
         // The search may find a record within the body of another one.
-        let starts = first_cached_record(segment, durable).into_iter().chain([durable]);
+        let cached = source.call(move |segment| Ok(first_cached_record(segment, durable)));
+        let starts = cached.unwrap_or_default().into_iter().chain([durable]);
         for start in starts.filter(|&start| base + MIN_FILLER_BYTES <= start) {
-            let source = Some(segment.directory());
-            let prefix = Prefix { range: base..start, source, state: PrefixState::Offline };
-            error = match copy_without(Some(&prefix)) {
+            let id = Some(segment.directory());
+            let prefix = Prefix { range: base..start, source: id, state: PrefixState::Offline };
+            error = match copy_without(source, Some(&prefix)) {
                 Err(CopyError::Source(error)) => error,
                 outcome => return outcome.map(|()| Some(prefix)),
             };
@@ -329,7 +328,8 @@ impl Failover<'_> {
 
     /// Returns true if the copy may lack durable records whose read has failed with `error`.
     fn may_omit(&self, error: &Error, reason: &MoveReason) -> bool {
-        error.kind() == ErrorKind::Io
+        let hangs = self.log.directories.drives().hangs(self.segment.directory());
+        (hangs || error.kind() == ErrorKind::Io)
             && !is_out_of_resources(error)
             && matches!(reason, MoveReason::Failed(_))
             // Other nodes have all records, so one of them had better take over.

@@ -187,3 +187,35 @@ fn the_root_may_die_with_or_without_the_program() {
         }
     }
 }
+
+/// A loop device completes nothing while the file system of its image is frozen.
+#[test]
+fn appends_leave_a_device_that_hangs_with_nothing_cached() {
+    for kind in [Kind::Ext4, Kind::Xfs] {
+        let top = tempfile::tempdir().unwrap();
+        let medium = unshare_mounts()
+            .and_then(|()| Mount::image(&top.path().join("medium"), Kind::Ext4, 400 << 20));
+        let Some(medium) = mounted("a device that hangs", medium) else { return };
+        let disk = Mount::image(&medium.dir().join("disk"), kind, 300 << 20).unwrap();
+        let options = Options::new().segment_size(32 << 20).background(false);
+        let options = options.directory(disk.dir().join("log"));
+        let store = Store::open(top.path().join("root"), options.clone()).unwrap();
+        let mut appended = 0;
+        (0..10).for_each(|_| append_round(&store, &mut appended));
+        store.add_directory(&top.path().join("other").into()).unwrap();
+        store.close().unwrap();
+        disk.mount_again();
+
+        let store = Store::open(top.path().join("root"), options).unwrap();
+        store.append(&Message::new("other", 0, b"unflushed")).unwrap();
+        let frozen = medium.freeze();
+        store.flush().unwrap();
+        append_round(&store, &mut appended);
+        store.flush().unwrap();
+        assert!(!store.segments().unwrap().pop().unwrap().path.starts_with(disk.dir()));
+        drop(frozen);
+        store.close().unwrap();
+        let store = Store::open(top.path().join("root"), Options::new()).unwrap();
+        finish_jobs(&store.cursor("t", "workers", CursorOptions::new()).unwrap(), &mut 0, appended);
+    }
+}

@@ -108,3 +108,7 @@ pub fn copies_only_shared_blocks(_: &File) -> bool {
 pub fn reserves_on_fault(_file: &File) -> bool {
     false
 }
+
+pub fn device_progress(_device: u64) -> Option<u64> {
+    None
+}

@@ -14,8 +14,8 @@ use libc::c_int;
 use memmap2::{Advice, MmapMut, MmapRaw};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{
-    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fstatfs, linkat, seek,
-    syncfs,
+    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fstatfs, linkat, major,
+    minor, seek, syncfs,
 };
 use rustix::io::{Errno, retry_on_intr};
 use rustix::param::page_size;
@@ -245,4 +245,17 @@ pub fn word_cleared_by_fork() -> Option<&'static AtomicU32> {
 pub fn fill_random(bytes: &mut [u8; 8]) -> io::Result<()> {
     getrandom(bytes, GetRandomFlags::NONBLOCK)?;
     Ok(())
+}
+
+/// See [`Disk::progress`](crate::disk::Disk::progress). `Documentation/block/stat.rst` of Linux
+/// describes the fields.
+pub fn device_progress(device: u64) -> Option<u64> {
+    const IN_FLIGHT: usize = 8;
+    /// Reads, writes, discards and flushes. Older kernels lack the last two.
+    const COMPLETED: [usize; 4] = [0, 4, 11, 15];
+    let path = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
+    let text = std::fs::read_to_string(path).ok()?;
+    let fields: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();
+    let completed = COMPLETED.iter().filter_map(|&at| fields.get(at)).sum();
+    if *fields.get(IN_FLIGHT)? > 0 { Some(completed) } else { None }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::directory::retention::Directory;
-use crate::directory::{Abandoned, without_segments};
+use crate::directory::{Abandoned, Leaving, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
@@ -244,7 +244,8 @@ impl DirectoryRemoval<'_> {
         if let Some(prefix) = engine.log.snapshot().prefix_at(segment.base()) {
             copy.omit(prefix, engine.clock.now_ms()).map_err(CopyError::into_error)?;
         }
-        copy.copy_to(None, used_end).map_err(CopyError::into_error)?;
+        let mut source = Leaving::new(engine.directories.drives(), segment, None);
+        copy.copy_to(&mut source, used_end).map_err(CopyError::into_error)?;
         let file = target.file()?;
         file.sync()?;
         // The check has to read what the device has.

@@ -240,7 +240,7 @@ impl Store {
         let store = self.local()?;
         finish_backfill(&store.engine)?;
         store.parking.lock().hand_over()?;
-        give_up_original(&store.engine);
+        give_up_original(&store.engine)?;
         store.cleaner.hand_over()
     }
 

@@ -10,7 +10,7 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{ErrorKind, Message, Options, Store};
-use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{ROOT, append, bare_options, check, open, options, survivors};
@@ -230,4 +230,19 @@ fn an_interrupted_backup_appends_no_changes_of_its_own() {
     target.set_state("vote", Some(b"1")).unwrap();
     target.close().unwrap();
     assert_eq!(machine.open(options()).watermarks().unwrap().appended, end);
+}
+
+#[test]
+fn manifests_that_cannot_be_read_at_first_keep_their_content() {
+    let (machine, store) = running();
+    store.close().unwrap();
+    let before = machine.mem.manifest(Path::new("/d0")).unwrap();
+    let store = machine.open(options());
+    let operation = Some(Operation::Label);
+    machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Descriptor, persistent: true });
+    store.run(Task::Checkpoint).unwrap();
+    store.run(Task::Probe).unwrap();
+    machine.end_faults();
+    store.close().unwrap();
+    assert_eq!(machine.mem.manifest(Path::new("/d0")).unwrap(), before);
 }

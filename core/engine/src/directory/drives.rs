@@ -60,6 +60,8 @@ pub(super) struct Manifests {
     pub(super) voids_ceilings: Option<bool>,
     /// `None` until it is read.
     pub(super) logged: Option<Logged>,
+    /// The [`Logged::changes`] of this process before that.
+    pub(super) early_changes: u32,
     /// The saved start of the log.
     pub(super) start: Position,
     /// What each directory has, by id, without its number.
@@ -77,9 +79,11 @@ pub(crate) struct Logged {
     pub(crate) has_own_records: bool,
 }
 
-impl Logged {
-    pub(crate) fn count_change(&mut self) {
-        self.changes = self.changes.saturating_add(1);
+impl Manifests {
+    /// Returns [`Manifests::logged`], which begins as `found`.
+    pub(super) fn logged_or(&mut self, found: Logged) -> &mut Logged {
+        let changes = found.changes.saturating_add(self.early_changes);
+        self.logged.get_or_insert(Logged { changes, ..found })
     }
 }
 

@@ -148,7 +148,7 @@ pub(crate) fn confirm_ceilings(directories: &Directories) {
 
 /// Returns true if the latest manifest that can be read voids the ceilings.
 pub(crate) fn are_ceilings_void(directories: &Directories) -> bool {
-    read_latest(directories).is_some_and(|manifest| manifest.voids_ceilings)
+    read_latest(directories).ok().flatten().is_some_and(|manifest| manifest.voids_ceilings)
 }
 
 /// Sets the start of the log for the next manifest. Requires: the root has saved it.
@@ -158,33 +158,46 @@ pub(crate) fn set_manifest_start(directories: &Directories, start: Position) {
 
 /// Returns watermarks that only have the start of the log, if the latest manifest has that.
 pub(crate) fn manifest_watermarks(directories: &Directories) -> Option<SavedWatermarks> {
-    let start = read_latest(directories)?.start;
+    let start = read_latest(directories).ok()??.start;
     let is_set = Position::ZERO < start && start <= Position::MAX_STORED;
     is_set.then(|| SavedWatermarks { start, ..SavedWatermarks::default() })
 }
 
 /// Calls `access`, which must take no lock, with what the next manifest says about the log.
+///
+/// # Errors
+/// Those of the disks, until a manifest could be read.
 pub(crate) fn with_logged<T>(
     directories: &Directories,
     access: impl FnOnce(&mut Logged) -> T,
-) -> T {
+) -> Result<T> {
     let is_known = directories.drives.state.lock().manifests.logged.is_some();
     let latest =
-        if is_known || !has_manifests(directories) { None } else { read_latest(directories) };
+        if is_known || !has_manifests(directories) { None } else { read_latest(directories)? };
     let found = latest.map(|manifest| manifest.logged).unwrap_or_default();
-    access(directories.drives.state.lock().manifests.logged.get_or_insert(found))
+    Ok(access(directories.drives.state.lock().manifests.logged_or(found)))
 }
 
 /// Returns the registries of all manifests that can be read.
 pub(super) fn manifest_registries(directories: &Directories) -> Vec<Registry> {
     // A directory with a cut is not ready.
-    let manifests = read_selected(directories, Drive::is_online).into_values();
+    let manifests = read_selected(directories, Drive::is_online).unwrap_or_default().into_values();
     manifests.filter_map(|(_, manifest)| manifest.registry(&directories.root).ok()).collect()
 }
 
-fn read_latest(directories: &Directories) -> Option<Manifest> {
-    let (_, latest) = read_all(directories).into_values().max_by_key(|(number, _)| *number)?;
-    Some(latest)
+/// Has the next manifests say that the logged checkpoint is outdated.
+pub(crate) fn outdate_logged(directories: &Directories) {
+    let manifests = &mut directories.drives.state.lock().manifests;
+    let changes = match &mut manifests.logged {
+        Some(logged) => &mut logged.changes,
+        None => &mut manifests.early_changes,
+    };
+    *changes = changes.saturating_add(1);
+}
+
+fn read_latest(directories: &Directories) -> Result<Option<Manifest>> {
+    let latest = read_all(directories)?.into_values().max_by_key(|(number, _)| *number);
+    Ok(latest.map(|(_, manifest)| manifest))
 }
 
 /// Brings the manifests up to date, unless the directories are being changed. Those that cannot be
@@ -208,14 +221,17 @@ fn write_manifests(directories: &Directories) {
     if drives.is_empty() || directories.drives.check_root().is_err() {
         return;
     }
-    let found = read_all(directories);
+    let found = match read_all(directories) {
+        Ok(found) => found,
+        Err(error) => return log::debug!("cannot read the manifests yet: {error}"),
+    };
     let latest = found.values().max_by_key(|(number, _)| *number);
     let earlier = latest.map(|(_, manifest)| manifest.ends.clone()).unwrap_or_default();
     let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
     let were_void = latest.is_some_and(|(_, manifest)| manifest.voids_ceilings);
     directories.drives.state.lock().manifests.voids_ceilings.get_or_insert(were_void);
     let logged = latest.map(|(_, manifest)| manifest.logged.clone()).unwrap_or_default();
-    directories.drives.state.lock().manifests.logged.get_or_insert(logged);
+    directories.drives.state.lock().manifests.logged_or(logged);
     let (manifest, is_complete) = Manifest::of(directories, ends);
     let number = match latest {
         Some((number, known)) if *known == manifest => *number,
@@ -268,24 +284,30 @@ fn outdated_drives(directories: &Directories) -> BTreeMap<u64, Arc<Drive>> {
     outdated
 }
 
-/// Returns the manifests that can be read, by the ids of their directories.
-fn read_all(directories: &Directories) -> BTreeMap<u64, (u64, Manifest)> {
+/// Returns the manifests that can be read, by the ids of their directories. Fails if there are
+/// none, but may be: an error must not pass for a store without manifests.
+fn read_all(directories: &Directories) -> Result<BTreeMap<u64, (u64, Manifest)>> {
     read_selected(directories, Drive::is_ready)
 }
 
 fn read_selected(
     directories: &Directories,
     is_selected: fn(&Drive) -> bool,
-) -> BTreeMap<u64, (u64, Manifest)> {
+) -> Result<BTreeMap<u64, (u64, Manifest)>> {
     let store = directories.machine.store;
     let mut found = BTreeMap::new();
-    for (id, drive) in directories.drives.by_id() {
+    let (ready, others): (Vec<_>, Vec<_>) =
+        directories.drives.by_id().into_iter().partition(|(_, drive)| is_selected(drive));
+    let mut failure = others.first().filter(|_| ready.is_empty()).map(|one| one.1.offline_error());
+    for (id, drive) in ready {
         let disk = Arc::clone(&drive);
-        if is_selected(&drive)
-            && let Ok(Some(one)) = drive.call(move || Manifest::read(&*disk, &disk.path, store))
-        {
-            found.insert(id, one);
+        match drive.call(move || Manifest::read(&*disk, &disk.path, store)) {
+            Ok(one) => found.extend(one.map(|one| (id, one))),
+            Err(error) => failure = Some(error),
         }
     }
-    found
+    match failure {
+        Some(error) if found.is_empty() => Err(error),
+        _ => Ok(found),
+    }
 }

@@ -57,16 +57,18 @@ pub fn is_checkpoint_part(view: &MessageView<'_>) -> bool {
 /// Has the next manifests say so.
 #[must_use]
 pub fn is_original(engine: &Engine) -> bool {
-    with_logged(&engine.directories, |logged| {
-        logged.has_own_records |= engine.unlogged.has_own_records();
+    let has_appended = engine.unlogged.has_own_records();
+    let known = with_logged(&engine.directories, |logged| {
+        logged.has_own_records |= has_appended;
         logged.has_own_records
-    })
+    });
+    known.unwrap_or(has_appended)
 }
 
 /// Revokes that, because a broker may continue the log as a copy of that of its master.
-pub fn give_up_original(engine: &Engine) {
+pub fn give_up_original(engine: &Engine) -> Result<()> {
     engine.unlogged.has_own_records.store(false, Ordering::Relaxed);
-    with_logged(&engine.directories, |logged| logged.has_own_records = false);
+    with_logged(&engine.directories, |logged| logged.has_own_records = false)
 }
 
 /// Returns true if the log needs a new checkpoint to do without the records before `end`, or for
@@ -87,7 +89,9 @@ pub fn is_logged_checkpoint_due(
     if engine.checkpoints.built_with_gaps() {
         return false;
     }
-    let logged = with_logged(&engine.directories, |logged| logged.clone());
+    let Ok(logged) = with_logged(&engine.directories, |logged| logged.clone()) else {
+        return false;
+    };
     let last = logged.checkpoint;
     if !is_needed {
         return logged.changes > 0 && !last.is_empty() && end <= last.start;
@@ -103,7 +107,7 @@ pub fn is_logged_checkpoint_due(
 /// Appends a checkpoint durably, and saves its place. `write_state` appends all that the caller
 /// needs of the earlier records. Returns its length in bytes. Requires: no other thread does this.
 pub fn log_checkpoint(engine: &Engine, write_state: impl FnOnce() -> Result<()>) -> Result<u64> {
-    let changes = with_logged(&engine.directories, |logged| logged.changes);
+    let changes = with_logged(&engine.directories, |logged| logged.changes)?;
     engine.flush_and_index_to(engine.log.appended())?;
     let table = offset_table(engine);
     let checkpoint = LoggedCheckpoint {
@@ -125,7 +129,7 @@ pub fn log_checkpoint(engine: &Engine, write_state: impl FnOnce() -> Result<()>)
     with_logged(&engine.directories, |logged| {
         logged.checkpoint = table.position..end;
         logged.changes -= changes;
-    });
+    })?;
     save_manifests(&engine.directories);
     Ok(bytes.len() as u64)
 }

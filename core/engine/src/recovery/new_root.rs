@@ -116,10 +116,10 @@ fn keep_given(
 /// Gives a new root the files that follow from the logged checkpoint. Returns true if there is one.
 /// The call may be repeated after an interruption.
 pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
-    if !is_new_root(survey) || survey.offset_table.is_some() {
+    if !is_new_root(survey) || survey.offset_table.is_some() || survey.snapshot.last().is_none() {
         return Ok(false);
     }
-    let place = with_logged(&survey.directories, |logged| logged.checkpoint.clone());
+    let place = with_logged(&survey.directories, |logged| logged.checkpoint.clone())?;
     let Some(checkpoint) = LoggedCheckpoint::read(&survey.snapshot, place.clone())? else {
         return Ok(false);
     };

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::base::sync::MutexGuard;
-use crate::directory::{ChangeGuard, has_manifests, set_manifest_ends, with_logged};
+use crate::directory::{ChangeGuard, has_manifests, outdate_logged, set_manifest_ends};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
@@ -92,7 +92,7 @@ impl<'a> Checkpointer<'a> {
     pub(crate) fn omit_forgotten(mut self) -> Result<()> {
         // After the final checkpoint, the files belong to the next process that opens the store.
         self.engine.check_open()?;
-        with_logged(&self.engine.directories, |logged| logged.count_change());
+        outdate_logged(&self.engine.directories);
         self.floors.iter_mut().for_each(Floors::set_stale);
         self.save(Occasion::Running)?;
         if self.floors.as_ref().is_some_and(Floors::is_kept) {
@@ -252,7 +252,7 @@ impl<'a> Checkpointer<'a> {
         for ((topic, id), &end) in ends {
             engine.queues.raise_next(topic, *id, end);
         }
-        with_logged(&engine.directories, |logged| logged.count_change());
+        outdate_logged(&engine.directories);
         let table = OffsetTable::of_ends(engine.log.durable(), &engine.queues.reservations());
         self.write_floors(&table)
     }

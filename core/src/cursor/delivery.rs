@@ -196,6 +196,17 @@ impl Delivery {
         self.failures.push((queue, error));
     }
 
+    /// Replaces the messages with an error for each of their queues.
+    pub(super) fn fail_all(&mut self, error: &Error) {
+        let mut queues: Vec<_> = self.iter().map(|message| message.queue()).collect();
+        queues.dedup();
+        self.failures.retain(|(queue, _)| !queues.contains(queue));
+        self.failures.extend(queues.into_iter().map(|queue| (queue, error.duplicate())));
+        self.batches.clear();
+        self.len = 0;
+        self.len_bytes = 0;
+    }
+
     /// Adds messages that were deleted or lost before they were acknowledged.
     pub(super) fn add_missed(&mut self, queue: u32, offsets: Range<u64>) {
         let offsets = QueueOffset::new(offsets.start)..QueueOffset::new(offsets.end);

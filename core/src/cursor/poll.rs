@@ -23,7 +23,7 @@ use crate::cursor::letters::{has_message_for_another, is_for_another};
 use crate::cursor::member::Member;
 use crate::cursor::moved::read_at;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress::Progress;
+use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::settings::Settings;
 use crate::cursor::state::CursorState;
 
@@ -137,13 +137,27 @@ impl Member {
         {
             note_last_attempt(&mut state, &delivery, most);
         }
-        // The next acknowledgement saves the deliveries as well.
-        if let Err(error) = self.entry.save(&mut state)
-            && error.kind() != ErrorKind::Closed
-        {
-            log::warn!("cannot save the deliveries of cursor {}: {error}", self.name());
+        if let Err(error) = self.entry.save(&mut state) {
+            self.withdraw_unsaved(&mut state, &mut delivery, &error);
         }
         delivery
+    }
+
+    /// Takes back the messages whose leases could not be saved, and reports `error` for their
+    /// queues. That costs them no attempt.
+    #[cold]
+    fn withdraw_unsaved(&self, state: &mut CursorState, delivery: &mut Delivery, error: &Error) {
+        // Only workers can free space. The next acknowledgement saves the leases as well.
+        if error.kind() == ErrorKind::Full {
+            log::warn!("cannot save the deliveries of cursor {}: {error}", self.name());
+            return;
+        }
+        for message in delivery.iter() {
+            let progress = state.queues.entry(message.queue()).or_default();
+            // It fails if retention has passed the message during this poll.
+            drop(progress.give_back(message.lease(), Stage::Released, 0, None));
+        }
+        delivery.fail_all(error);
     }
 
     /// Returns the queues with messages to deliver, in the order in which they are served, and

@@ -50,6 +50,7 @@ mod reserved_offsets;
 mod saved_files;
 mod short_topics;
 mod sick_disks;
+mod sick_root;
 mod simulation;
 mod slow_disks;
 mod space;

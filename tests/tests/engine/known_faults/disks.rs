@@ -8,8 +8,8 @@ use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
-use spanlog::{CursorOptions, ErrorKind, Message, ReadLimits};
-use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
+use spanlog::{CursorOptions, ErrorKind, Message};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
@@ -171,28 +171,6 @@ fn a_disk_that_was_only_busy_is_not_called_slow() {
     machine.disk.set_latency(&machine.clock, &[], 0);
     machine.probe_after(&store, 0);
     known_fault("busy-disk-seems-slow", store.disks().unwrap()[0].slow.is_none());
-}
-
-/// Seed 22012179.
-#[test]
-fn a_lease_outlasts_a_kill_although_the_root_has_failed_during_its_poll() {
-    let mem = Arc::new(MemDisk::new());
-    let disk = Arc::new(FaultDisk::new(mem.clone()));
-    let store = open(&disk, options()).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    append(&store, 0..1);
-    store.flush().unwrap();
-    store.wait_indexed().unwrap();
-    disk.fail_nth(Operation::WriteAt, 1, Failure::Io);
-    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
-    assert_eq!(disk.fired(), [Operation::WriteAt]);
-
-    let store = open(&Arc::new(mem.kill()), options()).unwrap();
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    let is_valid = cursor.ack(jobs.iter().next().unwrap().lease()).is_ok();
-    let repeated = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
-    assert_eq!(repeated.is_empty(), is_valid, "the job is finished or delivered again");
-    known_fault("failing-root-loses-a-lease", is_valid);
 }
 
 #[test]

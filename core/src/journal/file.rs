@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::Directories;
+use spanlog_engine::directory::{BoundedRoot, Directories, FreezeCheck};
 use spanlog_engine::disk::{
     Access, Disk, EntryKind, File, Limits, MapWriter, Presence, WriteGauge, open_or_take_over,
     vanished,
@@ -48,6 +48,8 @@ pub(super) struct JournalFile {
     /// There was an attempt to map the current half.
     has_tried_map: bool,
     pub gauge: WriteGauge,
+    /// Active once `disk` and `file` are those of a [`BoundedRoot`].
+    freeze: FreezeCheck,
     /// The current half: its number, where it starts and where the next frame starts.
     number: i64,
     start: u64,
@@ -93,6 +95,7 @@ impl JournalFile {
             map: None,
             has_tried_map: false,
             gauge: WriteGauge::default(),
+            freeze: FreezeCheck::default(),
             number: 0,
             start: 0,
             end: 0,
@@ -129,6 +132,22 @@ impl JournalFile {
         this.is_stale = is_ahead;
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
         Ok((this, content))
+    }
+
+    /// Lets calls fail instead of waiting for a frozen disk, if the store has another one.
+    pub fn bound_calls(&mut self, directories: &Arc<Directories>) {
+        if !self.freeze.is_active()
+            && let Some(root) = BoundedRoot::of(directories)
+        {
+            self.freeze = FreezeCheck::for_root(directories.drives());
+            self.file = self.file.take().map(|file| root.file(file));
+            self.disk = Arc::new(root);
+        }
+    }
+
+    /// Returns the disk for all changes of the journal's files.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        Arc::clone(&self.disk)
     }
 
     /// Returns true if the map has changes that the file lacks, or the file refers to a part of
@@ -179,17 +198,24 @@ impl JournalFile {
             return Ok(false);
         }
         let is_fast = self.gauge.count_write(len);
-        if is_fast && !self.has_tried_map {
-            self.map = writer(file.as_ref(), self.end..self.limit);
-            self.has_tried_map = true;
-        }
         let is_written = match &mut self.map {
             // If that fails, the system call finds the cause.
-            Some(map) if is_fast => map.put(self.end, &self.frame).is_ok(),
+            Some(map) if is_fast && !self.freeze.selects(self.frame.len()) => {
+                map.put(self.end, &self.frame).is_ok()
+            }
             _ => false,
         };
         if !is_written {
-            file.write_at(self.end, &self.frame)?;
+            if let Err(error) = file.write_at(self.end, &self.frame) {
+                // The frame may still be written, and the mapping must not be used until then.
+                self.is_stale = error.kind() == ErrorKind::Offline;
+                return Err(error);
+            }
+            // Only now, because the system call has shown that the disk is not frozen.
+            if is_fast && !self.has_tried_map {
+                self.map = writer(file.as_ref(), self.end..self.limit, &self.freeze);
+                self.has_tried_map = true;
+            }
         }
         self.is_compact = false;
         self.end += len;
@@ -215,11 +241,7 @@ impl JournalFile {
         // Until the new half and the log before it are durable, recovery needs the current one.
         flush_log(self.first.position);
         if self.flushed < self.begun {
-            if let Err(error) = file.sync() {
-                self.file = None;
-                return Err(error);
-            }
-            self.flushed = self.written;
+            self.end_flush(self.written, file.sync())?;
         }
         let start = half as u64 - self.start;
         if let Err(error) = image.write(self.number + 1, file.as_ref(), start, self.limits) {
@@ -452,8 +474,10 @@ impl JournalFile {
     /// Records the outcome of a flush that began after `written` writes.
     pub fn end_flush(&mut self, written: u64, outcome: Result<()>) -> Result<()> {
         if let Err(error) = outcome {
-            // The system may have discarded the changes.
-            self.file = None;
+            // The system may have discarded the changes, unless the flush was only given up.
+            if error.kind() != ErrorKind::Offline {
+                self.file = None;
+            }
             return Err(error);
         }
         if self.file.is_none() && self.flushed < written {
@@ -502,10 +526,12 @@ fn replace_file(disk: &dyn Disk, path: &Path, content: &Content) -> Result<()> {
     disk.replace(path, &image.whole_file(1, half)?)
 }
 
-/// Returns a writer for a part of the file, if it needs no new blocks.
-fn writer(file: &dyn File, part: Range<u64>) -> Option<MapWriter> {
+/// Returns a writer for a part of the file, if it needs no new blocks, or if each system call would
+/// need another thread.
+fn writer(file: &dyn File, part: Range<u64>, freeze: &FreezeCheck) -> Option<MapWriter> {
     if !file.overwrites_in_place() {
-        return None;
+        let is_worthwhile = freeze.is_active() && file.reserves_on_fault();
+        return if is_worthwhile { file.map(Access::Write).ok()?.writer() } else { None };
     }
     let map = file.map(Access::Write).ok()?;
     map.populate(part, Access::Write).ok()?;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::directory::OptionChange;
 use spanlog_engine::directory::retention::{Holder, Reason};
+use spanlog_engine::directory::{BoundedRoot, OptionChange};
 #[cfg(feature = "replication")]
 use spanlog_engine::disk::random_number;
 use spanlog_engine::engine::append::log_changes;
@@ -160,6 +160,13 @@ impl Journal {
             log::warn!("cannot save the recovered changes of cursors and state yet: {error}");
         }
         Ok(())
+    }
+
+    /// Lets changes fail instead of waiting for a frozen root, if the store has another disk now.
+    pub fn bound_calls(&self) {
+        if let Ok(State { file: Some(file), .. }) = self.state.lock().as_mut() {
+            file.bound_calls(self.engine.directories());
+        }
     }
 
     /// Calls `change` with the state, and tells the engine whether the log lacks changes then.
@@ -560,7 +567,8 @@ impl Journal {
         let planned = self.with(|state| state.plan_successor(engine))?;
         let Some(half_bytes) = planned else { return Ok(()) };
         let sizing = self.with(|state| Ok(state.file().sizing))?;
-        let mut successor = Successor::create(engine.disk().as_ref(), engine.root(), half_bytes)?;
+        let disk = self.with(|state| Ok(state.file().disk()))?;
+        let mut successor = Successor::create(disk.as_ref(), engine.root(), half_bytes)?;
         let begun = self.with(|state| {
             let Some((file, content)) = state.file_and_map() else { return Ok(None) };
             Ok(file.begin_successor(&mut successor, content)?.then_some(content.moment.position))
@@ -578,7 +586,7 @@ impl Journal {
             // The map may have shrunk further meanwhile.
             engine.notifiers().flush.keep_active();
         }
-        if has_switched && let Err(error) = engine.disk().sync_dir(&private_dir(engine.root())) {
+        if has_switched && let Err(error) = disk.sync_dir(&private_dir(engine.root())) {
             return self.with(|state| {
                 state.file().abandon();
                 Err(error)
@@ -606,6 +614,8 @@ impl Journal {
     /// As [`Journal::write`].
     pub fn delete_messages(&self, ends: Deletions) -> Result<()> {
         self.check_leading()?;
+        // Other changes would wait with this one.
+        BoundedRoot::check(self.engine.directories())?;
         // The engine saves the deletions at once, which must not put them ahead of other changes.
         self.flush()?;
         let mut queues = Vec::new();

@@ -16,6 +16,7 @@ use crate::store::LocalStore;
 impl LocalStore {
     pub(crate) fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
         self.writable_directories()?.add(options)?;
+        self.journal.bound_calls();
         self.mover.replan();
         Ok(())
     }

@@ -146,6 +146,7 @@ impl LocalStore {
                 log::debug!("the segment without its first records continues for now: {error}");
             }
         }
+        store.journal.bound_calls();
         announce_losses(&store.engine);
         Ok(store)
     }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{Cursor, CursorOptions, ErrorKind, ReadLimits, Store};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{TOPIC, append, open, options};
+use spanlog_tests::scheduler::{Delay, Scheduler};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, check, open, options};
 
 fn workers(store: &Store) -> Cursor {
     store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap()
@@ -42,4 +43,96 @@ fn a_full_root_stops_no_delivery() {
     let operation = Some(Operation::WriteAt);
     machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Full, persistent: true });
     assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
+}
+
+/// Runs `work` while the root is frozen, and checks that it waits for at most five seconds.
+fn while_frozen<T>(machine: &Machine, scheduler: &Scheduler, work: impl FnOnce() -> T) -> T {
+    machine.clock.advance(10);
+    scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
+    scheduler.begin_step();
+    let outcome = work();
+    let waited_ms = scheduler.waited_ms();
+    scheduler.set_delay(None);
+    assert!(waited_ms <= 5000, "{waited_ms} ms");
+    outcome
+}
+
+/// The journal has no file yet, is written by system calls, or is mapped.
+#[test]
+fn changes_fail_while_the_root_is_frozen_and_continue_afterwards() {
+    for earlier in [0_u32, 1, 3000] {
+        for len in [1, 1 << 20] {
+            let machine = Machine::default();
+            let scheduler = machine.schedule();
+            let store = machine.open(options());
+            for number in 0..earlier {
+                store.set_state("vote", Some(&number.to_be_bytes())).unwrap();
+            }
+            while_frozen(&machine, &scheduler, || {
+                for _ in 0..10 {
+                    let error = store.set_state("refused", Some(&vec![1; len])).unwrap_err();
+                    assert_eq!(error.kind(), ErrorKind::Offline);
+                }
+                assert!(store.inspect().unwrap().root_disk.offline.is_some());
+            });
+            store.set_state("vote", Some(b"last")).unwrap();
+            let store = open(&Arc::new(machine.mem.kill()), options()).unwrap();
+            assert_eq!(store.state("vote").unwrap().unwrap(), b"last");
+            assert_eq!(store.state("refused").unwrap(), None);
+        }
+    }
+}
+
+#[test]
+fn a_flush_that_a_frozen_root_has_refused_can_be_repeated() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let (store, cursor) = with_job(&machine);
+    store.set_state("vote", Some(b"1")).unwrap();
+    append(&store, 1..60);
+    while_frozen(&machine, &scheduler, || {
+        assert_eq!(store.flush().unwrap_err().kind(), ErrorKind::Offline);
+        assert_eq!(cursor.flush().unwrap_err().kind(), ErrorKind::Offline);
+    });
+    store.set_state("vote", Some(b"2")).unwrap();
+    store.flush().unwrap();
+    let store = open(&Arc::new(machine.mem.crash(&mut || false)), options()).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
+}
+
+#[test]
+fn a_slow_root_is_waited_for() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let (store, _cursor) = with_job(&machine);
+    scheduler.set_delay(Some(Delay::Slow(ROOT.into(), 15_000)));
+    for value in 0..5 {
+        store.set_state("vote", Some(&[value])).unwrap();
+        store.flush().unwrap();
+    }
+    scheduler.set_delay(None);
+}
+
+#[test]
+fn appends_fill_many_segments_beside_a_frozen_root() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let (store, _cursor) = with_job(&machine);
+    store.set_state("vote", Some(b"1")).unwrap();
+    while_frozen(&machine, &scheduler, || append(&store, 1..300));
+    check(&store, 0..300);
+}
+
+#[test]
+fn a_fast_stream_to_many_queues_continues_beside_a_frozen_root() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(16 << 20));
+    let stream = || {
+        for number in 0..4500 {
+            store.append(&Message::new(TOPIC, number % 300, b"")).unwrap();
+        }
+    };
+    stream();
+    while_frozen(&machine, &scheduler, stream);
 }

@@ -29,10 +29,22 @@ impl FreezeCheck {
     /// Returns a check for the current directories. It selects the next write, or none at all.
     #[must_use]
     pub fn new(drives: &Drives) -> Self {
-        if !drives.has_several() || !drives.has_separate_disk() {
+        if drives.has_several() { Self::for_root(drives) } else { Self::default() }
+    }
+
+    /// Like [`FreezeCheck::new`], for a file of the root.
+    #[must_use]
+    pub fn for_root(drives: &Drives) -> Self {
+        if !drives.has_separate_disk() {
             return Self::default();
         }
         Self { clock: Some(Arc::clone(&drives.machine.clock)), tick: None }
+    }
+
+    /// Returns false if it selects no write.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.clock.is_some()
     }
 
     /// Returns true if the next write, of `len` bytes, is one of them.

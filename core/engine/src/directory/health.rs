@@ -69,6 +69,8 @@ pub(super) struct RootHealth {
     pub(super) checked_ms: i64,
     /// Alive while the calls that were given up hang.
     pub(super) hanging_calls: Vec<Weak<()>>,
+    /// Those of them that have found the disk to be frozen, and not only slow.
+    pub(super) frozen_calls: Vec<Weak<()>>,
 }
 
 /// Tells a device that hangs from one that is busy, which still completes requests.

@@ -3,6 +3,7 @@
 
 mod allocate;
 mod aside;
+mod bounded_root;
 mod capacity;
 mod change;
 mod configure;
@@ -50,6 +51,7 @@ mod watermarks;
 pub use crate::disk::PRIVATE_DIR;
 pub use allocate::Allocator;
 pub use aside::{aside_dirs, set_aside};
+pub use bounded_root::BoundedRoot;
 pub use configure::{Joined, SavedOptions, check_saved};
 pub use creation::undoing_creation;
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES, check_present};

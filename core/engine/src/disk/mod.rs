@@ -279,8 +279,7 @@ pub trait Disk: Send + Sync + Debug {
     /// Returns the bytes that were set by [`Disk::set_manifest`].
     fn manifest(&self, dir: &Path) -> Result<Option<Vec<u8>>>;
 
-    /// Durably attaches a few kilobytes to a directory, until its label is removed. Does nothing on
-    /// a file system without extended attributes.
+    /// Durably attaches a few kilobytes to a directory, until its label is removed.
     fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()>;
 
     /// Locks a store without blocking. Fails with

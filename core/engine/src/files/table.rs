@@ -62,7 +62,7 @@ pub enum FileKind {
     QueueMeta,
     /// Space that is reserved for metadata, or for moving parked messages.
     Reserve,
-    /// The label of a segment directory, on a file system without extended attributes.
+    /// The label or manifest of a segment directory, on a file system without extended attributes.
     Label,
     /// The socket of a shared store.
     Socket,
@@ -159,7 +159,7 @@ impl StoreFile {
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
         private(FileKind::Expirations, &[EXPIRATIONS], IfBad::Rebuilt),
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
-        private(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
+        private(FileKind::Label, &["label", "manifest"], IfBad::Refused("remove the file")),
         private(FileKind::Lock, &[AGENT_LOCK], IfBad::Refused("remove the file")),
         private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
         private(

@@ -15,8 +15,8 @@ use serde::Serialize;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::directory::{Directories, confirm_ceilings, void_ceilings};
-use crate::disk::{Access, File};
+use crate::directory::{Directories, FreezeCheck, confirm_ceilings, void_ceilings};
+use crate::disk::{Access, File, MapWriter};
 use crate::error::{Error, Result};
 use crate::files::ceilings::{SECTOR_BYTES, encode_sector};
 use crate::files::{CEILINGS, private_dir};
@@ -83,7 +83,7 @@ impl Ceiling {
 pub(crate) enum WrittenBy {
     /// The caller can stop waiting for a frozen root.
     Pool,
-    /// This is ten times faster.
+    /// This is ten times faster. The pool still makes the writes that a [`FreezeCheck`] selects.
     Caller,
 }
 
@@ -109,6 +109,8 @@ enum State {
 #[derive(Debug)]
 struct Table {
     file: Arc<dyn File>,
+    map: Option<MapWriter>,
+    freeze: FreezeCheck,
     is_durable: bool,
     positions: Range<Position>,
     /// The sectors after the first one. The number of a queue selects its bucket.
@@ -263,13 +265,21 @@ impl Ceilings {
 
     fn write(&self, table: &mut Table, sector: usize, bytes: Vec<u8>, by: WrittenBy) -> Result<()> {
         table.is_durable = false;
+        let at = (sector * SECTOR_BYTES) as u64;
         let file = Arc::clone(&table.file);
-        let write = move || file.write_at((sector * SECTOR_BYTES) as u64, &bytes);
-        let drives = self.directories.drives();
-        match by {
-            WrittenBy::Caller if drives.root_failure().is_none() => write(),
-            _ => drives.call_root(write),
+        if by == WrittenBy::Caller && !table.freeze.is_active() {
+            return file.write_at(at, &bytes);
         }
+        if by == WrittenBy::Caller && !table.freeze.selects(bytes.len()) {
+            if table.map.is_none() {
+                table.map = file.map(Access::Write).ok().and_then(|map| map.writer());
+            }
+            // If that fails, the system call finds the cause.
+            if table.map.as_mut().is_some_and(|map| map.put_unordered(at, &bytes).is_ok()) {
+                return Ok(());
+            }
+        }
+        self.directories.drives().call_root(move || file.write_at(at, &bytes))
     }
 
     fn create(&self, positions: Range<Position>, rows: &[Ceiling]) -> Result<Table> {
@@ -293,7 +303,8 @@ impl Ceilings {
             disk.replace(&path, &bytes)?;
             disk.open(&path, Access::Write)
         })?;
-        Ok(Table { file, is_durable: true, positions, buckets })
+        let freeze = FreezeCheck::for_root(self.directories.drives());
+        Ok(Table { file, map: None, freeze, is_durable: true, positions, buckets })
     }
 }
 

@@ -144,20 +144,19 @@ fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings()
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Offline);
 }
 
-/// The calls may succeed or fail, but they must not wait until the disk is thawed.
+/// The call may succeed or fail, but it must not wait until the disk is thawed.
 #[test]
-fn a_frozen_root_holds_up_no_durable_write() {
+fn a_frozen_root_holds_up_no_indexing() {
     let machine = Machine::default();
     let scheduler = machine.schedule();
     let store = machine.open(options());
-    store.set_state("vote", Some(b"1")).unwrap();
-    store.flush().unwrap();
+    append(&store, 0..3);
     scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
     scheduler.begin_step();
-    drop(store.set_state("vote", Some(b"2")).and_then(|()| store.flush()));
+    drop(store.wait_indexed());
     let waited_ms = scheduler.waited_ms();
     scheduler.set_delay(None);
-    known_fault("frozen-root-stops-writes", waited_ms <= PATIENCE_MS);
+    known_fault("frozen-root-stops-indexing", waited_ms <= PATIENCE_MS);
 }
 
 #[test]

@@ -342,7 +342,8 @@ impl Disk for OsDisk {
     }
 
     fn set_manifest(&self, dir: &Path, bytes: &[u8]) -> Result<()> {
-        self.access("write manifest", dir, |dir| label::set_manifest(dir, bytes))
+        let mode = self.rights.mode();
+        self.access("write manifest", dir, |dir| label::set_manifest(dir, bytes, mode))
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {

@@ -24,6 +24,10 @@ fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")
 }
 
+fn manifest_file_of(dir: &Path) -> PathBuf {
+    dir.join(PRIVATE_DIR).join("manifest")
+}
+
 /// Returns the label, or `None` if there is none.
 pub fn get(dir: &Path) -> io::Result<Option<Vec<u8>>> {
     match calls::attribute(&*open_dir(dir)?, ATTRIBUTE) {
@@ -53,15 +57,17 @@ pub fn set_in_file(dir: &Path, label: &[u8], mode: Mode) -> io::Result<()> {
 /// Returns the manifest, or `None` if there is none.
 pub fn manifest(dir: &Path) -> io::Result<Option<Vec<u8>>> {
     match calls::attribute(&*open_dir(dir)?, MANIFEST) {
-        Err(error) if calls::is_unsupported(&error) => Ok(None),
+        Err(error) if calls::is_unsupported(&error) => {
+            none_if_missing(read(&manifest_file_of(dir)))
+        }
         outcome => outcome,
     }
 }
 
-/// Sets the manifest durably, if the file system has extended attributes.
-pub fn set_manifest(dir: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Sets the manifest durably. Requires: the directory has its label.
+pub fn set_manifest(dir: &Path, bytes: &[u8], mode: Mode) -> io::Result<()> {
     match calls::set_attribute(&*open_dir(dir)?, MANIFEST, bytes) {
-        Err(error) if calls::is_unsupported(&error) => Ok(()),
+        Err(error) if calls::is_unsupported(&error) => replace(&manifest_file_of(dir), bytes, mode),
         Err(error) => Err(error),
         Ok(()) => sync_dir(dir),
     }
@@ -75,7 +81,7 @@ pub fn remove(dir: &Path) -> io::Result<()> {
             _ => {}
         }
     }
-    for file in [file_of(dir), lock_file_of(dir)] {
+    for file in [manifest_file_of(dir), file_of(dir), lock_file_of(dir)] {
         none_if_missing(fs::remove_file(file))?;
     }
     // The directory is kept if it contains other files.

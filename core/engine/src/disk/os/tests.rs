@@ -134,6 +134,8 @@ fn labels_fall_back_to_a_file_without_extended_attributes() {
     disk.set_label(dir, Some("store 1")).unwrap();
     assert_eq!(disk.read(&dir.join(".spanlog/label")).unwrap().unwrap(), b"store 1");
     assert_eq!(disk.label(dir).unwrap().as_deref(), Some("store 1"));
+    disk.set_manifest(dir, b"options").unwrap();
+    assert_eq!(disk.manifest(dir).unwrap().unwrap(), b"options");
     disk.set_label(dir, None).unwrap();
     assert_eq!(disk.label(dir).unwrap(), None);
     assert_eq!(disk.list(dir).unwrap(), []);

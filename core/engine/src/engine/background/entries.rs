@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
+use crate::directory::BoundedRoot;
 use crate::engine::Engine;
 use crate::error::Result;
 
@@ -37,10 +38,14 @@ impl Engine {
     /// last segments after a crash.
     ///
     /// # Errors
-    /// Those of [`Engine::flush_and_index_to`].
+    /// Those of [`Engine::flush_and_index_to`], or `Offline` if the root is frozen.
     pub fn write_entries_to(&self, end: Position) -> Result<()> {
+        let is_behind = || self.checkpoints.written.load(Ordering::Acquire) < end.get();
+        if is_behind() {
+            BoundedRoot::check(&self.directories)?;
+        }
         self.flush_and_index_to(end)?;
-        if self.checkpoints.written.load(Ordering::Acquire) < end.get() {
+        if is_behind() {
             if self.entry_limit() < end {
                 self.log.flush_to(end)?;
             }

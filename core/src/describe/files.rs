@@ -78,7 +78,7 @@ pub fn describe_file(
             vec![decode(whole("offset table"), path, &read()?, table)]
         }
         FileKind::Floors => {
-            let tables = Floors::read(disk, path)?;
+            let tables = Floors::read_file(disk, path)?;
             if tables.is_empty() {
                 vec![whole("offset table").corrupt(path, "no half is valid", &read()?)]
             } else {

@@ -307,7 +307,7 @@ fn past_queue_end(
 
 /// Checks the offset floors. One of the halves may contain any bytes.
 fn floors(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
-    if Floors::read(survey.disk.as_ref(), path)?.is_empty() {
+    if Floors::read_file(survey.disk.as_ref(), path)?.is_empty() {
         return Ok(vec![Finding::new(FindingKind::File, path, "the offset floors are corrupt")]);
     }
     Ok(Vec::new())

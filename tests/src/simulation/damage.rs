@@ -455,9 +455,6 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
         world.model.doubt_acks();
         world.may_lack_ids |= world.model.start > 0;
     }
-    if path.ends_with("floors") {
-        world.model.lose_floors();
-    }
     // The error of a corrupt registry names this remedy.
     let options = options.adopt(path.ends_with(".spanlog/store"));
     if options.adopt {

@@ -184,9 +184,6 @@ pub fn open_all(disk: &MemDisk, dir: &Path) -> Vec<Arc<dyn File>> {
 fn spoil_sector(world: &mut World, mount: &Path) {
     let Some((path, at)) = random_sector(&mut world.rng, &world.mem, mount) else { return };
     world.note(format!("  {} at {at}", path.display()));
-    if path.ends_with("floors") {
-        world.model.lose_floors();
-    }
     world.victims.push((Fault::BadSector, path.clone()));
     world.conditions.bad_sector = Some((path, at));
 }

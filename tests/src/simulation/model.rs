@@ -508,15 +508,6 @@ impl Model {
         }
     }
 
-    /// Notes that the file of the reserved offsets is lost.
-    pub fn lose_floors(&mut self) {
-        for assigned in self.offsets.iter_mut().flat_map(BTreeMap::values_mut) {
-            if assigned.trace == Trace::Reserved {
-                assigned.trace = Trace::Nothing("corrupt-floors-reuse-offsets");
-            }
-        }
-    }
-
     /// Returns true if a queue may have offsets without a message between its bounds.
     pub fn has_unused_offsets(&self) -> bool {
         self.has_lost_records || self.is_copy

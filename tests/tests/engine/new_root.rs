@@ -15,7 +15,7 @@ use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{ROOT, append, bare_options, check, open, options, survivors};
 
-use crate::known_faults::trim_all;
+use crate::known_faults::{copy, trim_all};
 
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
@@ -245,4 +245,64 @@ fn manifests_that_cannot_be_read_at_first_keep_their_content() {
     machine.end_faults();
     store.close().unwrap();
     assert_eq!(machine.mem.manifest(Path::new("/d0")).unwrap(), before);
+}
+
+#[test]
+fn reserved_offsets_outlive_each_of_their_files_in_turn() {
+    let (_machine, source) = running();
+    trim_all(&source);
+    let mut disk = Arc::new(MemDisk::new());
+    let mut store = open(&disk, bare_options()).unwrap();
+    copy(&source, &store).unwrap();
+    for name in ["floors", "floors-copy", "floors"] {
+        disk = Arc::new(disk.kill());
+        for name in [name, "queues"] {
+            disk.lose(&Path::new(ROOT).join(".spanlog").join(name));
+        }
+        store = open(&disk, bare_options()).unwrap();
+        store.run(Task::Checkpoint).unwrap();
+    }
+    assert_eq!(store.append(&Message::new("rare", 0, b"")).unwrap().queue_offset.get(), 1);
+}
+
+#[test]
+fn a_new_root_knows_the_end_of_a_queue_wherever_its_deletion_is_interrupted() {
+    for nth in 1.. {
+        let (machine, store) = running();
+        machine.disk.fail_from(nth);
+        drop(store.trim(store.watermarks().unwrap().appended));
+        let disk = Arc::new(machine.mem.kill());
+        disk.lose(Path::new(ROOT));
+        let store = open(&disk, options().adopt(true)).unwrap();
+        assert_eq!(store.append(&Message::new("rare", 0, b"")).unwrap().queue_offset.get(), 1);
+        if machine.disk.fired().is_empty() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn the_root_may_die_in_a_power_failure() {
+    let (machine, store) = running();
+    machine.clock.advance(60_000);
+    append(&store, 60..120);
+    for seed in 0..100 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let disk = Arc::new(machine.mem.crash(&mut || rng.u8(..4) > 0));
+        disk.lose(Path::new(ROOT));
+        let store = open(&disk, options().adopt(true)).unwrap();
+        check(&store, 0..(survivors(&store).numbers.len() as u32).max(60));
+    }
+}
+
+#[test]
+fn a_new_root_does_not_take_an_old_hole_for_a_torn_end() {
+    let (machine, store) = running();
+    machine.clock.advance(60_000);
+    append(&store, 60..61);
+    store.flush().unwrap();
+    let disk = without_root(&machine);
+    let path = store.segments().unwrap().remove(1).path;
+    disk.open(&path, Access::Write).unwrap().write_at(1024, &[0; 512]).unwrap();
+    assert_eq!(open(&disk, options().adopt(true)).unwrap_err().kind(), ErrorKind::Corrupt);
 }

@@ -62,6 +62,8 @@ pub(super) struct Manifests {
     pub(super) logged: Option<Logged>,
     /// The [`Logged::changes`] of this process before that.
     pub(super) early_changes: u32,
+    /// How often a thread has begun to write them without the locks of the directories.
+    pub(super) unlocked_writes: u64,
     /// The saved start of the log.
     pub(super) start: Position,
     /// What each directory has, by id, without its number.

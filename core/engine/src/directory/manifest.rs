@@ -126,8 +126,17 @@ pub(crate) fn set_manifest_ends(directories: &Directories, mut ends: Vec<u8>) {
 /// Writes manifests which say that the ceilings in the root may be too low. Returns false if no
 /// directory has one.
 pub(crate) fn void_ceilings(directories: &Directories) -> bool {
+    directories.drives.state.lock().manifests.voids_ceilings = Some(true);
+    save_manifests_now(directories);
+    are_ceilings_void(directories)
+}
+
+/// Like [`save_manifests`], even if the directories are being changed.
+pub(crate) fn save_manifests_now(directories: &Directories) {
+    if outdated_drives(directories).is_empty() {
+        return;
+    }
     let drives = &directories.drives;
-    drives.state.lock().manifests.voids_ceilings = Some(true);
     // Another thread may be writing older ones. If it keeps the lock for long, it is doing
     // something else, such as waiting for the caller.
     let mut locks = drives.try_lock();
@@ -137,8 +146,8 @@ pub(crate) fn void_ceilings(directories: &Directories) -> bool {
             locks = drives.try_lock();
         }
     }
+    drives.state.lock().manifests.unlocked_writes += u64::from(locks.is_none());
     write_manifests(directories);
-    are_ceilings_void(directories)
 }
 
 /// Has the next manifest revoke that.
@@ -225,6 +234,7 @@ fn write_manifests(directories: &Directories) {
         Ok(found) => found,
         Err(error) => return log::debug!("cannot read the manifests yet: {error}"),
     };
+    let unlocked_writes = directories.drives.state.lock().manifests.unlocked_writes;
     let latest = found.values().max_by_key(|(number, _)| *number);
     let earlier = latest.map(|(_, manifest)| manifest.ends.clone()).unwrap_or_default();
     let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
@@ -245,9 +255,8 @@ fn write_manifests(directories: &Directories) {
         let is_current = found.get(&id).is_some_and(|one| one.0 == number && one.1 == manifest);
         let bytes = manifest.encode(number);
         let disk = Arc::clone(&drive);
-        // The ceilings may have been voided without the lock, while this thread waited for a disk.
-        if directories.drives.state.lock().manifests.voids_ceilings != Some(manifest.voids_ceilings)
-        {
+        // A newer one may have been written without the lock, while this thread waited for a disk.
+        if directories.drives.state.lock().manifests.unlocked_writes != unlocked_writes {
             break;
         }
         let write = move || if is_current { Ok(()) } else { disk.set_manifest(&disk.path, &bytes) };

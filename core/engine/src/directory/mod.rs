@@ -84,8 +84,8 @@ pub(crate) use inventory::holds_records;
 pub(crate) use leaving::Leaving;
 pub(crate) use manifest::{
     Manifest, are_ceilings_void, confirm_ceilings, has_manifests, manifest_watermarks,
-    outdate_logged, save_manifests, set_manifest_ends, set_manifest_start, void_ceilings,
-    with_logged,
+    outdate_logged, save_manifests, save_manifests_now, set_manifest_ends, set_manifest_start,
+    void_ceilings, with_logged,
 };
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

@@ -68,6 +68,9 @@ pub(crate) const OFFSET_TABLE: &str = "queues";
 /// `.spanlog/`.
 pub(crate) const FLOORS: &str = "floors";
 
+/// The latest of these offsets again, under `.spanlog/`.
+pub(crate) const FLOORS_COPY: &str = "floors-copy";
+
 /// Upper bounds for the end of the log and of its queues, under `.spanlog/`.
 pub(crate) const CEILINGS: &str = "ceilings";
 /// The queue offsets at which the log has continued after missing records, under `.spanlog/`.

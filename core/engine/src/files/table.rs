@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::{
     ABORT, ACKNOWLEDGED, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DELETIONS,
-    DESTROYING, EXPIRATIONS, FLOORS, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE, PARKED, POLICY,
-    QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
+    DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE,
+    PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
@@ -151,7 +151,7 @@ impl StoreFile {
         ),
         private(FileKind::Watermarks, &[WATERMARKS], IfBad::Rebuilt),
         private(FileKind::OffsetTable, &[OFFSET_TABLE], IfBad::Rebuilt),
-        private(FileKind::Floors, &[FLOORS], IfBad::Rebuilt),
+        private(FileKind::Floors, &[FLOORS, FLOORS_COPY], IfBad::Rebuilt),
         private(FileKind::Ceilings, &[CEILINGS], IfBad::Rebuilt),
         private(FileKind::Bridges, &[BRIDGES], IfBad::Rebuilt),
         private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),

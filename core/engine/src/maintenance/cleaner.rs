@@ -33,7 +33,7 @@ use crate::directory::retention::{
 };
 use crate::disk::lacks_space;
 use crate::engine::Engine;
-use crate::engine::background::{Checkpointer, persist_below};
+use crate::engine::background::{Checkpointer, persist_below, spread_ends};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, is_dated_by_index, last_store_ms};
 use crate::log::Purpose;
@@ -688,6 +688,7 @@ impl Cleaner {
         let persisted = persist_below(engine, start);
         let is_persisted = persisted.is_ok();
         self.before_deletion(start)?;
+        spread_ends(engine, start);
         let deleted = match persisted {
             Ok(()) => engine.log.remove_before(start),
             // The disk of the root is so full that the queue offsets cannot be saved as usual.

@@ -1,13 +1,14 @@
 //! Gives a new root the registry, the options and the queue ends of the one that it replaces.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::survey::{Survey, is_new_root};
 use crate::base::offsets::{NextOffsets, Position};
 use crate::directory::{
-    Manifest, Policy, Registry, is_given, parse_label, read_registry, split_lists, with_logged,
-    write_registry,
+    Manifest, Policy, Registry, has_manifests, is_given, parse_label, read_registry, split_lists,
+    with_logged, write_registry,
 };
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::engine::logged_checkpoint::LoggedCheckpoint;
@@ -16,8 +17,12 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::{FLOORS, LOSSES, PARKED, POLICY, private_dir};
 use crate::index::checkpoint::{Floors, OffsetTable};
 use crate::index::consume_queue::Backfill;
+use crate::log::{Scan, may_lack_write};
 use crate::options::{DirectoryOptions, OnDamage, Options};
 use crate::recovery::survey::saved_losses;
+
+/// The time that a flush may take, in milliseconds. The saved watermarks lag as much.
+const FLUSH_MS: u64 = 5000;
 
 /// Restores the files of the latest manifest in the directories of `options`, if `root` has no
 /// valid registry. Keeps the others that it has. Requires: the root is locked.
@@ -144,6 +149,33 @@ pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
     }
     survey.disk.replace(&survey.offset_table_path(), &table.encode())?;
     Ok(true)
+}
+
+/// Returns true if a power failure explains the `hole` in the log, although the watermarks are
+/// lost: it looks like a missing write, and no flush was due before the last record.
+pub(super) fn may_be_unflushed(survey: &Survey, hole: Range<Position>) -> Result<bool> {
+    if !has_manifests(&survey.directories)
+        || !may_lack_write(&survey.snapshot, hole.clone())?
+        || hole.start < survey.records_end()?
+        || hole.start < with_logged(&survey.directories, |logged| logged.checkpoint.end)?
+    {
+        return Ok(false);
+    }
+    let most_ms = survey.options.durability.flush_limits().0.saturating_add(FLUSH_MS);
+    let mut scan = Scan::new(survey.snapshot.clone(), hole.end);
+    let mut first_ms = None;
+    let mut is_recent = true;
+    loop {
+        scan.run(&mut |view| {
+            let store_ms = view.store_ms();
+            is_recent &= first_ms.get_or_insert(store_ms).abs_diff(store_ms) <= most_ms;
+            Ok(())
+        })?;
+        match scan.next_record()? {
+            Some(next) if is_recent => scan.continue_at(next),
+            _ => return Ok(is_recent),
+        }
+    }
 }
 
 /// Returns true if the records before `table` are worth skipping, and all later ones are there.

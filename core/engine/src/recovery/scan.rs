@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::new_root::may_be_unflushed;
 use super::survey::is_new_root;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
@@ -231,6 +232,12 @@ impl Survey {
             return Ok(false);
         }
         if is_new_root(self) && lacks_only_head(&self.snapshot, at)? {
+            return Ok(true);
+        }
+        if is_new_root(self)
+            && let Some(next) = next
+            && may_be_unflushed(self, at..next)?
+        {
             return Ok(true);
         }
         if self.clean {

@@ -17,7 +17,7 @@ use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, forget_end, open, options, survivors, try_append,
 };
 
-use super::{abandon, active_directory, copy, trim_all, with_id};
+use super::{abandon, active_directory, trim_all, with_id};
 use crate::losses::changes_on_each_disk;
 use crate::missing_segments::with_stale_file;
 
@@ -110,22 +110,6 @@ fn the_end_of_a_crash_returns_in_a_read_only_directory() {
     store.set_role(&dir, Role::Draining).unwrap();
     machine.probe_after(&store, 1000);
     assert!(survivors(&store).errors.is_empty());
-}
-
-#[test]
-fn reserved_offsets_outlive_one_file() {
-    let disk = Arc::new(MemDisk::new());
-    let source = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    source.append(&Message::new("brief", 0, b"one")).unwrap();
-    append(&source, 0..60);
-    trim_all(&source);
-    let store = open(&disk, options()).unwrap();
-    copy(&source, &store).unwrap();
-    let disk = Arc::new(disk.kill());
-    disk.lose(&Path::new(ROOT).join(".spanlog/floors"));
-    let store = open(&disk, options()).unwrap();
-    let offset = store.append(&Message::new("brief", 0, b"two")).unwrap().queue_offset.get();
-    known_fault("corrupt-floors-reuse-offsets", offset == 1);
 }
 
 #[test]
@@ -239,13 +223,15 @@ fn the_records_of_a_returned_disk_are_readable_beside_a_bad_sector() {
 }
 
 #[test]
-fn a_new_root_knows_the_end_of_a_queue_that_has_just_expired() {
+fn a_new_root_knows_the_ends_of_many_queues_that_a_command_has_trimmed() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
-    store.append(&Message::new("rare", 0, b"")).unwrap();
+    for queue in 0..400 {
+        store.append(&Message::new("rare", queue, b"")).unwrap();
+    }
     append(&store, 0..60);
-    trim_all(&store);
-    let disk = Arc::new(disk.kill());
+    store.close().unwrap();
+    trim_all(&open(&disk, options().deliver(false)).unwrap());
     disk.lose(Path::new(ROOT));
     let store = open(&disk, options().adopt(true)).unwrap();
     let receipt = store.append(&Message::new("rare", 0, b"")).unwrap();

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use crate::base::clock_steps::ClockStep;
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::base::sync::MutexGuard;
-use crate::directory::{ChangeGuard, has_manifests, outdate_logged, set_manifest_ends};
+use crate::directory::{
+    ChangeGuard, has_manifests, outdate_logged, save_manifests_now, set_manifest_ends,
+};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step};
@@ -15,7 +17,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::index::consume_queue::{IndexEntry, backfill, backfill_end, forget, release, shorten};
+use crate::index::consume_queue::{
+    IndexEntry, backfill, backfill_end, forget, is_forgotten, release, shorten,
+};
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
 use crate::options::millis;
@@ -163,10 +167,7 @@ impl<'a> Checkpointer<'a> {
         {
             log::debug!("cannot update the offset floors: {error}");
         }
-        if has_manifests(&engine.directories) {
-            let ends = OffsetTable::of_ends(Position::ZERO, &reservations);
-            set_manifest_ends(&engine.directories, ends.encode());
-        }
+        self.note_ends();
         let mut index_ms = None;
         if let Some(catalogue) = keys {
             match self.write_catalogue(&catalogue) {
@@ -254,7 +255,29 @@ impl<'a> Checkpointer<'a> {
         }
         outdate_logged(&engine.directories);
         let table = OffsetTable::of_ends(engine.log.durable(), &engine.queues.reservations());
+        self.note_ends();
         self.write_floors(&table)
+    }
+
+    /// Has the next manifests include the queue ends that the log does not show, or soon will not.
+    fn note_ends(&self) {
+        let Engine { checkpoints, directories, queues, .. } = self.engine;
+        if !has_manifests(directories) {
+            return;
+        }
+        let start = Position::new(checkpoints.next_start.load(Ordering::Relaxed));
+        let mut ends = NextOffsets::new();
+        if queues.start() < start {
+            for queue in queues.all().iter().filter(|queue| !is_forgotten(queue)) {
+                let end = queue.reserved_end();
+                let last = release::position_before(queue, end.get());
+                if end.get() > 0 && last.is_none_or(|last| last < start) {
+                    ends.insert((queue.topic().to_owned(), queue.id()), end);
+                }
+            }
+        }
+        ends.extend(queues.reservations());
+        set_manifest_ends(directories, OffsetTable::of_ends(Position::ZERO, &ends).encode());
     }
 
     /// Writes the next offsets of the queues to the space that was reserved for them.
@@ -313,6 +336,17 @@ pub(crate) fn persist_below(engine: &Engine, start: Position) -> Result<()> {
     } else {
         Ok(())
     }
+}
+
+/// Gives the other disks the ends of the queues that have no record from `start` on, before the
+/// earlier records are deleted. A disk that is too full or sick for that stops no deletion.
+pub(crate) fn spread_ends(engine: &Engine, start: Position) {
+    // This would open the files of many queues. The logged checkpoint has their ends.
+    if has_manifests(&engine.directories) && engine.queues.count() <= engine.queues.few() {
+        engine.checkpoints.next_start.store(start.get(), Ordering::Relaxed);
+        Checkpointer::new(engine).note_ends();
+    }
+    save_manifests_now(&engine.directories);
 }
 
 /// Writes fillers for reserved offsets, so that a RocketMQ broker does not assign them: it

@@ -24,7 +24,7 @@ mod threads;
 
 pub(crate) use checkpoint::is_log_whole;
 pub use checkpoint::{Checkpointer, checkpoint_step, fill_reserved_offsets};
-pub(crate) use checkpoint::{persist_below, sync_last_name, write_metadata};
+pub(crate) use checkpoint::{persist_below, spread_ends, sync_last_name, write_metadata};
 pub use flush::{flush_step, keep_pace};
 pub use index::index_step;
 pub(crate) use notify::{rearm_waiter, set_event};

@@ -4,14 +4,17 @@
 //! The file also has preallocated space. A full disk is cleaned by deleting segments, and the next
 //! offset of every queue is saved first, in blocks that are already allocated.
 //!
+//! No other file may have some of the offsets, so a table that has any is first written to a second
+//! file. That *copy* is never older than this one, but may be missing on a full disk.
+//!
 //! It is not built on `Slots`: a table can have any length, and recovery needs both tables.
 
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::{NextOffsets, Position};
-use crate::disk::{Disk, open_or_take_over};
+use crate::disk::{Disk, lacks_space, open_or_take_over};
 use crate::error::Result;
-use crate::files::envelope;
+use crate::files::{FLOORS_COPY, envelope};
 use crate::index::checkpoint::OffsetTable;
 
 /// The length of each half is a multiple of this.
@@ -27,6 +30,8 @@ pub struct Floors {
     next: usize,
     /// The table that [`Floors::keep`] wrote, if the file contains no other.
     kept: Option<OffsetTable>,
+    /// The copy exists, and has the latest table.
+    is_copied: bool,
 }
 
 impl Floors {
@@ -41,9 +46,16 @@ impl Floors {
             (Some(first), Some(second)) if first.position > second.position => half,
             _ => 0,
         };
+        let copy = Self::read_file(disk, &path.with_file_name(FLOORS_COPY))?.pop();
+        let is_copied = copy.is_some();
+        let missing = copy.filter(|copy| first.iter().chain(&second).all(|table| table != copy));
         let kept = if second.is_none() { first } else { None };
-        let mut floors = Self { path, half, next, kept };
-        if half == 0
+        let mut floors = Self { path, half, next, kept, is_copied };
+        if let Some(table) = missing {
+            if let Err(error) = floors.write_half(disk, &table) {
+                log::debug!("cannot restore the offset floors from their copy yet: {error}");
+            }
+        } else if half == 0
             && let Err(error) = floors.keep(disk, Position::ZERO, &NextOffsets::new(), 1)
         {
             log::debug!("cannot preallocate space for queue offsets: {error}");
@@ -51,10 +63,21 @@ impl Floors {
         Ok(floors)
     }
 
-    /// Returns the valid offset tables in the file at `path`. A table applies if the log reaches
-    /// its position, even if a newer one was written.
-    pub fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<OffsetTable>> {
+    /// Returns the valid offset tables in the file at `path` and its copy. A table applies if the
+    /// log reaches its position, even if a newer one was written.
+    pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<OffsetTable>> {
+        let mut tables = Self::read_file(disk, path)?;
+        let copy = Self::read_file(disk, &path.with_file_name(FLOORS_COPY))?.pop();
+        tables.extend(copy.filter(|copy| !tables.contains(copy)));
+        Ok(tables)
+    }
+
+    /// Returns the valid offset tables in one of the two files.
+    pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<OffsetTable>> {
         let page = disk.read(path)?.unwrap_or_default();
+        if path.ends_with(FLOORS_COPY) {
+            return Ok(Vec::from_iter(OffsetTable::decode(&page)));
+        }
         Ok(halves(&page).into_iter().flatten().collect())
     }
 
@@ -73,9 +96,14 @@ impl Floors {
             && kept.covers(ends)
             && 2 * len <= self.half
         {
+            if !self.is_copied && !ends.is_empty() {
+                self.is_copied = self.write_copy(disk, kept)?;
+            }
             return Ok(());
         }
         let table = OffsetTable::of_ends(position, ends);
+        self.kept = None;
+        self.is_copied = self.write_copy(disk, &table)?;
         self.replace(disk, 4 * len, &table.encode())?;
         self.kept = Some(table);
         Ok(())
@@ -97,6 +125,28 @@ impl Floors {
     /// `Full` if the table is longer than the allocated space and the disk is full. The previous
     /// tables remain valid.
     pub(crate) fn write(&mut self, disk: &dyn Disk, offset_table: &OffsetTable) -> Result<()> {
+        self.kept = None;
+        self.is_copied = self.write_copy(disk, offset_table)?;
+        self.write_half(disk, offset_table)
+    }
+
+    /// Replaces the copy durably. Removes it, and returns false, if it is useless or has no space.
+    fn write_copy(&self, disk: &dyn Disk, table: &OffsetTable) -> Result<bool> {
+        let path = self.path.with_file_name(FLOORS_COPY);
+        if !table.queues.is_empty() {
+            match disk.replace(&path, &table.encode()) {
+                Err(error) if lacks_space(&error) => {}
+                outcome => return outcome.map(|()| true),
+            }
+        }
+        if disk.stat(&path)?.is_some() {
+            disk.remove(&path)?;
+            disk.sync_dir(path.parent().expect("the file is in a directory"))?;
+        }
+        Ok(false)
+    }
+
+    fn write_half(&mut self, disk: &dyn Disk, offset_table: &OffsetTable) -> Result<()> {
         let content = offset_table.encode();
         self.kept = None;
         if content.len() > self.half {

@@ -19,6 +19,8 @@ pub struct Checkpoints {
     pub(crate) offset_table: AtomicU64,
     /// The index entries of the records below this position were written, unless that failed.
     pub(crate) written: AtomicU64,
+    /// The start of the log after the last deletion that has begun.
+    pub(crate) next_start: AtomicU64,
     /// The consume queues were rebuilt while a part of the log was offline. The next open that
     /// finds the log complete rebuilds them again.
     built_with_gaps: AtomicBool,
@@ -33,6 +35,7 @@ impl Checkpoints {
             floors: Mutex::new(floors),
             offset_table: AtomicU64::new(0),
             written: AtomicU64::new(0),
+            next_start: AtomicU64::new(0),
             built_with_gaps,
         }
     }

@@ -81,6 +81,10 @@ pub struct Journal {
     expiring: Mutex<()>,
     /// Added to the log's term, or 0 without replication. Random, so that openings differ.
     first_term: AtomicU64,
+    /// The number of updates that were not flushed at once, and how many of them the file has
+    /// durably.
+    updates: AtomicU64,
+    flushed_updates: AtomicU64,
 }
 
 /// Returns the id of the store from which the one with these values was last copied.
@@ -128,6 +132,8 @@ impl Journal {
             policy: Mutex::default(),
             expiring: Mutex::default(),
             first_term: AtomicU64::new(0),
+            updates: AtomicU64::new(0),
+            flushed_updates: AtomicU64::new(0),
         });
         engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
         if is_usable {
@@ -436,7 +442,19 @@ impl Journal {
         if durable || self.engine.is_group_durable() {
             return self.make_durable();
         }
+        self.updates.fetch_add(1, Ordering::AcqRel);
         self.flush_later()
+    }
+
+    /// Precedes a durable append, which makes the earlier updates durable too. Only the log would
+    /// have them otherwise, and recovery may have to continue without that disk.
+    pub fn flush_updates(&self) {
+        if self.flushed_updates.load(Ordering::Acquire) < self.updates.load(Ordering::Acquire)
+            && self.engine.directories().drives().has_several()
+            && let Err(error) = self.flush_file()
+        {
+            log::debug!("only the log gets the latest updates of the state: {error}");
+        }
     }
 
     fn flush_later(&self) -> Result<()> {
@@ -502,9 +520,11 @@ impl Journal {
     /// Makes the file durable, and returns the position up to which it needs the log.
     fn flush_file(&self) -> Result<Position> {
         let _one_at_a_time = self.flushing.lock();
+        let updates = self.updates.load(Ordering::Acquire);
         let outcome = self.try_flush_file();
-        if outcome.is_err() {
-            drop(self.flush_later());
+        match outcome {
+            Ok(_) => self.flushed_updates.store(updates, Ordering::Release),
+            Err(_) => drop(self.flush_later()),
         }
         outcome
     }

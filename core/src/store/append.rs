@@ -24,6 +24,9 @@ impl LocalStore {
     /// Appends a batch.
     #[inline]
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        if durable {
+            self.journal.flush_updates();
+        }
         let term = self.engine.log().acks().term();
         let receipt = self.write(messages, durable)?;
         self.engine.complete(term, receipt.position..receipt.end, durable)?;
@@ -35,6 +38,7 @@ impl LocalStore {
         messages: &[Message<'_>],
     ) -> Result<Vec<Result<Receipt>>> {
         self.engine.check_open()?;
+        self.journal.flush_updates();
         let term = self.engine.log().acks().term();
         self.engine.log().acks().wait_for_followers()?;
         let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();

@@ -349,3 +349,21 @@ fn an_unwritten_duplicate_does_not_keep_the_disk_offline() {
     bring_back(&machine, &store);
     check_whole(&machine.mem, &store, ALL);
 }
+
+#[test]
+fn an_update_before_a_durable_append_outlives_the_disk_of_that() {
+    let (machine, store) = running(options());
+    for key in ["first", "second"] {
+        store.set_state(key, Some(b"1")).unwrap();
+        store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
+    }
+    let machine = without(machine.mem.crash(&mut || false), &active_directory(&store));
+    let store = machine.open(options());
+    assert!(store.state("second").unwrap().is_some());
+    store.set_state("first", Some(b"2")).unwrap();
+    store.close().unwrap();
+    machine.end_faults();
+    let store = machine.open(options());
+    assert_eq!(store.state("first").unwrap().unwrap(), b"2");
+    assert!(store.state("second").unwrap().is_some());
+}

@@ -835,12 +835,14 @@ fn changes_that_were_recovered_from_the_log_outlive_its_disk() {
 }
 
 /// Returns a disk after a power failure. Only the log has the changes of the keys `first`, `second`
-/// and `third`, in `/d0`, `/d1` and `/d2`.
+/// and `third`, in `/d0`, `/d1` and `/d2`: the root has not kept them.
 pub fn changes_on_each_disk() -> Arc<MemDisk> {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     store.set_state("vote", Some(b"1")).unwrap();
     store.flush().unwrap();
+    let journal = Path::new(ROOT).join(".spanlog/journal");
+    let flushed = disk.read(&journal).unwrap().unwrap();
     for (key, directory) in ["first", "second", "third"].into_iter().zip(DIRS) {
         while !store.segments().unwrap().last().is_some_and(|last| last.path.starts_with(directory))
         {
@@ -851,7 +853,9 @@ pub fn changes_on_each_disk() -> Arc<MemDisk> {
     }
     append(&store, 0..20);
     store.append_durable(&Message::new(TOPIC, 0, b"last")).unwrap();
-    Arc::new(disk.crash(&mut || false))
+    let disk = Arc::new(disk.crash(&mut || false));
+    disk.replace(&journal, &flushed).unwrap();
+    disk
 }
 
 fn state_keys(store: &Store) -> Vec<String> {

@@ -113,10 +113,17 @@ impl Snapshots {
     }
 
     fn attempt(&self, write: impl FnOnce() -> Result<()>) {
-        let engine = &self.journal.engine;
         // The last room of a full store is for records that free space.
+        if !self.journal.engine.is_full() {
+            self.attempt_before_deletion(write);
+        }
+    }
+
+    /// Also writes to a full store, if that has room for what the deletion will give back.
+    fn attempt_before_deletion(&self, write: impl FnOnce() -> Result<()>) {
+        let engine = &self.journal.engine;
         if keeps_snapshots(engine)
-            && !engine.is_full()
+            && (!engine.is_full() || engine.directories().has_spare_segment())
             && let Err(error) = engine.log().admit(Purpose::Changes).and_then(|()| write())
         {
             log::debug!("cannot copy the content of the root to the log yet: {error}");
@@ -195,6 +202,9 @@ fn is_affordable(engine: &Engine, last: Option<(Position, i64)>, bytes: u64) -> 
     if bytes <= engine.directories().segment_limit() / 2 {
         return true;
     }
+    if engine.is_full() {
+        return false;
+    }
     let log = engine.log();
     let (end, time_ms) = last.unwrap_or((log.start(), i64::MIN));
     let is_old = engine.clock().steady_ms().saturating_sub(time_ms) >= LONG_PAUSE_MS;
@@ -245,7 +255,7 @@ impl Hold for Snapshots {
     }
 
     fn expect_deletion(&self, end: Position) {
-        self.attempt(|| self.renew_checkpoint(end));
-        self.attempt(|| self.renew(end));
+        self.attempt_before_deletion(|| self.renew_checkpoint(end));
+        self.attempt_before_deletion(|| self.renew(end));
     }
 }

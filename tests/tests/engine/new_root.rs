@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::Role;
+use spanlog::config::{Role, Usage};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
-use spanlog_tests::machine::Machine;
+use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{ROOT, append, bare_options, check, open, options, survivors};
 
@@ -305,4 +305,18 @@ fn a_new_root_does_not_take_an_old_hole_for_a_torn_end() {
     let path = store.segments().unwrap().remove(1).path;
     disk.open(&path, Access::Write).unwrap().write_at(1024, &[0; 512]).unwrap();
     assert_eq!(open(&disk, options().adopt(true)).unwrap_err().kind(), ErrorKind::Corrupt);
+}
+
+#[test]
+fn a_store_that_refuses_appends_keeps_its_state_in_the_log() {
+    let (machine, store) = running();
+    store.set_state("vote", Some(b"1")).unwrap();
+    append(&store, 60..120);
+    for dir in DIRS {
+        store.set_usage(dir, Usage::new(99 << 30, 1 << 30)).unwrap();
+    }
+    trim_all(&store);
+    assert_eq!(store.append(&Message::new("rare", 0, b"")).unwrap_err().kind(), ErrorKind::Full);
+    let store = open(&without_root(&machine), options().adopt(true)).unwrap();
+    assert!(store.state("vote").unwrap().is_some());
 }

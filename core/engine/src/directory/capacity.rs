@@ -74,7 +74,8 @@ impl Directories {
 
     /// Returns true if a new segment fits into the capacity, and leaves room for another one on
     /// the disks, as of the last probe.
-    pub(crate) fn has_spare_segment(&self) -> bool {
+    #[must_use]
+    pub fn has_spare_segment(&self) -> bool {
         let policy = self.policy();
         let len = self.segment_limit();
         let mut all = self.all();

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::{Role, Usage};
+use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
+use spanlog::report::Usage;
 use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::machine::{DIRS, Machine};

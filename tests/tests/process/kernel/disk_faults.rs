@@ -63,6 +63,11 @@ macro_rules! table {
             }
 
             #[test]
+            fn frozen_root() {
+                run(Kind::$kind, Cell::new, check_frozen_root);
+            }
+
+            #[test]
             fn bad_sector() {
                 run(Kind::$kind, Cell::on_medium, check_bad_sector);
             }
@@ -393,6 +398,24 @@ fn check_dead_root(cell: &Cell) {
     assert_eq!(inspection.directories[0].recent_error, None);
     let outcome = store.set_state("vote", Some(b"2")).and_then(|()| store.flush());
     check_names(&outcome.unwrap_err(), cell.disk.dir());
+}
+
+fn check_frozen_root(cell: &Cell) {
+    let options = bare_options().durability(cell.durability).directory(cell.healthy());
+    let store = Store::open(cell.disk.dir().join("root"), options).unwrap();
+    // So many are written through the mapping.
+    let count: u32 = if cell.durability == Durability::Group { 1 } else { 3000 };
+    for number in 0..count {
+        store.set_state("vote", Some(&number.to_be_bytes())).unwrap();
+    }
+    let frozen = cell.disk.freeze();
+    assert_eq!(store.set_state("vote", Some(b"1")).unwrap_err().kind(), ErrorKind::Offline);
+    cell.append(&store, MANY);
+    assert_eq!(store.flush().unwrap_err().kind(), ErrorKind::Offline);
+    drop(frozen);
+    store.close().unwrap();
+    let store = Store::open(cell.disk.dir().join("root"), bare_options()).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), (count - 1).to_be_bytes());
 }
 
 /// One block of a finished segment cannot be read, and is not cached.

@@ -112,8 +112,8 @@ impl Registry {
         self.doubtful.clone_from(&abandoned.doubtful);
     }
 
-    /// Counts the ranges in doubt as lost, given the `bases` of the segments in all directories, and
-    /// the `prefixes` that none has.
+    /// Counts the ranges in doubt as lost, given the `bases` of the segments in all directories,
+    /// and the `prefixes` that none has.
     pub(crate) fn settle_doubts(&mut self, bases: &BTreeSet<u64>, prefixes: &[Range<Position>]) {
         let doubtful = std::mem::take(&mut self.doubtful);
         self.add_lost(&without_segments(&doubtful, bases, self.segment_len));

@@ -529,3 +529,27 @@ fn durable_appends_leave_a_device_that_has_stopped() {
         check_whole(&machine.mem, &store, ALL);
     }
 }
+
+/// Seed 536. The marker of the prefix had the time of that clock, and dated the previous segment.
+#[test]
+fn a_prefix_does_not_age_earlier_segments_if_the_clock_was_set_back() {
+    for dies_while_open in [false, true] {
+        let (machine, store) = running(options());
+        let first = Message::new("ids", 0, b"").id("first");
+        store.append(&first).unwrap();
+        append(&store, OLD..OLD + 20);
+        store.wait_indexed().unwrap();
+        let now_ms = machine.clock.now_ms();
+        machine.clock.set(1000);
+        store.append_durable(&Message::new("early", 0, b"")).unwrap();
+        let dead = active_directory(&store);
+        if dies_while_open {
+            machine.shut_down(&dead);
+            store.append_durable(&Message::new("early", 0, b"")).unwrap();
+        }
+        machine.clock.set(now_ms);
+        store.close().unwrap();
+        machine.set_unmounted(Some(&dead));
+        assert!(machine.open(bare_options()).append(&first).unwrap().is_duplicate);
+    }
+}

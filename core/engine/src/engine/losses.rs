@@ -333,7 +333,7 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
             let text = "the first records of the segment have yet to be copied back";
             return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
         }
-        renew_placeholder(&engine.directories, segment, prefix)?;
+        renew_placeholder(&engine.log, segment, prefix)?;
         remove_entries(engine, &prefix.range)?;
     }
     Ok(())

@@ -17,6 +17,7 @@ use crate::directory::{Directories, Leaving};
 use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, Segment, SegmentList};
+use crate::log::prefix::filler_ms;
 use crate::log::recover::CHUNK_BYTES;
 use crate::log::{Log, Scan, write_placeholder};
 use crate::record::is_padding;
@@ -61,13 +62,13 @@ impl SegmentCopy {
     }
 
     /// Leaves out the first records of the source, and begins again after them.
-    pub(crate) fn omit(&mut self, prefix: &Prefix, store_ms: i64) -> CopyResult<()> {
+    pub(crate) fn omit(&mut self, prefix: &Prefix, log: &Log) -> CopyResult<()> {
         let file = self.target.file().map_err(CopyError::Target)?;
         let written = self.copied.min(prefix.range.end) - self.target.base();
         if written > 0 {
             file.zero(0, written).map_err(CopyError::Target)?;
         }
-        write_placeholder(file.as_ref(), prefix, store_ms).map_err(CopyError::Target)?;
+        write_placeholder(file.as_ref(), prefix, filler_ms(log)).map_err(CopyError::Target)?;
         self.copied = prefix.range.end;
         self.scan = Scan::new(SegmentList::new(vec![Arc::clone(&self.target)]), self.copied);
         Ok(())

@@ -107,8 +107,8 @@ fn explain(segment: &Segment, reason: MoveReason, error: CopyError) -> Error {
     }
     let dir = segment.path().parent().expect("a segment file is in a directory").display();
     cause.with_advice(&format!(
-        "the segment cannot be copied: repair its disk, or give it up with `spanlog disks remove \
-         {dir} --apply`; then reopen the store"
+        "the segment cannot be copied: reopen the store; if that fails, repair the disk, or give \
+         it up with `spanlog disks remove {dir} --apply`"
     ))
 }
 
@@ -303,7 +303,7 @@ impl Failover<'_> {
         copy.copied = base;
         let mut copy_without = |source: &mut Leaving, prefix: Option<&Prefix>| {
             if let Some(prefix) = prefix {
-                copy.omit(prefix, log.directories.clock().now_ms())?;
+                copy.omit(prefix, log)?;
             }
             copy.copy_to(source, durable)?;
             copy.verify_records(end)

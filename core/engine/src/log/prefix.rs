@@ -12,6 +12,7 @@ use crate::directory::{Directories, set_aside};
 use crate::disk::{File, PAGE_BYTES};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MARKER_BYTES, Prefix, RecordBuffer, Segment, SegmentList};
+use crate::log::Log;
 use crate::log::fill::{filler, stamped_filler};
 use crate::log::recover::{CHUNK_BYTES, Scan, search};
 use crate::record::{Content, Stamp};
@@ -38,7 +39,15 @@ fn chunks(bytes: Range<u64>) -> Vec<Range<u64>> {
     starts.map(|start| start..bytes.end.min(start + CHUNK_BYTES)).collect()
 }
 
-/// Writes the marker and the other fillers of `prefix` to the new `file` of its segment.
+/// Returns the store time for the fillers of a prefix, even if the clock was set back.
+pub(super) fn filler_ms(log: &Log) -> i64 {
+    let snapshot = log.snapshot();
+    let known = snapshot.segments().iter().filter_map(|segment| segment.last_store_ms());
+    known.fold(log.directories.clock().now_ms(), i64::max)
+}
+
+/// Writes the marker and the other fillers of `prefix` to the new `file` of its segment. The marker
+/// dates the previous segment, so no earlier record may be newer than `store_ms`.
 pub(crate) fn write_placeholder(file: &dyn File, prefix: &Prefix, store_ms: i64) -> Result<()> {
     let Range { start: base, end } = prefix.range;
     let len = end - base;
@@ -60,18 +69,14 @@ pub(crate) fn write_placeholder(file: &dyn File, prefix: &Prefix, store_ms: i64)
 }
 
 /// Writes the fillers of a lost `prefix` again if an attempt to replace them was interrupted.
-pub(crate) fn renew_placeholder(
-    directories: &Directories,
-    segment: &Arc<Segment>,
-    prefix: &Prefix,
-) -> Result<()> {
+pub(crate) fn renew_placeholder(log: &Log, segment: &Arc<Segment>, prefix: &Prefix) -> Result<()> {
     let len = prefix.range.end - prefix.range.start;
-    if has_records_up_to(directories, segment, prefix.range.end)? {
+    if has_records_up_to(&log.directories, segment, prefix.range.end)? {
         return Ok(());
     }
     let file = segment.file()?;
     file.zero(MARKER_BYTES.min(len), len)?;
-    write_placeholder(file.as_ref(), prefix, directories.clock().now_ms())?;
+    write_placeholder(file.as_ref(), prefix, filler_ms(log))?;
     segment.sync_bytes(prefix.range.clone())
 }
 

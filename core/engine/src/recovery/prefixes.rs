@@ -68,7 +68,8 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
     let file = segment.file()?;
     if base < end {
         let prefix = Prefix { range: base..end, source, state: PrefixState::Offline };
-        write_placeholder(file.as_ref(), &prefix, survey.rocketmq.log_time_ms)?;
+        let table = survey.offset_table.as_ref().expect("it has proven the end");
+        write_placeholder(file.as_ref(), &prefix, table.times.high_ms)?;
     }
     file.sync()?;
     // So that the next disk that is missing is known to have the last segment.

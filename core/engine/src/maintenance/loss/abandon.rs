@@ -242,7 +242,7 @@ impl DirectoryRemoval<'_> {
         let target = engine.directories.allocator().create_below_force(segment.base(), used)?;
         let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
         if let Some(prefix) = engine.log.snapshot().prefix_at(segment.base()) {
-            copy.omit(prefix, engine.clock.now_ms()).map_err(CopyError::into_error)?;
+            copy.omit(prefix, &engine.log).map_err(CopyError::into_error)?;
         }
         let mut source = Leaving::new(engine.directories.drives(), segment, None);
         copy.copy_to(&mut source, used_end).map_err(CopyError::into_error)?;

@@ -230,7 +230,7 @@ impl Store {
     ///
     /// # Errors
     /// `Invalid` if the store is shared, and `Offline` if a directory is missing, or may still
-    /// have reserved space or files after the end of the log.
+    /// have reserved space or segment files that are not a part of the log.
     /// Otherwise as [`Store::append_durable`] and [`Store::read`].
     pub fn hand_over(&self) -> Result<()> {
         if self.is_shared() {

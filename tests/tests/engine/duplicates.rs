@@ -3,15 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::ErrorKind;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::{ErrorKind, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::small_store::{append, bare_options, check, files, open, options};
+use spanlog_tests::small_store::{
+    append, bare_options, check, files, forget_end, open, options, try_append,
+};
 
-use crate::active_disk::active_directory;
+use crate::active_disk::{active_directory, check_whole};
+use crate::bridges::without;
 
 const FIRST: &str = "00000000000000000000";
 
@@ -44,6 +47,74 @@ fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
     let read_only = DirectoryOptions::new(&first).role(Role::ReadOnly);
     let _store = open(&disk, bare_options().directory(read_only).adopt(true)).unwrap();
     check_continues_beside(&Arc::new(disk.crash(&mut || false)), &first, 1);
+}
+
+/// Returns a store with three messages, whose first segment has left the read-only `/d0`.
+fn beside_read_only() -> (Arc<MemDisk>, Store) {
+    let disk = Arc::new(MemDisk::new());
+    append(&open(&disk, options()).unwrap(), 0..3);
+    let read_only = DirectoryOptions::new("/d0").role(Role::ReadOnly);
+    let store = open(&disk, bare_options().directory(read_only).adopt(true)).unwrap();
+    assert_ne!(active_directory(&store), Path::new("/d0"));
+    (disk, store)
+}
+
+/// A broker would load both files.
+#[test]
+fn a_store_is_not_handed_over_with_the_old_file_of_a_segment() {
+    let (disk, store) = beside_read_only();
+    append(&store, 3..40);
+    assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Offline);
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Offline);
+    store.set_role("/d0", Role::Draining).unwrap();
+    store.hand_over().unwrap();
+    assert_eq!(content(&disk, Path::new("/d0")), []);
+    check_whole(&disk, &store, 40);
+}
+
+#[test]
+fn a_read_only_directory_is_removed_with_its_old_file() {
+    let (disk, store) = beside_read_only();
+    append(&store, 3..40);
+    let before = content(&disk, Path::new("/d0"));
+    store.remove_directory("/d0").unwrap();
+    assert!(content(&disk, Path::new("/d0")) == before);
+    check_whole(&disk, &store, 40);
+}
+
+#[test]
+fn the_old_file_in_a_read_only_directory_does_not_replace_its_missing_copy() {
+    let (disk, store) = beside_read_only();
+    append(&store, 3..6);
+    store.flush().unwrap();
+    let mem = disk.kill();
+    forget_end(&mem);
+    let machine = without(mem, &active_directory(&store));
+    for _ in 0..2 {
+        let store = machine.open(bare_options().allow_offline(true));
+        assert_eq!(try_append(&store, 6).unwrap_err().kind(), ErrorKind::Offline);
+    }
+    machine.end_faults();
+    check_whole(&machine.mem, &machine.open(bare_options()), 6);
+}
+
+#[test]
+fn the_log_continues_after_the_copy_of_a_read_only_file_is_lost() {
+    let (disk, store) = beside_read_only();
+    append(&store, 3..6);
+    store.flush().unwrap();
+    let lost = active_directory(&store);
+    let mem = disk.kill();
+    forget_end(&mem);
+    let machine = without(mem, &lost);
+    let before = content(&machine.mem, Path::new("/d0"));
+    let store = machine.open(bare_options().allow_offline(true));
+    store.remove_directory(&lost).unwrap();
+    store.close().unwrap();
+    append(&machine.open(bare_options()), 6..40);
+    assert!(content(&machine.mem, Path::new("/d0")) == before);
 }
 
 #[test]

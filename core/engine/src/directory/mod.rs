@@ -89,6 +89,7 @@ pub(crate) use manifest::{
 };
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
+pub(crate) use remove::misleading_file;
 pub(crate) use root::{holds_segments, refuse_dledger_root};
 pub(crate) use saved::SavedFiles;
 pub(crate) use segment_reserve::SegmentReserve;

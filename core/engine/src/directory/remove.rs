@@ -102,3 +102,8 @@ impl Drives {
         removed
     }
 }
+
+/// Returns a file that could be mistaken for a segment, and waits for its removal.
+pub(crate) fn misleading_file(drives: &Drives) -> Option<PathBuf> {
+    drives.by_id().values().find_map(|drive| drive.with_leftovers(|files| files.blocking().pop()))
+}

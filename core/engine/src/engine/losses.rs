@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::sync::MutexGuard;
-use crate::directory::check_present;
+use crate::directory::{check_present, misleading_file};
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
@@ -309,13 +309,19 @@ pub(crate) fn losses_path(engine: &Engine) -> PathBuf {
 /// Makes the files of the log usable by a RocketMQ broker, which knows neither cuts nor prefixes.
 ///
 /// # Errors
-/// `Offline` if a part of the log may still return.
+/// `Offline` if a part of the log may still return, or an old file could pass for one.
 pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
+    // This removes such files where that is possible.
+    engine.directories.probe();
     let directories = engine.directories.all();
     check_present(&directories, "a broker needs the whole log")?;
     if let Some(row) = directories.iter().find(|row| row.cut.is_some()) {
         let text = "the directory has files after the end of the log: make it writable first";
         return Err(Error::new(ErrorKind::Offline, text).at(&row.path));
+    }
+    if let Some(path) = misleading_file(engine.directories.drives()) {
+        let text = "a broker would take this old file for a segment: make its directory writable";
+        return Err(Error::new(ErrorKind::Offline, text).at(&path));
     }
     if let Some(range) = engine.directories.registry().bridged.pop() {
         let text = "records that were missing after a crash are not indexed yet";

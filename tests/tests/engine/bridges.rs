@@ -8,7 +8,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
@@ -324,6 +324,31 @@ fn ceilings_that_a_failing_root_has_kept_are_not_used() {
     let (machine, store) = running(options());
     machine.disk.set_conditions(Conditions { failing: vec![ROOT.into()], ..Conditions::default() });
     store.append_durable(&Message::new("new", 0, b"paid")).unwrap();
+    let machine = without(machine.mem.kill(), &active_directory(&store));
+    assert_eq!(open(&machine.disk, options()).unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn the_ceilings_are_voided_again_while_the_manifests_revoke_that() {
+    let (machine, store) = running(options());
+    let failing = Conditions { failing: vec![ROOT.into()], ..Conditions::default() };
+    machine.probe_after(&store, 0);
+    machine.disk.set_conditions(failing.clone());
+    store.append_durable(&Message::new("first", 0, b"paid")).unwrap();
+    machine.end_faults();
+    let write = machine.disk.pause(Operation::SetLabel);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for task in [Task::Probe, Task::Checkpoint, Task::Probe] {
+                store.run(task).unwrap();
+            }
+        });
+        write.wait();
+        machine.disk.set_conditions(failing);
+        let outcome = store.append_durable(&Message::new("second", 0, b"paid"));
+        write.wait();
+        outcome.unwrap();
+    });
     let machine = without(machine.mem.kill(), &active_directory(&store));
     assert_eq!(open(&machine.disk, options()).unwrap_err().kind(), ErrorKind::Offline);
 }

@@ -255,10 +255,16 @@ fn write_manifests(directories: &Directories) {
         let is_current = found.get(&id).is_some_and(|one| one.0 == number && one.1 == manifest);
         let bytes = manifest.encode(number);
         let disk = Arc::clone(&drive);
-        // A newer one may have been written without the lock, while this thread waited for a disk.
-        if directories.drives.state.lock().manifests.unlocked_writes != unlocked_writes {
+        let mut state = directories.drives.state.lock();
+        // A newer one may have been written meanwhile, if either thread lacks the lock.
+        if state.manifests.unlocked_writes != unlocked_writes
+            || state.manifests.voids_ceilings != Some(manifest.voids_ceilings)
+        {
             break;
         }
+        // No other thread may rely on the one that is being replaced.
+        state.manifests.written.remove(&id);
+        drop(state);
         let write = move || if is_current { Ok(()) } else { disk.set_manifest(&disk.path, &bytes) };
         calls.push((id, drive.start(write)));
     }

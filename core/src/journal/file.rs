@@ -206,10 +206,14 @@ impl JournalFile {
             _ => false,
         };
         if !is_written {
-            if let Err(error) = file.write_at(self.end, &self.frame) {
-                // The frame may still be written, and the mapping must not be used until then.
-                self.is_stale = error.kind() == ErrorKind::Offline;
-                return Err(error);
+            match file.write_at(self.end, &self.frame) {
+                // The frame may still be written, so it has to be superseded: by a new half, or
+                // else by the old values in the next record of the log.
+                Err(error) if error.kind() == ErrorKind::Offline => {
+                    self.is_stale = true;
+                    return Ok(false);
+                }
+                outcome => outcome?,
             }
             // Only now, because the system call has shown that the disk is not frozen.
             if is_fast && !self.has_tried_map {

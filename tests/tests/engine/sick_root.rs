@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::internal::Limits;
+use spanlog::state::StateUpdate;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::machine::Machine;
@@ -135,4 +137,36 @@ fn a_fast_stream_to_many_queues_continues_beside_a_frozen_root() {
     };
     stream();
     while_frozen(&machine, &scheduler, stream);
+}
+
+#[test]
+fn appends_that_are_far_ahead_of_the_index_continue_beside_a_frozen_root() {
+    let machine = Machine::with_limits(Limits { pending_records: 100, ..Limits::DEFAULT });
+    let scheduler = machine.schedule();
+    let store = machine.open(options().segment_size(1 << 20).queue_file_size(100_000));
+    while_frozen(&machine, &scheduler, || {
+        // So many index entries do not stay in memory.
+        for _ in 0..4000 {
+            store.append(&Message::new(TOPIC, 0, b"")).unwrap();
+        }
+    });
+    store.wait_indexed().unwrap();
+    assert_eq!(store.bounds(TOPIC, 0).unwrap().unwrap().max.get(), 4000);
+}
+
+/// The write happens at the thaw, and recovery applies the later record of the log on top of it.
+#[test]
+fn an_update_that_was_given_up_stays_atomic() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let (store, _cursor) = with_job(&machine);
+    store.set_state("a", Some(b"old")).unwrap();
+    while_frozen(&machine, &scheduler, || {
+        let update = StateUpdate::new().set("a", Some(b"new")).set("b", Some(b"new"));
+        assert_eq!(store.update_state(&update).unwrap_err().kind(), ErrorKind::Offline);
+        append(&store, 1..2);
+    });
+    let store = open(&Arc::new(machine.mem.kill()), options()).unwrap();
+    assert_eq!(store.state("a").unwrap().unwrap(), b"old");
+    assert_eq!(store.state("b").unwrap(), None);
 }

@@ -12,7 +12,6 @@ use std::sync::mpsc::Receiver;
 
 use super::directories::Directories;
 use super::drive::{ANSWER_SLICES, CALL_LIMIT, SLICE, UNUSED_NAME};
-use super::root_health::start_on_root;
 use crate::disk::{Access, Disk, Entry, File, Limits, Lock, Map, Presence, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -76,7 +75,7 @@ impl BoundedRoot {
             return work();
         }
         self.check_not_frozen()?;
-        let (answer, running) = start_on_root(drives, work);
+        let (answer, running) = drives.machine.spawn(work);
         if let Some(outcome) = self.wait(&answer) {
             return outcome;
         }

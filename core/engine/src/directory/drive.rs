@@ -63,6 +63,20 @@ pub(super) struct Machine {
 }
 
 impl Machine {
+    /// Starts `work` on another thread. Also returns a reference that lives until it has returned.
+    pub(super) fn spawn<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> (Receiver<T>, Weak<()>) {
+        let token = Arc::new(());
+        let running = Arc::downgrade(&token);
+        let outcome = self.pool.run(move || {
+            let _token = token;
+            work()
+        });
+        (outcome, running)
+    }
+
     /// Returns the steady time at which a call that begins now exceeds [`CALL_LIMIT`].
     pub(super) fn call_limit_ms(&self) -> i64 {
         self.clock.steady_ms().saturating_add_unsigned(millis(CALL_LIMIT))
@@ -380,12 +394,7 @@ impl Drive {
         self: &Arc<Self>,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Pending<T> {
-        let token = Arc::new(());
-        let running = Arc::downgrade(&token);
-        let outcome = self.machine.pool.run(move || {
-            let _token = token;
-            work()
-        });
+        let (outcome, running) = self.machine.spawn(work);
         Pending { drive: Arc::clone(self), outcome, running }
     }
 

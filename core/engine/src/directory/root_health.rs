@@ -1,8 +1,7 @@
 //! Whether the root of an open store still works.
 
 use std::path::Path;
-use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::directory::drive::{FREEZE_CHECK_MS, SLICE, UNUSED_NAME};
@@ -20,20 +19,6 @@ const ROOT_WRITE_SLICES: u32 = 25;
 
 /// The time in which a program that deletes a root gets from any of its files to the registry.
 const DELETION_TIME: Duration = Duration::from_millis(500);
-
-/// Starts `work` on another thread. Also returns a reference that is alive until it has returned.
-pub(super) fn start_on_root<T: Send + 'static>(
-    drives: &Drives,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> (Receiver<T>, Weak<()>) {
-    let token = Arc::new(());
-    let running = Arc::downgrade(&token);
-    let answer = drives.machine.pool.run(move || {
-        let _token = token;
-        work()
-    });
-    (answer, running)
-}
 
 impl Drives {
     /// Returns why the root was offline at the last probe, if it was.
@@ -127,7 +112,7 @@ impl Drives {
         if !self.has_separate_disk() {
             return work();
         }
-        let (answer, running) = start_on_root(self, work);
+        let (answer, running) = self.machine.spawn(work);
         for _ in 0..slices {
             if let Ok(outcome) = self.machine.pool.receive(&answer, SLICE) {
                 return outcome;

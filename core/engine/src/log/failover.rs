@@ -153,13 +153,16 @@ impl Failover<'_> {
     /// Returns the space to reserve for the copy. If the disk no longer answers, the copy gets the
     /// blocks for unflushed records as it is written.
     fn used_bytes(&self, source: Option<&dyn File>) -> u64 {
-        let hangs = self.log.directories.drives().hangs(self.segment.directory());
         let used = match source {
-            Some(file) if !hangs => used_bytes(file).unwrap_or(0),
+            Some(file) if !self.hangs() => used_bytes(file).unwrap_or(0),
             _ => 0,
         };
         let durable = self.durable_end() - self.segment.base();
         used.max(self.segment.len_bytes().min(durable + PADDING_BYTES))
+    }
+
+    fn hangs(&self) -> bool {
+        self.log.directories.drives().hangs(self.segment.directory())
     }
 
     /// Returns the end of the records that are durable in some file of the segment.
@@ -328,8 +331,7 @@ impl Failover<'_> {
 
     /// Returns true if the copy may lack durable records whose read has failed with `error`.
     fn may_omit(&self, error: &Error, reason: &MoveReason) -> bool {
-        let hangs = self.log.directories.drives().hangs(self.segment.directory());
-        (hangs || error.kind() == ErrorKind::Io)
+        (self.hangs() || error.kind() == ErrorKind::Io)
             && !is_out_of_resources(error)
             && matches!(reason, MoveReason::Failed(_))
             // Other nodes have all records, so one of them had better take over.

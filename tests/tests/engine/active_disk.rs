@@ -553,3 +553,18 @@ fn a_prefix_does_not_age_earlier_segments_if_the_clock_was_set_back() {
         assert!(machine.open(bare_options()).append(&first).unwrap().is_duplicate);
     }
 }
+
+#[test]
+fn an_idle_disk_gets_the_time_to_spin_up() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(one_segment());
+    append(&store, 0..OLD);
+    store.flush().unwrap();
+    machine.clock.advance(3_600_000);
+    scheduler.set_delay(Some(Delay::Stopped("/d0".into())));
+    append(&store, OLD..ALL);
+    store.flush().unwrap();
+    assert!(scheduler.waited_ms() > 15_000, "{} ms", scheduler.waited_ms());
+    scheduler.set_delay(None);
+}

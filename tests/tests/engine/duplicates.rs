@@ -9,6 +9,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{ErrorKind, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     append, bare_options, check, files, forget_end, open, options, try_append,
 };
@@ -191,4 +192,25 @@ fn a_failed_segment_that_replaces_its_lost_copy_survives_a_power_failure() {
     store.close().unwrap();
     let opened = open(&Arc::new(mem.crash(&mut || false)), bare_options());
     check(&opened.unwrap(), 0..3);
+}
+
+/// Recovery cannot truncate that file, which is usually a reason to copy it.
+#[test]
+fn a_torn_old_file_on_a_read_only_disk_does_not_replace_its_missing_copy() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..3);
+    machine.disk.kill_disk(Path::new("/d0"));
+    append(&store, 3..6);
+    store.flush().unwrap();
+    let mem = machine.mem.kill();
+    mem.flip(&Path::new("/d0").join(FIRST), 3000, 1).unwrap();
+    mem.set_read_only(Path::new("/d0"), true);
+    let machine = without(mem, &active_directory(&store));
+    for _ in 0..2 {
+        let store = machine.open(bare_options().allow_offline(true));
+        assert_eq!(try_append(&store, 6).unwrap_err().kind(), ErrorKind::Offline);
+    }
+    machine.end_faults();
+    check(&machine.open(bare_options()), 0..6);
 }

@@ -880,6 +880,7 @@ fn changes_that_were_recovered_beside_an_offline_disk_outlive_their_own() {
 #[test]
 fn changes_on_an_offline_disk_return_with_it() {
     let mem = changes_on_each_disk();
+    forget_end(&mem);
     let disk = Arc::new(FaultDisk::new(Arc::<MemDisk>::clone(&mem)));
     disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();

@@ -471,8 +471,9 @@ impl Drive {
     /// earlier call some seconds ago. A check would not show that, because the cache answers it.
     fn has_stopped(&self) -> bool {
         let progress = self.device().and_then(|device| self.disk.progress(device));
-        let has_stopped =
-            self.state.lock().watch.has_stopped(progress, self.machine.clock.steady_ms());
+        let flushed_ms = self.disk.activity().flushed_ms;
+        let now_ms = self.machine.clock.steady_ms();
+        let has_stopped = self.state.lock().watch.has_stopped(progress, flushed_ms, now_ms);
         if has_stopped {
             self.fall_sick(no_answer(Symptom::Unreadable));
         }

@@ -18,6 +18,10 @@ const STABLE_MS: u64 = 60_000;
 /// A device hangs if it completes none of its requests for this long.
 const STOPPED_MS: i64 = 3000;
 
+/// After so long without a flush, a hard disk may have to spin up, and gets more time.
+const STANDBY_MS: i64 = 300_000;
+const SPIN_UP_MS: i64 = 20_000;
+
 /// The way in which a directory is sick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Symptom {
@@ -83,11 +87,19 @@ pub(super) struct DeviceWatch {
 
 impl DeviceWatch {
     /// Takes the result of [`Disk::progress`](crate::disk::Disk::progress) at a steady time.
-    pub(super) fn has_stopped(&mut self, progress: Option<u64>, now_ms: i64) -> bool {
+    /// `flushed_ms` is that of the last flush.
+    pub(super) fn has_stopped(
+        &mut self,
+        progress: Option<u64>,
+        flushed_ms: Option<i64>,
+        now_ms: i64,
+    ) -> bool {
         if progress != self.progress {
             *self = Self { progress, since_ms: now_ms };
         }
-        progress.is_some() && now_ms - self.since_ms >= STOPPED_MS
+        let is_spinning = flushed_ms.is_some_and(|time_ms| self.since_ms - time_ms < STANDBY_MS);
+        let limit_ms = if is_spinning { STOPPED_MS } else { SPIN_UP_MS };
+        progress.is_some() && now_ms - self.since_ms >= limit_ms
     }
 }
 

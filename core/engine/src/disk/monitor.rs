@@ -38,6 +38,8 @@ pub struct DiskActivity {
     pub flush_time: Duration,
     /// The latest of them, newest first.
     pub(crate) recent_flushes: VecDeque<Flush>,
+    /// The steady time of the last one, in milliseconds.
+    pub(crate) flushed_ms: Option<i64>,
     /// The steady time of the last error, in milliseconds.
     error_ms: i64,
 }
@@ -150,6 +152,7 @@ impl Monitor {
         self.observe(Access::Write, outcome)?;
         let mut activity = self.activity.lock();
         activity.flushes += 1;
+        activity.flushed_ms = Some(self.clock.steady_ms());
         activity.flush_time += time;
         activity.recent_flushes.truncate(RECENT_FLUSHES - 1);
         activity.recent_flushes.push_front(Flush { time, bytes });

@@ -207,6 +207,7 @@ fn appends_leave_a_device_that_hangs_with_nothing_cached() {
         disk.mount_again();
 
         let store = Store::open(top.path().join("root"), options).unwrap();
+        store.append_durable(&Message::new("other", 0, b"the disk spins")).unwrap();
         store.append(&Message::new("other", 0, b"unflushed")).unwrap();
         let frozen = medium.freeze();
         store.flush().unwrap();

@@ -15,7 +15,6 @@ use crate::directory::{Inventory, Registry, SavedWatermarks, is_lost, set_aside}
 use crate::disk::{Access, Disk, is_device_error};
 use crate::error::Result;
 use crate::files::segment::{RecordBuffer, SegmentLocation};
-use crate::options::Role;
 use crate::record::Content;
 
 /// How far the records of failed files were found valid, by path and inode. A read-only store
@@ -49,11 +48,8 @@ impl Inventory {
                 continue;
             }
             let later = &self.segments[at + 1..];
-            // The opening would copy an unfinished one, and that copy would pass for the segment.
-            let is_fixed = lacks_directory
-                && registry.find(found.directory).is_some_and(|row| row.role == Role::ReadOnly);
-            let must_be_finished = is_abandoned || is_fixed || continues_in(disk, later, saved)?;
-            let expected_end = if must_be_finished { end } else { saved.flushed.min(end) };
+            let is_finished = is_abandoned || continues_in(disk, later, saved)?;
+            let expected_end = if is_finished { end } else { saved.flushed.min(end) };
             if if_readable(has_records_up_to(disk, found, expected_end, valid_ends))? == Some(true)
             {
                 continue;

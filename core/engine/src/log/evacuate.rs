@@ -35,12 +35,6 @@ impl Log {
         if last.end() <= self.appended() || !last.is_writable() {
             return Ok(());
         }
-        // Its true copy may be offline, and a new one would pass for that.
-        if self.status.is(LogState::EndMissing)
-            && self.saved.has_failed(last.directory(), last.base())
-        {
-            return Ok(());
-        }
         if let Some(cause) = stuck.last {
             let _flusher = self.flusher();
             return fail_over(self, last, extent, MoveReason::Failed(cause));

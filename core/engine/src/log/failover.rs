@@ -21,7 +21,7 @@ use crate::log::failed_files::{self, ClearError};
 use crate::log::prefix::first_cached_record;
 use crate::log::tail::{Staged, Tail, Writer};
 use crate::log::writer::{reserved_writer, writer};
-use crate::log::{Log, MIN_FILLER_BYTES, is_replicated};
+use crate::log::{Log, LogState, MIN_FILLER_BYTES, is_replicated};
 use crate::record::PADDING_BYTES;
 
 /// Why a segment that is not finished leaves its directory.
@@ -72,7 +72,9 @@ pub(super) fn fail_over(
         MoveReason::Full(_) => log::warn!("moving {path} to another directory: its disk is full"),
     }
     let prefix = log.snapshot().prefix_at(segment.base()).cloned();
-    let failover = Failover { log, segment, extent, prefix };
+    let may_be_stale = log.status.is(LogState::EndMissing)
+        && log.saved.has_failed(segment.directory(), segment.base());
+    let failover = Failover { log, segment, extent, prefix, may_be_stale };
     let copy = match failover.relocate(&mut reason) {
         Ok(copy) => copy,
         Err(error) => return Err(explain(segment, reason, error)),
@@ -120,6 +122,8 @@ struct Failover<'a> {
     extent: Extent<'a>,
     /// What the segment lacks already.
     prefix: Option<Prefix>,
+    /// A missing directory may have a longer copy of its file.
+    may_be_stale: bool,
 }
 
 impl Failover<'_> {
@@ -270,6 +274,10 @@ impl Failover<'_> {
         let end = self.copy_appended(source, &mut copy)?;
         let omitted = self.copy_durable(source, &mut copy, end, reason)?;
         file.sync().map_err(CopyError::Target)?;
+        if self.may_be_stale {
+            // Otherwise the next opening would take this copy for the end of the log.
+            failed_files::mark(log, target, false).map_err(CopyError::Source)?;
+        }
 
         // What was appended in the meantime: most of it without the append lock, the rest with it.
         let end = self.copy_appended(source, &mut copy)?;

@@ -498,16 +498,24 @@ fn root_directory(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Dir
 
 /// Fails with `Offline`, and names the directories, if any is missing. `why` says what needs them.
 pub fn check_present(directories: &[Directory], why: &str) -> Result<()> {
-    let mut missing = directories.iter().filter(|directory| directory.is_missing());
+    let missing = directories.iter().filter(|directory| directory.is_missing());
+    let advice = "mount its disk, or open the store with the option allow_offline";
+    check_none_missing(missing, "store", why).map_err(|error| error.with_advice(advice))
+}
+
+/// Like [`check_present`], for the `missing` directories of a store or a queue, their `owner`.
+pub(super) fn check_none_missing<'a>(
+    mut missing: impl Iterator<Item = &'a Directory>,
+    owner: &str,
+    why: &str,
+) -> Result<()> {
     let Some(first) = missing.next() else { return Ok(()) };
     let cause = first.offline.as_deref().unwrap_or_default();
-    let mut text = format!("a directory of the store is offline: {cause}");
+    let mut text = format!("a directory of the {owner} is offline: {cause}");
     for other in missing {
         text += &format!("; so is {}", other.path.display());
     }
-    text += &format!("; {why}");
-    let advice = "mount its disk, or open the store with the option allow_offline";
-    Err(Error::new(ErrorKind::Offline, text).at(&first.path).with_advice(advice))
+    Err(Error::new(ErrorKind::Offline, format!("{text}; {why}")).at(&first.path))
 }
 
 /// Checks that the store can use the directories, and locks them. The first `requested_count` were

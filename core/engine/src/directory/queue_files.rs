@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::cut::{apply_cuts, cut_missing};
-use crate::directory::directories::Directories;
+use crate::directory::directories::{Directories, check_none_missing};
 use crate::directory::inventory::Inventory;
 use crate::directory::leaving::Leaving;
 use crate::directory::leftovers::Removal;
@@ -80,14 +80,7 @@ impl<'a> QueueFiles<'a> {
     /// Fails with `Offline`, and names them, if there are such directories. `why` says what needs
     /// them.
     pub fn require_directories(&self, base: Position, why: &str) -> Result<()> {
-        let missing = self.missing_with(base);
-        let Some((first, others)) = missing.split_first() else { return Ok(()) };
-        let cause = first.offline.as_deref().unwrap_or_default();
-        let mut text = format!("a directory of the queue is offline: {cause}");
-        for other in others {
-            text += &format!("; so is {}", other.path.display());
-        }
-        Err(Error::new(ErrorKind::Offline, format!("{text}; {why}")).at(&first.path))
+        check_none_missing(self.missing_with(base).iter(), "queue", why)
     }
 
     /// Checks the directory `id` now, and fails with `Offline` if it is sick.

@@ -278,7 +278,8 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
   stat(): ReaderStat;
   /**
    * Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
-   * It also skips offline records, which an acknowledgement then gives up for good.
+   * It skips offline records only if the last pop or peek has failed because of them. An
+   * acknowledgement then gives them up for good.
    *
    * Returns `undefined` and skips nothing if the next record is valid, if there is none, or if the
    * next pop has to report dropped records first.

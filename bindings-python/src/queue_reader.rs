@@ -168,7 +168,9 @@ impl QueueReader {
         reports::report(py, &self.queue.call_briefly(|_| self.reader.stat())?)
     }
 
-    /// Skips corrupt bytes and offline records up to the next valid record.
+    /// Skips corrupt bytes up to the next valid record.
+    ///
+    /// It skips offline records only if the last pop or peek has failed because of them.
     ///
     /// Returns:
     ///     The skipped range of positions, in bytes, or None if the next record is valid or there

@@ -284,7 +284,8 @@ pub extern "C" fn spanlog_reader_stat(
 }
 
 /// Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
-/// It also skips offline records, which an acknowledgement then gives up for good.
+/// It skips offline records only if the last pop or peek has failed because of them. An
+/// acknowledgement then gives them up for good.
 /// `from` and `to` can be NULL.
 ///
 /// Returns SPANLOG_STATUS_END and skips nothing if the next record is valid, if there is none, or

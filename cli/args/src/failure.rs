@@ -124,6 +124,10 @@ impl Cause {
             (ErrorKind::Corrupt, true) => {
                 Some("`spanlog queue pop --skip-damaged` continues past corrupt records")
             }
+            (ErrorKind::Offline, true) => Some(
+                "offline records return with their disk; `spanlog queue pop --skip-offline` gives \
+                 them up for good",
+            ),
             _ => None,
         }
     }

@@ -36,9 +36,13 @@ pub struct PopArgs {
     /// How long to wait for the next record if the queue is empty [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = quantity::parse_duration)]
     pub wait: Option<Duration>,
-    /// Give up corrupt and offline records with a warning instead of failing
+    /// Skip corrupt records with a warning instead of failing
     #[arg(long)]
     pub skip_damaged: bool,
+    /// Skip the records of missing or dead disks with a warning instead of failing. pop gives them
+    /// up for good: they do not return with their disk
+    #[arg(long)]
+    pub skip_offline: bool,
     #[command(flatten)]
     pub queue: QueueArgs,
 }
@@ -82,7 +86,7 @@ fn pop_all(
     let mut flushed = Instant::now();
     while left > 0 && !interrupt.is_set() {
         let max = usize::try_from(left).unwrap_or(usize::MAX).min(BATCH_RECORDS);
-        if !pop_batch(args, &reader, interrupt, &mut batch, max)? {
+        if !pop_batch(args, is_peek, &reader, interrupt, &mut batch, max)? {
             break;
         }
         (0..batch.len())
@@ -105,6 +109,7 @@ fn pop_all(
 /// Pops the next batch, waiting up to the time given with `--wait`. Returns false if there is none.
 fn pop_batch(
     args: &PopArgs,
+    is_peek: bool,
     reader: &QueueReader,
     interrupt: &Interrupt,
     batch: &mut QueueBatch,
@@ -120,12 +125,16 @@ fn pop_batch(
             Ok(1..) => return Ok(true),
             Ok(0) => {}
             Err(error)
-                if args.skip_damaged
-                    && matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) =>
+                if args.skip_damaged && error.kind() == ErrorKind::Corrupt
+                    || args.skip_offline && error.kind() == ErrorKind::Offline =>
             {
                 if let Some(range) = reader.skip_damaged()? {
                     let kind = error.kind();
                     log::warn!("skipped {kind} bytes {}..{}: {error}", range.start, range.end);
+                    // No record may follow whose acknowledgement would free their space.
+                    if !is_peek {
+                        reader.ack_up_to(range.end)?;
+                    }
                 }
                 continue;
             }

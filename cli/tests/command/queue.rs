@@ -147,6 +147,33 @@ fn corrupt_records_and_small_capacity_have_exit_codes() {
     assert_eq!((popped.code, lines), (0, 1999), "all records except the corrupt one");
 }
 
+#[test]
+fn only_skip_offline_gives_up_the_records_of_a_missing_disk() {
+    let cli = Cli::new();
+    for dir in ["a", "b"] {
+        fs::create_dir(cli.path(dir)).unwrap();
+    }
+    cli.run(&format!("{INIT_SMALL} --directory @/a --directory @/b")).text_with_warnings();
+    let line = format!("{}\n", "x".repeat(1000));
+    cli.run_with("queue push --lines", line.repeat(6).as_bytes()).text_with_warnings();
+    let file = cli.path("a/00000000000000000000");
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[4000] ^= 1; // part of the last record before the missing ones
+    fs::write(&file, bytes).unwrap();
+    fs::rename(cli.path("b"), cli.path("away")).unwrap();
+    let records = || cli.run("queue stat --json").object_with_warnings()["records"].clone();
+
+    let popped = cli.run("queue pop --skip-offline");
+    assert_eq!((popped.code, popped.stdout.len()), (11, 3 * line.len()));
+    let popped = cli.run("queue pop --skip-damaged");
+    assert!(popped.code == 7 && popped.stderr.contains("--skip-offline"), "{popped:?}");
+    assert_eq!(cli.run("queue peek --skip-damaged --skip-offline").code, 0);
+    assert_eq!(records(), 3);
+    let popped = cli.run("queue pop --skip-damaged --skip-offline");
+    assert!(popped.stderr.contains("skipped offline bytes 4096..6144"), "{popped:?}");
+    assert_eq!((popped.code, records()), (0, json!(0)));
+}
+
 /// Records can be dropped between two runs of `pop`, when no reader is open.
 #[test]
 fn reader_is_warned_of_dropped_records() {

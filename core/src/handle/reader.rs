@@ -198,7 +198,8 @@ impl QueueReader {
     }
 
     /// Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
-    /// It also skips offline records, which an acknowledgement then gives up for good.
+    /// It skips offline records only if the last pop or peek has failed because of them. An
+    /// acknowledgement then gives them up for good.
     ///
     /// Returns `None` and skips nothing if the next record is valid, if there is none, or if the
     /// next pop has to report dropped records first.

@@ -94,11 +94,11 @@ impl Bridges {
         Some(bridges)
     }
 
-    /// Adds the newest bridge, or replaces an earlier version of one.
+    /// Adds a bridge, or replaces an earlier version of it.
     pub fn put(&mut self, bridge: Bridge) {
-        match self.list.iter_mut().find(|other| other.to == bridge.to) {
-            Some(other) => *other = bridge,
-            None => self.list.push(bridge),
+        match self.list.binary_search_by_key(&bridge.to, |other| other.to) {
+            Ok(at) => self.list[at] = bridge,
+            Err(at) => self.list.insert(at, bridge),
         }
     }
 
@@ -162,6 +162,14 @@ impl Bridges {
         let start = range.start.max(self.opened_at);
         let part = |one: &Bridge| one.durable.position.max(start)..one.from.position.min(range.end);
         self.list.iter().map(part).find(|part| !part.is_empty())
+    }
+
+    /// Returns the first known record from `start` on that any process has left unflushed.
+    pub fn end_of_durable(&self, start: Position) -> Option<Position> {
+        let pending = self.list.iter().filter(|bridge| bridge.state != BridgeState::Settled);
+        let parts = pending.map(|bridge| bridge.durable.position.max(start)..bridge.from.position);
+        let parts = parts.chain(self.first_unflushed(start..Position::MAX_STORED));
+        parts.filter(|part| !part.is_empty()).map(|part| part.start).min()
     }
 
     /// Returns the parts of `range` whose files no power failure can have removed.

@@ -20,7 +20,7 @@ use crate::queue::frame::RecordBoundary;
 use crate::queue::local_reader::LocalReader;
 use crate::queue::open::{self, QueueRecovery};
 use crate::queue::options::{OnFull, QueueOptions};
-use crate::queue::read::is_skippable;
+use crate::queue::read::{DamageEnd, is_skippable};
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::{QueueStat, ReaderStat};
@@ -123,11 +123,10 @@ impl LocalQueue {
         let queue = &self.queue;
         let (meta, end) = queue.lock_with_end();
         let start = meta.start;
-        let unflushed = meta.bridges.first_unflushed(start.position..end.position);
         QueueStat {
             start: start.position,
             end: end.position,
-            flushed: unflushed.map_or(queue.flushed.load(), |range| range.start),
+            flushed: meta.bridges.end_of_durable(start.position).unwrap_or(queue.flushed.load()),
             pushed: end.number,
             records: meta.bridges.records(start..end),
             bytes: meta.bridges.bytes(start..end),
@@ -179,7 +178,10 @@ impl LocalQueue {
             if !is_skippable(&error) {
                 return Err(error);
             }
-            let next = queue.find_record(&mut frames, at.position)?;
+            let next = match queue.end_of_damage(&mut frames, at.position, &error)? {
+                DamageEnd::Record(next) => next,
+                DamageEnd::Offline(position) => RecordBoundary { position, ..at },
+            };
             if at >= queue.current_start()? {
                 report.findings.push(queue.finding(&error, at.position, next.position));
             }

@@ -15,7 +15,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::queue::batch::QueueBatch;
 use crate::queue::frame::{FrameHead, RecordBoundary};
-use crate::queue::read::is_skippable;
+use crate::queue::read::{DamageEnd, is_skippable};
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::reader::{Reader, removed};
 use crate::queue::record_queue::RecordQueue;
@@ -58,6 +58,7 @@ impl LocalReader {
         let progress = meta.progress(&self.reader)?;
         let acknowledged = progress.acknowledged;
         let next = progress.next;
+        let partly_skipped = progress.partly_skipped.filter(|(_, until)| *until == end);
         let known = progress.skipped.iter().chain([&next, &acknowledged, &start]);
         if let Some(found) = known.copied().find(|boundary| boundary.position == end) {
             return Ok(Some(found));
@@ -65,9 +66,13 @@ impl LocalReader {
         if end < acknowledged.max(start).position {
             return Ok(Some(acknowledged));
         }
-        // No record follows there that could tell the number.
-        let mut ends = meta.bridges.list.iter().map(|bridge| bridge.from);
-        Ok(ends.find(|boundary| boundary.position == end && *boundary < next))
+        if let Some((before, _)) = partly_skipped {
+            return Ok(Some(before));
+        }
+        // No record follows there that could tell the number. A record that was popped within an
+        // open bridge is left out if the returning disk has torn ones before it.
+        let bridge = meta.bridges.at(end).filter(|one| !one.is_open() || one.from.position == end);
+        Ok(bridge.filter(|_| end < next.position).map(|bridge| bridge.from))
     }
 
     /// Reads the boundary at `end`, which must be the end of a popped record.
@@ -110,20 +115,57 @@ impl LocalReader {
             return Ok(None);
         }
         drop(meta);
-        match queue.read_next(&mut frames, &mut before) {
-            Err(error) if is_skippable(&error) => {}
+        let (from, error) = match queue.read_next(&mut frames, &mut before) {
+            Err(error) if is_skippable(&error) => self.obstacle(&mut frames, before, error)?,
+            // A pop refuses it, so the reader has to take its number over.
+            Ok(Some(head)) if head.number != before.number => {
+                (before.position, queue.explain(&mut frames, before.position, None))
+            }
             read => return read.map(|_| None),
+        };
+        // The caller may only mean corrupt records: another thread may have skipped those, or the
+        // disk may have failed since.
+        let is_reported = queue.meta.lock().progress(&self.reader)?.offline_at == Some(before);
+        if error.kind() == ErrorKind::Offline && !is_reported {
+            return Ok(None);
         }
-        let from = before.position;
-        let next = queue.find_record(&mut frames, from)?;
+        let end = queue.end_of_damage(&mut frames, from, &error)?;
         let mut meta = queue.meta.lock();
         let progress = meta.progress(&self.reader)?;
+        progress.offline_at = None;
+        progress.partly_skipped.take_if(|(_, until)| from < *until);
+        let next = match end {
+            DamageEnd::Record(next) => next,
+            DamageEnd::Offline(until) => {
+                progress.partly_skipped = Some((before, until));
+                return Ok(Some(from..until));
+            }
+        };
         let acknowledged = progress.acknowledged;
         progress.skipped.retain(|boundary| *boundary > acknowledged && *boundary != before);
         progress.skipped.push(before);
         progress.next = next;
         frames.release_unless_covering(next.position);
         Ok(Some(from..next.position))
+    }
+
+    /// Returns where and why the reader cannot continue, after a read at `at` has failed with
+    /// `error`. Corrupt bytes that it has skipped do not count while offline ones follow them.
+    #[cold]
+    fn obstacle(
+        &self,
+        frames: &mut ReadBuffer,
+        at: RecordBoundary,
+        error: Error,
+    ) -> Result<(Position, Error)> {
+        let skipped = self.queue.meta.lock().progress(&self.reader)?.partly_skipped;
+        if let Some((_, position)) = skipped.filter(|(start, _)| *start == at)
+            && let Err(later) = self.queue.read_next(frames, &mut RecordBoundary { position, ..at })
+            && later.kind() == ErrorKind::Offline
+        {
+            return Ok((position, later));
+        }
+        Ok((at.position, error))
     }
 
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
@@ -208,6 +250,8 @@ impl LocalReader {
                     self.queue.current_start()?;
                     let (kept, readable) = self.skip_dropped(&mut frames)?;
                     if kept == next {
+                        let (_, error) = self.obstacle(&mut frames, next, error)?;
+                        self.queue.meta.lock().progress(&self.reader)?.note_failure(&error);
                         return Err(error);
                     }
                     next = kept;
@@ -241,7 +285,11 @@ impl LocalReader {
         }
         // The positions may differ only by unused bytes at the end of a segment.
         if kept == next || start.number <= next.number {
-            return Ok((kept, self.queue.visible_from(&meta, kept.position)?));
+            let visible = self.queue.visible_from(&meta, kept.position);
+            if let Err(error) = &visible {
+                meta.progress(&self.reader)?.note_failure(error);
+            }
+            return Ok((kept, visible?));
         }
         meta.progress(&self.reader)?.reported = start;
         let lost = meta.bridges.records(next..start);

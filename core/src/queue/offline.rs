@@ -15,6 +15,7 @@ use spanlog_engine::log::{LogState, rewrite};
 
 use crate::queue::bridge::{Bridge, BridgeState, Bridges};
 use crate::queue::frame::{FRAME_HEAD_BYTES, RecordBoundary};
+use crate::queue::read::OnOffline;
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 
@@ -62,6 +63,36 @@ impl RecordQueue {
         }
         self.change_bridges(|all| all.put(Bridge { state, durable: unflushed.start, from, to }))?;
         Ok(to)
+    }
+
+    /// Leads past the gaps from `at` on, in a queue that has lost its meta page. Recovery would
+    /// take the first one for the end, although free files may be missing or were never flushed.
+    /// Readers get an error there, because only that page could prove that nothing is lost.
+    pub fn bridge_gaps(&self, mut at: RecordBoundary) -> Result<()> {
+        loop {
+            let next = self.meta.lock().bridges.next(at.position);
+            let limit = next.map(|bridge| bridge.durable);
+            let visible = limit.map_or(Published::all(), |limit| Published::until(limit.position));
+            let mut frames = ReadBuffer::default();
+            let durable = self.find_end(&mut frames, at, visible)?;
+            let later = self.ring.base_of(self.ring.number_of(durable.position) + 1);
+            let later = frames.gap.unwrap_or(later);
+            let found = self.find_frame(&mut frames, later, visible, OnOffline::Pass)?;
+            if let Some(to) = found.or(limit)
+                && durable.position < to.position
+                && (durable.number..=limit.unwrap_or(to).number).contains(&to.number)
+            {
+                let state = BridgeState::Settled;
+                self.change_bridges(|all| all.put(Bridge { state, durable, from: to, to }))?;
+                at = to;
+            } else if let Some(next) = next {
+                at = next.to;
+            } else {
+                let mut meta = self.meta.lock();
+                meta.flushed = meta.bridges.end();
+                return Ok(());
+            }
+        }
     }
 
     /// Saves a change, and then puts it into effect. Requires: no other thread flushes.
@@ -134,18 +165,26 @@ impl RecordQueue {
             return Ok(());
         }
         let mut frames = ReadBuffer { is_wary: true, ..ReadBuffer::default() };
-        let found = self.find_end(&mut frames, first, Published::until(last.position))?;
+        let visible = Published::until(last.position);
+        let mut found = first;
+        // Another disk may have failed. Readers must still get the records before its first one.
+        let mut searched = self.advance_end(&mut frames, &mut found, visible);
         if self.current_start()? > found {
             // The search may have ended at a file that was reused in the meantime.
             return Ok(());
         }
         let files = QueueFiles::of(&self.directories);
-        let is_complete = frames.gap.is_none_or(|base| files.missing_with(base).is_empty());
-        drop(frames);
+        let is_complete =
+            searched.is_ok() && frames.gap.is_none_or(|base| files.missing_with(base).is_empty());
         let mut bridge = before;
         if before.is_open() {
             bridge.from = before.from.max(found);
+            if !is_complete && found < before.from {
+                // Known records are offline now, but those after them may be back.
+                searched = self.advance_end(&mut frames, &mut bridge.from, visible);
+            }
         }
+        drop(frames);
         if can_flush {
             // The records before `first` are not flushed, so they have to stay acknowledged.
             if first > before.durable {
@@ -158,7 +197,7 @@ impl RecordQueue {
             bridge.state = if can_flush { BridgeState::Settled } else { BridgeState::Unflushed };
         }
         if bridge == before {
-            return Ok(());
+            return searched;
         }
         let _flushing = self.flushing.lock();
         self.change_bridges(|bridges| bridges.put(bridge))

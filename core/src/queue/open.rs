@@ -30,6 +30,7 @@ use crate::queue::frame::{RecordBoundary, frame_seed};
 use crate::queue::live::LiveOptions;
 use crate::queue::meta::Meta;
 use crate::queue::options::{QueueDurability, QueueOptions};
+use crate::queue::read::OnOffline;
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::ring::Ring;
@@ -396,14 +397,18 @@ impl RecordQueue {
         let ring = &self.ring;
         let was_clean = self.meta.lock().clean;
         let mut frames = ReadBuffer::default();
-        let end = match self.find_end(&mut frames, durable, Published::all()) {
+        let mut end = durable;
+        match self.advance_end(&mut frames, &mut end, Published::all()) {
             Err(error) if !self.options.read_only && self.directory_to_blame(&error).is_some() => {
-                self.tolerate_offline(&mut frames, durable.position, error)?;
+                let error = self.explain(&mut frames, end.position, Some(error));
+                if error.kind() != ErrorKind::Offline {
+                    return Err(error);
+                }
                 let state = if was_clean { BridgeState::Settled } else { BridgeState::Open };
-                return Ok((durable, Some(state)));
+                return Ok((end, Some(state)));
             }
-            found => found?,
-        };
+            searched => searched?,
+        }
         let files = QueueFiles::of(&self.directories);
         if !was_clean && frames.gap.is_some_and(|base| !files.missing_with(base).is_empty()) {
             return Ok((end, Some(BridgeState::Open)));
@@ -445,9 +450,12 @@ impl RecordQueue {
         if !is_meta_lost {
             return Ok(start);
         }
+        let mut frames = ReadBuffer::default();
         let found =
-            self.find_frame(&mut ReadBuffer::default(), start.position, Published::all())?;
-        Ok(found.unwrap_or(start))
+            self.find_frame(&mut frames, start.position, Published::all(), OnOffline::Pass)?;
+        let start = found.unwrap_or(start);
+        self.bridge_gaps(start)?;
+        Ok(start)
     }
 
     /// Returns the position from which no missing directory has a record that is kept and before

@@ -223,8 +223,12 @@ impl RecordQueue {
     fn create(&self, number: u64) -> Result<Arc<Segment>> {
         let ring = &self.ring;
         if ring.files() as u64 >= self.capacity() {
-            let text =
-                "the queue is full: batches in use hold the segment files that could be reused";
+            let meta = self.meta.lock();
+            let text = if meta.bridges.list.iter().any(|one| one.is_open() && meta.start < one.to) {
+                "the queue is full: it keeps the records after those of a missing disk"
+            } else {
+                "the queue is full: batches in use hold the segment files that could be reused"
+            };
             return Err(Error::new(ErrorKind::Full, text)
                 .at(&self.root)
                 .with_limit(self.capacity() * self.options.segment_size));

@@ -20,11 +20,28 @@ use crate::queue::record_queue::RecordQueue;
 /// Maximum memory that a reader keeps for the bodies of short records.
 const KEPT_BYTES: usize = 1 << 20;
 
-const OFFLINE_ADVICE: &str = "bring its disk back, or give the records up with skip_damaged";
+const OFFLINE_ADVICE: &str = "bring its disk back, or skip the records to give them up";
 
-/// Returns true if [`RecordQueue::find_record`] continues after the cause of `error`.
+/// Returns true if [`RecordQueue::end_of_damage`] continues after the cause of `error`.
 pub fn is_skippable(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
+}
+
+/// What a search for a valid record does at a segment that is offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnOffline {
+    Pass,
+    /// Fails with `Offline`. The offset of the error is where the next record may begin.
+    Fail,
+}
+
+/// What follows bytes that cannot be read.
+#[derive(Clone, Copy, Debug)]
+pub enum DamageEnd {
+    /// A valid record, a bridge or the end of the queue.
+    Record(RecordBoundary),
+    /// Offline bytes after corrupt ones. Only their disk knows where the next record begins.
+    Offline(Position),
 }
 
 impl RecordQueue {
@@ -173,7 +190,7 @@ impl RecordQueue {
     }
 
     /// Returns the start of the first valid record at or after `from`, or None if there is none
-    /// before the end of `visible`. Passes segments that are offline.
+    /// before the end of `visible`.
     ///
     /// # Errors
     /// Same as [`RecordQueue::read_frame`].
@@ -182,21 +199,34 @@ impl RecordQueue {
         frames: &mut ReadBuffer,
         from: Position,
         visible: Published,
+        on_offline: OnOffline,
     ) -> Result<Option<RecordBoundary>> {
         let mut at = Position::new(from.get().next_multiple_of(FRAME_ALIGN_BYTES));
-        let end = visible.end().min(self.ring.base_of(self.ring.end()));
-        while at < end {
-            match self.read_frame(frames, at, visible) {
+        while at < visible.end() {
+            frames.gap = None;
+            let cause = match self.read_frame(frames, at, visible) {
                 Ok(Some(head)) => {
                     let position = Position::new(head.position);
                     return Ok(Some(RecordBoundary { position, number: head.number }));
                 }
-                Ok(None) if frames.gap.take().is_none_or(|gap| at < gap) => {
+                Ok(None) if frames.gap.is_none() => {
                     at += FRAME_ALIGN_BYTES;
                     continue;
                 }
-                Ok(None) => {}
-                Err(error) => self.tolerate_offline(frames, at, error)?,
+                read => read.err(),
+            };
+            let is_before_gap = frames.gap.is_some_and(|gap| at < gap);
+            let error = self.explain(frames, at, cause);
+            if error.kind() != ErrorKind::Offline {
+                return Err(error);
+            }
+            if on_offline == OnOffline::Fail {
+                return Err(error.with_offset(frame_start(at.get(), self.options.segment_size)));
+            }
+            // Only the body is offline. Its length may be corrupt, and hide valid records.
+            if is_before_gap {
+                at += FRAME_ALIGN_BYTES;
+                continue;
             }
             let Some(next) = self.ring.first_from(self.ring.number_of(at) + 1) else { break };
             at = self.ring.base_of(next);
@@ -211,24 +241,40 @@ impl RecordQueue {
         durable: RecordBoundary,
         visible: Published,
     ) -> Result<RecordBoundary> {
-        // The records of one push are recovered together or not at all.
         let mut end = durable;
-        let mut at = durable;
+        self.advance_end(frames, &mut end, visible)?;
+        Ok(end)
+    }
+
+    /// Like [`RecordQueue::find_end`], but the records before an error count too.
+    pub fn advance_end(
+        &self,
+        frames: &mut ReadBuffer,
+        end: &mut RecordBoundary,
+        visible: Published,
+    ) -> Result<()> {
+        // The records of one push are recovered together or not at all.
+        let mut at = *end;
         while let Some(head) = self.read_frame(frames, at.position, visible)? {
             if head.number != at.number {
                 break;
             }
             at = RecordBoundary::after(&head);
             if !head.more {
-                end = at;
+                *end = at;
             }
         }
-        Ok(end)
+        Ok(())
     }
 
     /// Returns the first valid record at or after `from`, or else the next end of a bridge or of
     /// the queue.
-    pub fn find_record(&self, frames: &mut ReadBuffer, from: Position) -> Result<RecordBoundary> {
+    pub fn find_record(
+        &self,
+        frames: &mut ReadBuffer,
+        from: Position,
+        on_offline: OnOffline,
+    ) -> Result<RecordBoundary> {
         // Loaded first: a record that is pushed in the meantime must be found, not skipped.
         let (meta, end) = self.lock_with_end();
         let bridge = meta.bridges.next(from);
@@ -244,7 +290,24 @@ impl RecordQueue {
             Some(bridge) => return Ok(bridge.to),
         };
         let visible = self.appended.published().min(Published::until(end.position));
-        Ok(self.find_frame(frames, from, visible)?.unwrap_or(end))
+        Ok(self.find_frame(frames, from, visible, on_offline)?.unwrap_or(end))
+    }
+
+    /// Returns the end of the damage at `from`, where a read has failed with `error`.
+    pub fn end_of_damage(
+        &self,
+        frames: &mut ReadBuffer,
+        from: Position,
+        error: &Error,
+    ) -> Result<DamageEnd> {
+        let is_offline = error.kind() == ErrorKind::Offline;
+        let on_offline = if is_offline { OnOffline::Pass } else { OnOffline::Fail };
+        match self.find_record(frames, from, on_offline) {
+            Err(error) if error.kind() == ErrorKind::Offline => {
+                Ok(DamageEnd::Offline(error.offset().map(Position::new).ok_or(error)?))
+            }
+            found => found.map(DamageEnd::Record),
+        }
     }
 
     /// Returns the record that a new reader would pop first.
@@ -265,17 +328,6 @@ impl RecordQueue {
                 Err(error) => return Err(error),
             }
         }
-    }
-
-    /// Fails unless the `error` of a read at `at` is that of a segment that is offline.
-    pub fn tolerate_offline(
-        &self,
-        frames: &mut ReadBuffer,
-        at: Position,
-        error: Error,
-    ) -> Result<()> {
-        let error = self.explain(frames, at, Some(error));
-        if error.kind() == ErrorKind::Offline { Ok(()) } else { Err(error) }
     }
 
     /// Returns the error for a read at `at` that has failed with `cause`, or found no valid record.

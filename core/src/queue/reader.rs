@@ -78,6 +78,11 @@ pub struct ReaderPositions {
     /// Boundaries from which corrupt records were skipped. Without a valid record there, their
     /// record numbers are not known from the segments.
     pub skipped: Vec<RecordBoundary>,
+    /// Corrupt bytes that were skipped up to offline ones. No boundary is known at their end, so
+    /// `next` has stayed at their start.
+    pub partly_skipped: Option<(RecordBoundary, Position)>,
+    /// Where the last failed pop was, if it has reported offline records. No others are skipped.
+    pub offline_at: Option<RecordBoundary>,
 }
 
 impl ReaderPositions {
@@ -89,7 +94,14 @@ impl ReaderPositions {
             next: acknowledged,
             reported: RecordBoundary::default(),
             skipped: Vec::new(),
+            partly_skipped: None,
+            offline_at: None,
         }
+    }
+
+    /// Records that a pop or a peek returns `error`.
+    pub fn note_failure(&mut self, error: &Error) {
+        self.offline_at = (error.kind() == ErrorKind::Offline).then_some(self.next);
     }
 
     /// Returns the name of the reader.

@@ -9,6 +9,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::queue::frame::RecordBoundary;
 use crate::queue::meta::{MAX_READER_NAME_BYTES, MAX_READERS, Meta};
+use crate::queue::read::OnOffline;
 use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::reader::{Reader, ReaderPositions};
 use crate::queue::record_queue::RecordQueue;
@@ -152,7 +153,7 @@ impl RecordQueue {
         let boundary = match known {
             Some(boundary) => boundary,
             // Not under the lock of the meta page: reading can evict mappings, which needs it.
-            None => self.find_record(&mut ReadBuffer::default(), next)?,
+            None => self.find_record(&mut ReadBuffer::default(), next, OnOffline::Pass)?,
         };
         let mut meta = self.meta.lock();
         if meta.start != start {

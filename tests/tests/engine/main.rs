@@ -38,6 +38,7 @@ mod policy;
 mod queue_corruption;
 mod queue_disks;
 mod queue_offline;
+mod queue_outages;
 mod queue_simulation;
 mod races;
 mod recovery;

@@ -1,13 +1,16 @@
 //! A record queue continues without a disk that has some of its records.
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use fastrand::Rng;
 use spanlog::config::{OnFull, QueueDurability};
+use spanlog::internal::disk::Disk;
 use spanlog::{ErrorKind, Position, Queue, QueueOptions};
 use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::ROOT;
 
 use crate::bridges::without;
@@ -266,6 +269,162 @@ fn a_push_whose_segment_is_left_before_its_flush_is_repeated_or_fails() {
         if pushed.is_ok() {
             bring_back(&machine, &queue);
             check_has(&queue, 30);
+        }
+    }
+}
+
+/// Pops all records, and skips any damage.
+fn pop_readable(queue: &Queue) -> Vec<u8> {
+    let reader = queue.reader("default").unwrap();
+    let mut numbers = Vec::new();
+    while let Some(popped) = reader.pop(Duration::ZERO).transpose() {
+        match popped {
+            Ok(record) => numbers.push(record.body[0]),
+            Err(error) => assert!(reader.skip_damaged().unwrap().is_some(), "{error}"),
+        }
+    }
+    numbers
+}
+
+fn segment(dir: &str, number: u64) -> PathBuf {
+    Path::new(dir).join(format!("{:020}", number * 4096))
+}
+
+#[test]
+fn a_skip_of_a_corrupt_record_stops_before_offline_ones() {
+    for returns in [true, false] {
+        let machine = ended_without(Ending::Close, DIRS[1]);
+        machine.mem.flip(&segment(DIRS[0], 0), 4000, 1).unwrap();
+        let queue = machine.open_queue(options());
+        let reader = queue.reader("default").unwrap();
+        assert_eq!(reader.pop_many(9, 9000, Duration::ZERO).unwrap().len(), 3);
+        assert_eq!(reader.peek().unwrap_err().kind(), ErrorKind::Corrupt);
+        let skipped = reader.skip_damaged().unwrap().unwrap();
+        assert_eq!(skipped, Position::new(3072)..Position::new(4096));
+        assert_eq!(queue.verify().unwrap().findings[0].range, Some(skipped.clone()));
+        reader.ack_up_to(skipped.end).unwrap();
+        assert_eq!(reader.skip_damaged().unwrap(), None);
+        assert_eq!(reader.peek().unwrap_err().kind(), ErrorKind::Offline);
+        if returns {
+            bring_back(&machine, &queue);
+            assert_eq!(reader.skip_damaged().unwrap(), Some(skipped));
+            assert_eq!(drain(&queue, None), Vec::from_iter(4..OLD));
+        } else {
+            assert_eq!(drain(&queue, Some(DIRS[1])), Vec::from_iter(8..16));
+        }
+    }
+}
+
+#[test]
+fn offline_records_are_only_skipped_after_their_error() {
+    let queue = ended_without(Ending::Close, DIRS[0]).open_queue(options());
+    let reader = queue.reader("default").unwrap();
+    assert_eq!(reader.skip_damaged().unwrap(), None);
+    assert_eq!(reader.peek().unwrap_err().kind(), ErrorKind::Offline);
+    assert!(reader.skip_damaged().unwrap().is_some());
+}
+
+#[test]
+fn other_processes_do_not_report_unflushed_records_as_durable() {
+    let machine = Machine::default();
+    let queue = machine.open_queue(long_segments());
+    let durable = push(&queue, 0..OLD);
+    queue.flush().unwrap();
+    push(&queue, OLD..OLD + 1);
+    machine.shut_down(Path::new(DIRS[0]));
+    queue.flush().unwrap_err();
+    let machine = restart(&machine, &queue, Ending::Kill, DIRS[0]);
+    for read_only in [true, false] {
+        let queue = machine.open_queue(long_segments().read_only(read_only));
+        assert_eq!(queue.stat().unwrap().flushed, durable);
+    }
+}
+
+#[test]
+fn a_record_popped_within_a_bridge_can_be_acknowledged_after_it_is_left_out() {
+    let machine = ended_without(Ending::Kill, DIRS[1]);
+    machine.mem.flip(&segment(DIRS[1], 1), 100, 1).unwrap();
+    let queue = machine.open_queue(options());
+    let reader = queue.reader("default").unwrap();
+    while reader.pop(Duration::ZERO).is_ok() {}
+    reader.skip_damaged().unwrap();
+    let ends = [(); 2].map(|()| reader.pop(Duration::ZERO).unwrap().unwrap().end);
+    bring_back(&machine, &queue);
+    reader.ack_up_to(ends[0]).unwrap();
+    check_has(&queue, 0);
+}
+
+#[test]
+fn a_lost_meta_page_costs_no_records_after_those_that_were_given_up() {
+    for dir in DIRS {
+        let machine = ended_without(Ending::Close, dir);
+        let queue = machine.open_queue(options());
+        push(&queue, OLD..30);
+        let reader = queue.reader("default").unwrap();
+        while reader.stat().unwrap().unread_records > 6 {
+            if reader.pop(Duration::ZERO).is_err() {
+                reader.skip_damaged().unwrap();
+            }
+        }
+        reader.ack_up_to(reader.stat().unwrap().reading).unwrap();
+        queue.flush().unwrap();
+        bring_back(&machine, &queue);
+        let machine = restart(&machine, &queue, Ending::Close, "/none");
+        machine.mem.lose(&Path::new(ROOT).join(".spanlog/queue"));
+        machine.open_queue(options()).close().unwrap();
+        let numbers = pop_readable(&machine.open_queue(options()));
+        assert!(numbers.ends_with(&Vec::from_iter(24..30)), "{dir}: {numbers:?}");
+    }
+}
+
+#[test]
+fn records_return_with_their_disk_although_the_next_one_has_died() {
+    let machine = ended_without(Ending::Kill, DIRS[0]);
+    let queue = machine.open_queue(options());
+    machine.shut_down(Path::new(DIRS[1]));
+    machine.clock.advance(60_000);
+    queue.run().unwrap();
+    assert_eq!(drain(&queue, Some(DIRS[1])), Vec::from_iter((0..4).chain(8..16)));
+}
+
+#[test]
+fn a_queue_that_is_full_of_records_after_missing_ones_says_so() {
+    let queue = ended_without(Ending::Kill, DIRS[0]).open_queue(options());
+    let error = (0..100).find_map(|_| queue.push(&[0; 1000]).err()).unwrap();
+    assert!(error.message().contains("missing disk"), "{error}");
+}
+
+#[test]
+fn crafted_bridges_neither_crash_a_queue_nor_stop_its_readers() {
+    let original = ended_without(Ending::Close, "/none");
+    let path = Path::new(ROOT).join(".spanlog/store");
+    let registry = String::from_utf8(original.mem.read(&path).unwrap().unwrap()).unwrap();
+    let max = Position::MAX_STORED.get();
+    let positions = [0, 1001, 1024, 8192, 18_432, 18_435, 20_480, 1 << 40, max - 4095, max];
+    for seed in seeds(300) {
+        let mut rng = Rng::with_seed(seed);
+        let mut text = registry[..registry.rfind("checksum").unwrap()].to_owned();
+        let mut chosen = [(); 6].map(|()| rng.choice(positions).unwrap());
+        chosen.sort_unstable();
+        let divisor = rng.choice([1, 1024, u64::MAX]).unwrap();
+        for bridge in chosen.chunks(3).take(rng.usize(1..=2)) {
+            let state = rng.choice(["open", "unflushed", "settled"]).unwrap();
+            let words: Vec<_> = bridge.iter().map(|at| format!("{at} {}", at / divisor)).collect();
+            text += &format!("queue_bridge {state} {}\n", words.join(" "));
+        }
+        let mut crc = flate2::Crc::new();
+        crc.update(text.as_bytes());
+        text += &format!("checksum {:08x}\n", crc.sum() & 0x7FFF_FFFF);
+        let machine = without(original.mem.kill(), Path::new("/none"));
+        machine.mem.write(&path, text.as_bytes());
+        match Queue::open_on(machine.disk, machine.clock, ROOT, options()) {
+            Ok(queue) => {
+                drop(queue.push(&[7; 1000]));
+                queue.stat().and(queue.verify()).unwrap();
+                pop_readable(&queue);
+            }
+            Err(error) if error.kind() == ErrorKind::Offline => {}
+            Err(error) => assert!(error.message().contains("invalid bridge"), "{error}"),
         }
     }
 }

@@ -86,6 +86,8 @@ pub struct QueueWorld {
     open_files: Vec<Arc<dyn File>>,
     /// The end of the queue at the last flush that was requested or due, even if that failed.
     due: Position,
+    /// The most that the queue has reported as flushed since it was opened.
+    flushed: Position,
     silent_fault: Option<SilentFault>,
     trace: Vec<String>,
 }
@@ -155,6 +157,7 @@ impl QueueWorld {
             conditions: Conditions::default(),
             open_files: Vec::new(),
             due: Position::ZERO,
+            flushed: Position::ZERO,
             silent_fault,
             trace: Vec::new(),
         }
@@ -259,15 +262,16 @@ impl QueueWorld {
         let copy = self.mem.kill();
         let queue = self.try_open().map_err(|error| format!("open: {error}"))?;
         let stat = queue.stat().unwrap();
-        self.check_lost_disk(copy, &stat)?;
         let len = self.options.segment_size;
         // The segments within a bridge have no files.
         let spanned = stat.end.get().div_ceil(len) - stat.start.get() / len;
-        self.backlog_segments = spanned.min(stat.segments);
+        self.backlog_segments = spanned - self.bridged_segments(stat.start.get() / len);
         self.queue = Some(queue);
         self.check_recovered(power)?;
+        self.check_lost_disk(copy, &stat)?;
         self.faulted = false;
         self.due = Position::ZERO;
+        self.flushed = stat.flushed;
         Ok(())
     }
 
@@ -325,12 +329,12 @@ impl QueueWorld {
 
     fn verify(&self, queue: &Queue) -> Checked {
         let found = queue.verify().map_err(|error| format!("verify: {error}"))?;
-        let records = queue.stat().unwrap().records;
-        let mut ranges = found.findings.iter().map(|finding| finding.range.clone().unwrap());
-        if !found.is_sound && ranges.all(|range| self.was_left_unflushed(range.start)) {
-            return Ok(());
+        let mut records = queue.stat().unwrap().records;
+        for finding in &found.findings {
+            let range = finding.range.clone().unwrap();
+            ensure!(self.was_left_unflushed(range.clone()), "corrupt records: {finding:?}");
+            records -= self.records_in(range);
         }
-        ensure!(found.is_sound, "corrupt records: {:?}", found.findings);
         ensure!(found.records == records, "{} valid records, expected {records}", found.records);
         Ok(())
     }
@@ -346,6 +350,9 @@ impl QueueWorld {
         let count = if self.note_faults() && self.dirs.len() > 1 { stat.segments } else { count };
         ensure!(count <= most, "{count} segment files, the capacity is {capacity}");
         ensure!(stat.start <= stat.end && stat.flushed <= stat.end.max(stat.start), "{stat:?}");
+        // Otherwise a bridge could excuse the loss of any record by calling it unflushed.
+        ensure!(stat.flushed >= self.flushed, "it was flushed to {}: {stat:?}", self.flushed);
+        self.flushed = stat.flushed;
         let below = self.disk.below_mount_point();
         ensure!(below.is_none(), "a file was created below an empty mount point: {below:?}");
         Ok(())

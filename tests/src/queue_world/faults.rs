@@ -13,6 +13,9 @@ use crate::fault_disk::{Conditions, FaultDisk};
 use crate::scheduler::Delay;
 use crate::simulation::{describe, open_all, random_sector};
 
+/// Length of the header of a record.
+const HEAD_BYTES: u64 = 24;
+
 #[derive(Clone, Copy, Debug)]
 enum LastingFault {
     Full,
@@ -88,7 +91,9 @@ impl QueueWorld {
         let options = self.options.clone().capacity(64 * self.options.segment_size).max_maps(64);
         let clock = Arc::new(Clock::manual(self.clock.now_ms()));
         let open = |disk: Arc<dyn Disk>| Queue::open_on(disk, clock.clone(), ROOT, options.clone());
-        let was_flushed = expected.flushed == expected.end && unflushed_ranges(&copy).is_empty();
+        let mut unflushed = unflushed_ranges(&copy);
+        let was_flushed = expected.flushed == expected.end && unflushed.is_empty();
+        unflushed.push(expected.flushed.get()..expected.end.get());
         let mem = Arc::new(copy);
         let disk = Arc::new(FaultDisk::new(mem.clone()));
         let unmounted = rng.bool().then(|| dir.clone());
@@ -115,8 +120,16 @@ impl QueueWorld {
             self.check_returned(&queue, expected.records + 5)?;
         }
         // Records that a kill has left unflushed can only be flushed once their disk is back.
-        let is_durable = was_flushed || unflushed_ranges(&mem).is_empty();
-        let crashed = Arc::new(if is_durable { mem.crash(&mut || rng.bool()) } else { mem.kill() });
+        let mut crashed = Arc::new(mem.crash(&mut || rng.bool()));
+        if !was_flushed && !unflushed_ranges(&mem).is_empty() {
+            let torn = open(crashed).map_err(|error| format!("open a torn copy: {error}"))?;
+            let report = torn.verify().map_err(|error| format!("verify a torn copy: {error}"))?;
+            let mut ranges = report.findings.iter().map(|finding| finding.range.clone().unwrap());
+            let is_whole = report.range.end == queue.stat().unwrap().end
+                && ranges.all(|range| is_within(&unflushed, range));
+            ensure!(is_whole, "without {dir:?}, durable records were lost: {report:?}");
+            crashed = Arc::new(mem.kill());
+        }
         let whole = open(crashed).map_err(|error| format!("open with {dir:?} again: {error}"))?;
         self.check_returned(&whole, expected.records + 5)
     }
@@ -127,9 +140,32 @@ impl QueueWorld {
         self.verify(queue).map_err(|what| format!("after the return of a disk: {what}"))
     }
 
-    /// Returns true if the record at `position` was unflushed when its disk became unreadable.
-    pub(super) fn was_left_unflushed(&self, position: Position) -> bool {
-        unflushed_ranges(&self.mem).iter().any(|range| range.contains(&position.get()))
+    /// Returns true if all of `part` was unflushed when its disk became unreadable.
+    pub(super) fn was_left_unflushed(&self, part: Range<Position>) -> bool {
+        is_within(&unflushed_ranges(&self.mem), part)
+    }
+
+    /// Returns the number of records in such a part. The model lacks the ends of some of them.
+    pub(super) fn records_in(&self, part: Range<Position>) -> u64 {
+        let bridges = bridges(&self.mem);
+        let bridge = bridges.iter().find(|one| one.unflushed.contains(&part.start.get())).unwrap();
+        let len = self.options.segment_size;
+        let mut end = bridge.unflushed.start;
+        let mut count = 0;
+        for entry in &self.entries[bridge.first_unflushed..] {
+            if len - end % len < HEAD_BYTES {
+                end = end.next_multiple_of(len);
+            }
+            end += HEAD_BYTES + (entry.body.len() as u64).next_multiple_of(8);
+            count += u64::from(part.start.get() < end && end <= part.end.get());
+        }
+        count
+    }
+
+    /// Returns the number of segments from `first` on that are within bridges.
+    pub(super) fn bridged_segments(&self, first: u64) -> u64 {
+        let number = |position: u64| position.div_ceil(self.options.segment_size).max(first);
+        bridges(&self.mem).iter().map(|one| number(one.unused.end) - number(one.unused.start)).sum()
     }
 
     /// Ends all faults, also the planned ones.
@@ -168,17 +204,36 @@ impl QueueWorld {
     }
 }
 
-/// Returns the ranges of the bridges in the registry that may have records which are not durable.
-fn unflushed_ranges(mem: &MemDisk) -> Vec<Range<u64>> {
+/// A bridge in the registry.
+struct Bridge {
+    /// Where records may be that are not durable, and the number of the first one.
+    unflushed: Range<u64>,
+    first_unflushed: usize,
+    unused: Range<u64>,
+}
+
+fn bridges(mem: &MemDisk) -> Vec<Bridge> {
     let registry = mem.read(&Path::new(ROOT).join(".spanlog/store")).unwrap().unwrap();
-    let mut ranges = Vec::new();
+    let mut bridges = Vec::new();
     for line in String::from_utf8(registry).unwrap().lines() {
         let words: Vec<_> = line.split(' ').collect();
-        if let ["queue_bridge", state, durable, _, from, _, to, _] = words[..] {
+        if let ["queue_bridge", state, durable, number, from, _, to, _] = words[..] {
             let end = if state == "open" { to } else { from };
-            ranges.push(durable.parse().unwrap()..end.parse().unwrap());
+            bridges.push(Bridge {
+                unflushed: durable.parse().unwrap()..end.parse().unwrap(),
+                first_unflushed: number.parse().unwrap(),
+                unused: from.parse().unwrap()..to.parse().unwrap(),
+            });
         }
     }
-    ranges.retain(|range| !range.is_empty());
-    ranges
+    bridges
+}
+
+fn unflushed_ranges(mem: &MemDisk) -> Vec<Range<u64>> {
+    let ranges = bridges(mem).into_iter().map(|bridge| bridge.unflushed);
+    ranges.filter(|range| !range.is_empty()).collect()
+}
+
+fn is_within(ranges: &[Range<u64>], part: Range<Position>) -> bool {
+    ranges.iter().any(|range| range.contains(&part.start.get()) && part.end.get() <= range.end)
 }

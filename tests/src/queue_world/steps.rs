@@ -93,7 +93,7 @@ impl QueueWorld {
     fn check_flushes_keep_up(&self) -> Checked {
         let flushed = self.queue().stat().unwrap().flushed;
         let due = self.due;
-        let keeps_up = flushed >= due || self.was_left_unflushed(flushed);
+        let keeps_up = flushed >= due || self.was_left_unflushed(flushed..flushed);
         ensure!(keeps_up, "a push succeeded, but the queue is flushed to {flushed} of {due}");
         Ok(())
     }
@@ -120,7 +120,8 @@ impl QueueWorld {
                     ErrorKind::Poisoned => pushed > self.entries.len() + self.uncertain.len(),
                     _ => has_written || pushed > self.entries.len(),
                 };
-                if error.message().starts_with("records are not durable") {
+                if self.options.durability == QueueDurability::Group && self.names_unflushed(error)
+                {
                     self.entries.extend(entries);
                 } else if may_be_stored {
                     self.uncertain = entries;
@@ -198,17 +199,34 @@ impl QueueWorld {
         }
     }
 
-    fn reading_position(&self, at: usize) -> Position {
-        self.reader(at).and_then(|reader| reader.stat()).unwrap().reading
+    /// Returns true if reader `at` has failed with `error` at a record that was never durable.
+    fn is_at_unflushed(&self, at: usize, error: &Error) -> bool {
+        let reading = self.reader(at).and_then(|reader| reader.stat()).unwrap().reading;
+        matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
+            && self.was_left_unflushed(reading..reading)
+    }
+
+    /// Returns true if `error` says that all records are durable but some that were left unflushed.
+    fn names_unflushed(&self, error: &Error) -> bool {
+        let range = error.range().unwrap_or_default();
+        error.message().starts_with("records are not durable")
+            && self.was_left_unflushed(Position::new(range.start)..Position::new(range.end))
     }
 
     /// Checks that the record at which reader `at` has failed was never durable, and skips it.
     fn skip_unflushed(&mut self, at: usize, error: &Error) -> Checked {
         let reader = self.reader(at).map_err(|error| error.to_string())?;
-        ensure!(self.was_left_unflushed(self.reading_position(at)), "pop: {error}");
+        ensure!(self.is_at_unflushed(at, error), "pop: {error}");
         self.release()?;
         let skipped = reader.skip_damaged();
-        ensure!(matches!(skipped, Ok(Some(_))) || self.note_faults(), "skip: {skipped:?}");
+        let is_exact = matches!(&skipped, Ok(Some(part)) if self.was_left_unflushed(part.clone()));
+        ensure!(is_exact || self.note_faults(), "skip: {skipped:?}");
+        if let Ok(Some(part)) = skipped
+            && reader.stat().unwrap().reading < part.end
+        {
+            // The skip has stopped before a missing file.
+            return self.peek(at);
+        }
         let unread = reader.stat().unwrap().unread_records;
         let reading = (self.queue().stat().unwrap().pushed - unread) as usize;
         // Only popped records can be acknowledged.
@@ -227,7 +245,7 @@ impl QueueWorld {
             Ok(None) => self.entries.len(),
             Err(error) => {
                 let is_held = error.kind() == ErrorKind::Full && !self.held.is_empty();
-                let is_lost = self.was_left_unflushed(self.reading_position(at));
+                let is_lost = self.is_at_unflushed(at, &error);
                 ensure!(is_held || is_lost || self.note_faults(), "peek at {start}: {error}");
                 let stat = self.queue().stat().unwrap();
                 (stat.pushed - stat.records) as usize
@@ -319,6 +337,9 @@ impl QueueWorld {
         self.note(format!("flush: {}", describe(&outcome)));
         match outcome {
             Ok(()) => self.mark_all_durable(),
+            Err(error) if self.note_faults() && self.names_unflushed(&error) => {
+                self.mark_all_durable();
+            }
             Err(error) => ensure!(self.note_faults(), "flush: {error}"),
         }
         Ok(())

@@ -45,6 +45,12 @@ impl Machine {
         Self { mem, disk, clock: fixed_clock() }
     }
 
+    /// Creates empty disks, whose stores write even a few messages through their mappings.
+    #[must_use]
+    pub fn with_fast_streams() -> Self {
+        Self::with_limits(Limits { extra_write_bytes: 1 << 30, ..Limits::DEFAULT })
+    }
+
     /// Opens the store at [`ROOT`].
     #[must_use]
     pub fn open(&self, options: Options) -> Store {

@@ -13,6 +13,7 @@ pub mod expirations;
 pub mod logged_checkpoint;
 pub mod losses;
 mod returned;
+pub(crate) mod torn;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -342,6 +342,8 @@ impl Movable for FewJobs<'_> {
         // Copies are of no use unless the cursors can be saved.
         self.selected.iter().try_for_each(|(entry, _)| entry.save(&mut entry.state()))?;
         self.journal.flush()?;
+        let log = self.engine.log();
+        let start = log.appended();
         let mut moves = Vec::new();
         let mut bytes = 0;
         for same in jobs.chunk_by(|one, next| one.position == next.position) {
@@ -355,8 +357,10 @@ impl Movable for FewJobs<'_> {
                 break;
             }
         }
-        // A worker must be able to read a copy as soon as its cursor refers to it.
-        if let Err(error) = self.engine.make_visible(self.engine.log().appended()) {
+        // A cursor may only refer to a copy that is durable, and that its workers can read.
+        let end = log.appended();
+        if let Err(error) = self.engine.make_visible(end).and_then(|()| log.flush_range(start..end))
+        {
             (self.finish)(first.position, false);
             return Err(error);
         }

@@ -51,6 +51,8 @@ pub struct ParkingState {
     pub(super) delivers: bool,
     /// No record after this position has ended a parked message.
     pub(super) changed_to: Position,
+    /// The records before this position that `set` relies on are durable.
+    durable_to: Position,
     /// For each segment, by its base: the end of the last record that ended one of its parked
     /// messages. The segment is kept until that is acknowledged: a failover would park them again.
     ended: BTreeMap<Position, Position>,
@@ -77,6 +79,7 @@ impl ParkingState {
             is_loaded: false,
             delivers: may_deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,
+            durable_to: Position::ZERO,
             ended: BTreeMap::new(),
             replayed_from: Position::ZERO,
             last_copy_end: Position::ZERO,
@@ -96,6 +99,13 @@ impl ParkingState {
 
     /// Adds the messages that were parked since the last call.
     pub(super) fn refresh(&mut self) -> Result<()> {
+        let log = self.engine.log();
+        let flushed = log.flushed();
+        // Deliveries or moves may have died with their disk. Only a replay can tell.
+        if log.check_durable(self.durable_to..self.changed_to).is_err() {
+            *self = Self::new(&self.engine, self.delivers);
+        }
+        self.durable_to = flushed;
         if !self.is_loaded || !self.delivers {
             return self.replay();
         }
@@ -151,7 +161,7 @@ impl ParkingState {
         {
             return;
         }
-        let mut saved = engine.log().flush_to(position);
+        let mut saved = engine.log().flush_range(self.durable_to..position);
         if saved.is_ok() {
             saved = engine.disk().replace(&snapshot_path(engine), &self.set.encode());
         }
@@ -167,7 +177,7 @@ impl ParkingState {
         let position = self.engine.log().appended();
         self.wait_acknowledged(position)?;
         self.refresh()?;
-        self.engine.log().flush_to(self.engine.log().appended())?;
+        self.engine.log().flush_range(self.durable_to..self.engine.log().appended())?;
         self.set.position = position;
         let snapshot = self.set.encode();
         let disk = self.engine.disk().as_ref();
@@ -202,8 +212,8 @@ impl ParkingState {
     fn first_needed(&mut self) -> Result<Option<Position>> {
         self.refresh()?;
         // A record that parked a message is needed until the one that ended it is durable.
-        if !self.engine.options().read_only && self.engine.log().flushed() < self.changed_to {
-            self.engine.log().flush_to(self.changed_to)?;
+        if !self.engine.options().read_only {
+            self.engine.log().flush_range(self.durable_to..self.changed_to)?;
         }
         if let Err(error) = self.wait_acknowledged(self.changed_to) {
             log::debug!("keeping parked messages that have ended: {error}");

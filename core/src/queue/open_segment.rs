@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{FreezeCheck, QueueCalls};
-use spanlog_engine::disk::{MapWriter, reserve_memory};
+use spanlog_engine::disk::{Faults, HUGE_PAGE_BYTES, MapWriter, reserve_memory};
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::log::erase;
@@ -76,21 +76,24 @@ impl PoolWriter {
         if bytes.is_empty() {
             return Ok(());
         }
-        if is_fast
-            && let Some(map) = &mut self.map
-            && !self.check.selects(bytes.len())
-            && map.put_unordered(at, bytes).is_ok()
-        {
-            return Ok(());
+        let end = at + bytes.len() as u64;
+        let mut faults = Faults::default();
+        if is_fast && let Some(map) = &mut self.map {
+            if !self.check.selects(bytes.len()) && map.put_without_fault(at, bytes) {
+                return Ok(());
+            }
+            faults = map.faults(at..segment.len_bytes().min(end.next_multiple_of(HUGE_PAGE_BYTES)));
         }
         let file = segment.file();
         let mut copy = Vec::new();
         reserve_memory(&mut copy, bytes.len())?;
         copy.extend_from_slice(bytes);
-        let outcome =
-            self.calls.try_call(segment.directory(), move || file?.write_at(at, &copy))?;
+        let write = move || faults.take_after(file.and_then(|file| file.write_at(at, &copy)));
+        let outcome = self.calls.try_call(segment.directory(), write)?;
         match (outcome, &mut self.map) {
             (Err(error), Some(map)) if segment.is_allocated() => {
+                let faults = map.faults(at..end);
+                self.calls.call(segment.directory(), move || faults.take_after(Ok(())))?;
                 map.put_sparingly(Err(error), at, bytes).map_err(|error| error.at(segment.path()))
             }
             (outcome, _) => outcome,

@@ -123,7 +123,10 @@ impl Ids {
             };
             // In this order, the id of a segment that is deleted meanwhile is in one of the two.
             let found = window.find(&self.engine, message.topic, id)?;
-            match found.or_else(|| self.deleted.find(message.topic, key(message.topic, id))) {
+            let found = found.or_else(|| self.deleted.find(message.topic, key(message.topic, id)));
+            // The first append may have failed because its record died with its disk.
+            let log = self.engine.log();
+            match found.filter(|first| log.check_durable(first.position..first.end).is_ok()) {
                 Some(mut first) => {
                     check_deletions_are_known(&self.engine, message.topic)?;
                     first.is_duplicate = true;

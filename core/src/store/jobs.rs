@@ -99,16 +99,19 @@ impl LocalStore {
         topic: &str,
         is_selected: impl Fn(u32) -> bool,
     ) -> Result<u64> {
+        let log = self.engine.log();
+        let start = log.appended();
         let mut count = 0;
         self.end_parked(|parking| parking.cancel_all(topic, &is_selected, &mut count))?;
-        self.engine.log().flush_to(self.engine.log().appended())?;
+        log.flush_range(start..log.appended())?;
         Ok(count)
     }
 
     pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
         self.engine.check_writable()?;
         self.engine.log().status().check_not(LogState::Following)?;
-        let appender = TermAppender { store: self, term: self.engine.log().acks().term() };
+        let log = self.engine.log();
+        let appender = TermAppender { store: self, term: log.acks().term(), start: log.appended() };
         let entry = self.settled_cursor(topic, name)?;
         let outcome = self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), &appender);
         self.limited.forget_usage(topic);
@@ -116,10 +119,11 @@ impl LocalStore {
     }
 }
 
-/// Appends for a call that began in `term`.
+/// Appends for a call that began in `term`, when the log ended at `start`.
 struct TermAppender<'a> {
     store: &'a LocalStore,
     term: Term,
+    start: Position,
 }
 
 impl Appender for TermAppender<'_> {
@@ -131,7 +135,7 @@ impl Appender for TermAppender<'_> {
 
     fn secure(&self) -> Result<()> {
         let engine = &self.store.engine;
-        engine.log().flush_to(engine.log().appended())?;
+        engine.log().flush_range(self.start..engine.log().appended())?;
         engine.confirm_appended(self.term)
     }
 }

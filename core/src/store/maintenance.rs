@@ -12,8 +12,11 @@ use crate::store::LocalStore;
 impl LocalStore {
     pub(crate) fn flush(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.engine.log().flush_to(self.engine.log().appended())?;
-        if self.journal.is_usable() { self.journal.flush() } else { self.engine.check_open() }
+        let log = self.engine.log();
+        log.flush_and_report(|| {
+            log.flush_to(log.appended())?;
+            if self.journal.is_usable() { self.journal.flush() } else { self.engine.check_open() }
+        })
     }
 
     pub(crate) fn wait_indexed(&self) -> Result<()> {

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use fastrand::Rng;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::MemDisk;
-use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Store};
+use spanlog::internal::Limits;
+use spanlog::internal::disk::{Access, Disk, MemDisk};
+use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 
 use super::guarantees::Guarantee::{FailingDisk, Offsets, Survival};
 use super::guarantees::{Checked, ensure};
@@ -19,6 +20,8 @@ use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
 
 const TOPIC: &str = "active-disk";
+/// The topic of the messages that may die with the disk.
+const UNFLUSHED: &str = "unflushed";
 
 /// Checks that appends continue without that disk, and that nothing is missing after its return.
 /// Requires: the store has crashed.
@@ -30,13 +33,17 @@ pub fn check_active_disk(world: &World) -> Checked {
     }
     let mem = Arc::new(world.mem.kill());
     let disk = FaultDisk::new(mem.clone());
+    let is_fast = rng.clone().fork().bool();
+    if is_fast {
+        disk.set_limits(Limits { extra_write_bytes: 1 << 30, ..disk.limits() });
+    }
     // The caller opens the store next, and judges such a failure.
     let Ok(store) = world.open_on(&disk, options(world)) else { return Ok(()) };
     let writable = store.disks()?.into_iter().filter(|row| row.role == Role::ReadWrite);
     if writable.count() < 2 || !verify(&disk, &world.clock, &world.root, None)?.is_sound() {
         return Ok(());
     }
-    let mut trial = Trial { world, rng, mem, disk, store, count: 0, next: 0..=0 };
+    let mut trial = Trial { world, rng, mem, disk, store, is_fast, count: 0, next: 0..=0 };
     FailingDisk.require("work without the active disk", trial.run())
 }
 
@@ -50,6 +57,8 @@ struct Trial<'a> {
     mem: Arc<MemDisk>,
     disk: FaultDisk,
     store: Store,
+    /// The first process writes through its mappings, and keeps no copies of its records.
+    is_fast: bool,
     /// The number of messages of [`TOPIC`]. All are durable.
     count: u64,
     /// The offsets that the next one may get.
@@ -58,7 +67,7 @@ struct Trial<'a> {
 
 impl Trial<'_> {
     fn run(&mut self) -> Checked {
-        // A segment that has left a dead disk ends then: see `uncached-dead-disk-stops-appends`.
+        // A segment that has left a dead disk ends then: see `second-dead-disk-stops-appends`.
         self.store.run(Task::Probe)?;
         self.store.run(Task::Checkpoint)?;
         self.append()?;
@@ -174,11 +183,7 @@ impl Trial<'_> {
         let mut dir: PathBuf = self.store.segments()?.pop().expect("a message was appended").path;
         dir.pop();
         if self.rng.u32(..3) == 0 {
-            conditions.failing.push(dir.clone());
-            conditions.shut_down.push(dir);
-            conditions.is_evicted = true;
-            self.disk.set_conditions(conditions);
-            return Ok(());
+            return self.kill_disk();
         }
         if self.rng.bool() {
             self.store.close()?;
@@ -191,6 +196,39 @@ impl Trial<'_> {
         self.disk.set_conditions(conditions);
         self.store = self.world.open_on(&self.disk, options(self.world))?;
         Ok(())
+    }
+
+    /// Kills the disk of the last segment. That of a fast stream has only received a part of the
+    /// records that await their flush.
+    fn kill_disk(&mut self) -> Checked {
+        let mut last = None;
+        for _ in 0..if self.is_fast { self.rng.u32(..8) } else { 0 } {
+            let body = vec![2; self.rng.usize(..1000)];
+            last = Some(self.store.append(&Message::new(UNFLUSHED, self.rng.u32(..2), &body))?);
+        }
+        let segment = self.store.segments()?.pop().expect("a message was appended");
+        let marks = self.store.watermarks()?;
+        let file = self.mem.open(&segment.path, Access::Write)?;
+        let unflushed = marks.flushed.since(segment.base)..=marks.appended - segment.base;
+        if last.is_some() {
+            file.zero(self.rng.u64(unflushed), file.len_bytes())?;
+            file.sync()?;
+        }
+        let failing = vec![segment.path.parent().expect("it is in a directory").to_owned()];
+        let shut_down = failing.clone();
+        let dead = Conditions { failing, shut_down, is_evicted: true, ..Conditions::default() };
+        self.disk.set_conditions(dead);
+        let Some(last) = last else { return Ok(()) };
+        match self.store.flush() {
+            Err(error) if error.kind() == ErrorKind::Offline && error.range().is_some() => {}
+            outcome => {
+                outcome?;
+                let mut losses = self.store.losses()?.into_iter();
+                let is_missing = losses.any(|loss| loss.positions.contains(&last.position));
+                ensure!(Survival, !is_missing, "a flush has succeeded without {last:?}");
+            }
+        }
+        Ok(self.store.flush()?)
     }
 
     /// Kills the process, or cuts the power.

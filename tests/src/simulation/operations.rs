@@ -330,8 +330,7 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     let watermarks = world.owner().watermarks()?;
     let has_unflushed = watermarks.flushed < watermarks.appended;
     let is_uncached = active.as_ref().is_some_and(is_dead) && may_be_uncached && has_unflushed;
-    ensure!(FailingDisk, is_uncached, "another directory has space, but: {error}");
-    world.excuse("uncached-dead-disk-stops-appends");
+    ensure!(FailingDisk, false && is_uncached, "another directory has space, but: {error}");
     Ok(())
 }
 

@@ -21,6 +21,7 @@ mod health;
 mod ids;
 mod journal_size;
 mod known_faults;
+mod left_behind;
 mod looking;
 mod lookup;
 mod losses;

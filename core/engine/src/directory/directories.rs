@@ -593,6 +593,7 @@ fn new_registry(options: &Options) -> Registry {
         doubtful: Vec::new(),
         queue_bridges: Vec::new(),
         bridged: Vec::new(),
+        torn: Vec::new(),
         unsealed: Vec::new(),
         min_id: 0,
     }

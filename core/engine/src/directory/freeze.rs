@@ -3,7 +3,8 @@
 //! Such a thread could not be recalled, and would keep its locks. But Linux freezes in stages
 //! (`freeze_super` in `fs/super.c`): it blocks system calls first, and page faults only after a
 //! grace period of RCU, which takes a tick of the kernel or more. So a mapping is safe for the rest
-//! of a tick in which a system call has changed its disk.
+//! of a tick in which a system call has changed its disk. A device that hangs gives no such warning,
+//! so the pool also takes the page faults of segments: see `disk/writable.rs`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ impl FreezeCheck {
     }
 
     /// Returns false if it selects no write.
+    #[inline]
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.clock.is_some()
@@ -57,8 +59,8 @@ impl FreezeCheck {
 }
 
 impl Drives {
-    /// Like [`Map::populate`] for writing, for a file of the directory `id`. If a freeze stopped
-    /// that, no thread of the process could map or unmap anything.
+    /// Like [`Map::populate`] for writing, for a file of the directory `id`. If the store can work
+    /// without that, the pool takes the page faults.
     ///
     /// # Errors
     /// Also `Offline` if the disk hangs.
@@ -70,8 +72,9 @@ impl Drives {
         let unused = drive.path.join(UNUSED_NAME);
         drive.call(move || {
             for start in range.clone().step_by(HUGE_PAGE_BYTES as usize) {
+                // A freeze had better stop this call: a page fault that hangs holds up each fork.
                 drop(disk.remove(&unused));
-                map.populate(start..range.end.min(start + HUGE_PAGE_BYTES), Access::Write)?;
+                map.make_writable(start..range.end.min(start + HUGE_PAGE_BYTES));
             }
             Ok(())
         })

@@ -64,7 +64,7 @@ fn lost_prefix(found: &SegmentLocation, abandoned: &Abandoned) -> Option<Prefix>
     let lost = abandoned.lost.iter().find(|range| range.contains(&found.base.get()))?;
     let range = found.base..Position::new(lost.end);
     let is_part = range.end < found.base + found.len;
-    is_part.then_some(Prefix { range, source: None, state: PrefixState::Lost })
+    is_part.then_some(Prefix { state: PrefixState::Lost, ..Prefix::offline(range, None) })
 }
 
 /// Returns the files that may have a marker. Reading all of them would slow down each opening.

@@ -53,6 +53,9 @@ pub struct Registry {
     /// The parts of them whose files may lack a padding, or be torn. Each one is the rest of one
     /// segment, which is not used until it is sealed.
     pub(crate) unsealed: Vec<Range<u64>>,
+    /// Ranges whose records have never reached a disk that died. The queues may still have entries
+    /// for them.
+    pub(crate) torn: Vec<Range<u64>>,
 }
 
 /// What the removal of a directory means for the ranges of the log.
@@ -181,6 +184,7 @@ impl Registry {
             ("doubtful", &self.doubtful),
             ("bridged", &self.bridged),
             ("unsealed", &self.unsealed),
+            ("torn", &self.torn),
         ];
         for (name, ranges) in lists {
             for Range { start, end } in ranges {
@@ -242,6 +246,7 @@ impl Registry {
             doubtful: vec![],
             bridged: vec![],
             unsealed: vec![],
+            torn: vec![],
         };
         for line in lines {
             match line.split_once(' ')? {
@@ -261,6 +266,7 @@ impl Registry {
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
                 ("bridged", range) => registry.bridged.push(lost_range(range)?),
                 ("unsealed", range) => registry.unsealed.push(lost_range(range)?),
+                ("torn", range) => registry.torn.push(lost_range(range)?),
                 _ => registry.directories.push(directory(line)?),
             }
         }

@@ -31,6 +31,7 @@ fn registry(paths: &[&str]) -> Registry {
         doubtful: Vec::new(),
         queue_bridges: Vec::new(),
         bridged: Vec::new(),
+        torn: Vec::new(),
         unsealed: Vec::new(),
         min_id: 0,
     }

@@ -29,14 +29,20 @@ pub struct WriteGauge {
     credit: AtomicU64,
     /// The number of the period of the last tick.
     period: AtomicI64,
+    extra_bytes: u64,
 }
 
 impl WriteGauge {
+    /// Creates a gauge to which each write seems `extra_bytes` longer.
+    pub(crate) fn new(extra_bytes: u64) -> Self {
+        Self { extra_bytes, ..Self::default() }
+    }
+
     /// Counts a write of `len` bytes. Returns true if it may use the mapping.
     #[inline]
     pub fn count_write(&self, len: u64) -> bool {
         if self.credit.load(Ordering::Relaxed) < MAX_CREDIT {
-            self.credit.fetch_add(len + WRITE_BYTES, Ordering::Relaxed);
+            self.credit.fetch_add(len + WRITE_BYTES + self.extra_bytes, Ordering::Relaxed);
         }
         self.is_fast()
     }

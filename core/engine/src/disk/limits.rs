@@ -26,6 +26,8 @@ pub struct Limits {
     pub replay_bytes: u64,
     /// The throttle counts each byte this many times.
     pub throttle_weight: u64,
+    /// Each append seems this many bytes longer when the log judges whether its stream is fast.
+    pub extra_write_bytes: u64,
     /// Fitting the files of the queues to a capacity counts each of their bytes this many times.
     pub queue_weight: u64,
 }
@@ -52,6 +54,7 @@ impl Limits {
         // A disk reads them in about a second.
         replay_bytes: 256 << 20,
         throttle_weight: 1,
+        extra_write_bytes: 0,
         queue_weight: 1,
     };
 }

@@ -40,10 +40,11 @@ use super::PAGE_BYTES;
 use super::changes::Changes;
 use super::monitor::Monitor;
 use super::os::{
-    ForkDelay, UnmapOnFork, coarse_steady_ms, find_cached, guarded_copy, populate,
+    ForkDelay, UnmapOnFork, coarse_steady_ms, find_cached, guarded_copy, guarded_touch, populate,
     prefer_huge_pages, release_pages, renew_guard, request_pages, unmap,
 };
 use super::resident::{PART_BYTES, PageCache, Residency, with_read_ahead};
+use super::writable::{Writable, by_huge_page};
 use super::{Access, File};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Published;
@@ -95,6 +96,8 @@ pub struct Map {
     writing: AtomicBool,
     prefers_huge_pages: AtomicBool,
     residency: Residency,
+    /// Also held during a store that relies on it, so that no flush begins meanwhile.
+    writable: Mutex<Writable>,
     /// Owns the memory. All maps of an in-memory file share it.
     memory: Arc<MmapRaw>,
     /// Set for a file of the operating system. It follows `memory`, so that it is the one to unmap.
@@ -131,6 +134,7 @@ impl Map {
             writing: AtomicBool::new(false),
             prefers_huge_pages: AtomicBool::new(false),
             residency: Residency::default(),
+            writable: Mutex::default(),
             unmap_on_fork: None,
             memory,
             path: None,
@@ -449,6 +453,50 @@ impl Map {
     }
 }
 
+/// Stores without page faults, for a writer that must not wait for the disk.
+impl Map {
+    /// Takes the page faults of stores to `range`, except where a flush is running. Stops at a page
+    /// that the disk cannot supply. [`Map::populate`] would keep all threads of the process from
+    /// mapping memory while it waits for the disk.
+    ///
+    /// # Panics
+    /// If the range is not within the map, or the map is read-only.
+    pub(crate) fn make_writable(&self, range: Range<u64>) {
+        assert!(self.is_writable(), "the map is read-only");
+        for part in by_huge_page(range) {
+            let Some(epoch) = self.writable.lock().epoch_for(part.start) else { continue };
+            if !self.touch(part.clone()) {
+                return;
+            }
+            self.writable.lock().add(part, epoch);
+        }
+    }
+
+    fn touch(&self, range: Range<u64>) -> bool {
+        let len = (range.end - range.start) as usize;
+        let start = within(self.len, range.start, len);
+        if self.path.is_none() {
+            return self.populate(range, Access::Write).is_ok();
+        }
+        // A fault that has had to read its page would continue with the lock of the whole process.
+        if populate(&self.memory, Access::Read, start, len).is_err() {
+            return false;
+        }
+        let page = PAGE_BYTES as usize;
+        let mut bytes = (start / page * page..start + len).step_by(page).map(|at| at.max(start));
+        // SAFETY: the bytes are within the map, which is writable.
+        bytes.all(|at| unsafe { guarded_touch(self.address(at)) })
+    }
+
+    /// Runs `flush`, which writes the pages up to `end`. Requires: no other one is running.
+    pub(crate) fn while_flushing<T>(&self, end: u64, flush: impl FnOnce() -> T) -> T {
+        self.writable.lock().begin_flush(end);
+        let outcome = flush();
+        self.writable.lock().end_flush();
+        outcome
+    }
+}
+
 impl PageCache for Map {
     fn len_bytes(&self) -> u64 {
         self.len as u64
@@ -598,9 +646,31 @@ impl MapWriter {
     /// If the range is not within the map. The caller reserves it before.
     #[inline]
     pub fn put(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
+        self.store_head_last(at, bytes)
+    }
+
+    /// Like [`MapWriter::put`], but only if its [`Faults`] were taken. Returns true on success.
+    #[inline]
+    #[must_use]
+    pub fn put_without_fault(&mut self, at: u64, bytes: &[u8]) -> bool {
+        let mut writable = self.map.writable.lock();
+        writable.contains(at..at + bytes.len() as u64) && self.store_head_last(at, bytes).is_ok()
+    }
+
+    /// Returns the work that makes `range` writable, for another thread.
+    #[must_use]
+    pub fn faults(&self, range: Range<u64>) -> Faults {
+        if range.is_empty() || self.map.writable.lock().contains(range.clone()) {
+            return Faults::default();
+        }
+        Faults(Some((Arc::clone(&self.map), range)))
+    }
+
+    #[inline(always)]
+    fn store_head_last(&self, at: u64, bytes: &[u8]) -> Result<()> {
         let (head, rest) = bytes.split_at(HEAD_BYTES.min(bytes.len()));
         if !rest.is_empty() {
-            self.put_unordered(at + HEAD_BYTES as u64, rest)?;
+            self.store(at + HEAD_BYTES as u64, rest)?;
         }
         self.map.store(at, head)
     }
@@ -608,6 +678,11 @@ impl MapWriter {
     /// Like [`MapWriter::put`], but stores the bytes in any order, after those of earlier calls.
     #[inline]
     pub fn put_unordered(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
+        self.store(at, bytes)
+    }
+
+    #[inline(always)]
+    fn store(&self, at: u64, bytes: &[u8]) -> Result<()> {
         self.map.store(at, bytes)?;
         // Prefetch the destination of the next record. Otherwise releasing the append lock, which
         // waits for all stores, stalls until each of these cache lines has arrived from memory.
@@ -635,6 +710,20 @@ impl MapWriter {
             self.put(at, bytes)?;
         }
         Ok(())
+    }
+}
+
+/// The page faults that another thread takes for a [`MapWriter`]. The default is none.
+#[derive(Debug, Default)]
+pub struct Faults(Option<(Arc<Map>, Range<u64>)>);
+
+impl Faults {
+    /// Takes them, and passes on the `outcome` of the write before them.
+    pub fn take_after(self, outcome: Result<()>) -> Result<()> {
+        if let Some((map, range)) = self.0 {
+            map.make_writable(range);
+        }
+        outcome
     }
 }
 

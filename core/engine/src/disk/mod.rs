@@ -25,13 +25,14 @@ pub mod slots;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod writable;
 
 pub use access::store_dir_exists;
 pub use access::{is_denied, none_if_missing, open_or_take_over};
 pub use clock::{Clock, TimeUnit, unit_of_time};
 pub use gauge::{GAUGE_PERIOD_MS, HUGE_PAGE_BYTES, WriteGauge};
 pub use limits::Limits;
-pub use map::{HEAD_BYTES, Map, MapWriter, PinnedMap, Slice, reserve_memory};
+pub use map::{Faults, HEAD_BYTES, Map, MapWriter, PinnedMap, Slice, reserve_memory};
 pub use mem::MemDisk;
 pub use monitor::DiskActivity;
 pub use os::{

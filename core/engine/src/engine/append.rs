@@ -228,7 +228,7 @@ impl Engine {
         let bytes = self.flush_bytes.load(Ordering::Acquire);
         let must_flush = durable || bytes == 0;
         if must_flush {
-            self.log.flush_to(written.end)?;
+            self.log.flush_range(written.clone())?;
         } else if crosses(&written, bytes) {
             self.notifiers.flush.notify_always();
         }

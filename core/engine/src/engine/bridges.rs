@@ -23,7 +23,7 @@ use crate::log::{LogState, seal};
 use crate::record::MessageView;
 
 /// Applies a change to the registry, durably.
-type SaveRegistry<'a> = dyn Fn(&dyn Fn(&mut Registry)) -> Result<()> + 'a;
+pub(crate) type SaveRegistry<'a> = dyn Fn(&dyn Fn(&mut Registry)) -> Result<()> + 'a;
 
 /// Returns the end of the last range for which the queues have placeholders, or 0.
 #[must_use]

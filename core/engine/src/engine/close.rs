@@ -57,9 +57,11 @@ impl Engine {
 }
 
 fn persist(engine: &Engine, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
-    finish_log(engine)?;
-    save()?;
-    mark_clean(engine, was_clean)
+    engine.log.flush_and_report(|| {
+        finish_log(engine)?;
+        save()?;
+        mark_clean(engine, was_clean)
+    })
 }
 
 /// Makes the log durable and indexes it. Requires: appends have stopped.

@@ -345,9 +345,9 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the index entries of a lost prefix by fillers. A broker would send its consumers the
-/// bytes to which they point.
-fn remove_entries(engine: &Engine, lost: &Range<Position>) -> Result<()> {
+/// Replaces the index entries of a lost part of a segment by fillers. A broker would send its
+/// consumers the bytes to which they point.
+pub(super) fn remove_entries(engine: &Engine, lost: &Range<Position>) -> Result<()> {
     engine.write_entries_to(engine.log.appended())?;
     let _indexing = engine.indexer.lock();
     for queue in engine.queues.all() {

@@ -8,6 +8,7 @@ use super::Engine;
 use super::background::Checkpointer;
 use super::bridges::unsealed_file;
 use super::losses::{LossList, announce_return, offline_gaps};
+use super::torn::take_back_prefix;
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
@@ -15,7 +16,7 @@ use crate::disk::{Entry, EntryKind};
 use crate::error::Result;
 use crate::files::segment::name::{is_moving, parse_segment_file};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
-use crate::log::{LogState, Purpose, take_back_prefix};
+use crate::log::{LogState, Purpose};
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
 const MAX_SKIPPED_BYTES: u64 = 64 << 20;
@@ -48,7 +49,7 @@ fn take_back_prefixes(engine: &Engine) {
         if engine.is_closed() || log.admit(Purpose::Maintenance).is_err() {
             return;
         }
-        match take_back_prefix(log, prefix.range.start) {
+        match take_back_prefix(engine, prefix) {
             Ok(true) => announce_return(engine),
             Ok(false) => {}
             Err(error) => log::debug!("cannot complete a segment yet: {error}"),

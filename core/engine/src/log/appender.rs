@@ -434,7 +434,11 @@ impl Log {
             let segment = snapshot.find(*at).expect("a segment is kept until it is flushed");
             let file = segment.file()?;
             file.check_size_limit()?;
-            file.write_head_last(*at - segment.base(), bytes, HEAD_BYTES)?;
+            let at = *at - segment.base();
+            let bytes = bytes.clone();
+            // If the call is given up, it can only write what the flush writes too.
+            let write = move || file.write_head_last(at, &bytes, HEAD_BYTES);
+            self.directories.drives().call(segment.directory(), write)?;
         }
         if let Some((segment, writer @ Writer::Stage)) = &mut tail.open {
             let map = segment.map_for_writing()?;

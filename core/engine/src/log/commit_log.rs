@@ -13,6 +13,7 @@ use crate::disk::{Throttle, WriteGauge};
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::ceilings::Ceilings;
+use crate::log::left_behind::LeftBehind;
 use crate::log::stall::Stall;
 use crate::log::tail::Tail;
 use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
@@ -31,6 +32,7 @@ pub struct Log {
     pub(super) start: Watermark,
     pub(super) appended: Watermark,
     pub(super) flushed: Arc<Watermark>,
+    pub(super) left_behind: LeftBehind,
     pub(crate) acks: Acks,
     pub(crate) saved: WatermarksFile,
     pub(crate) ceilings: Ceilings,
@@ -110,6 +112,7 @@ impl Log {
         let end = recovered.end;
         let flushed = Arc::new(Watermark::new(recovered.flushed.min(end)));
         Self {
+            gauge: WriteGauge::new(directories.root_disk().limits().extra_write_bytes),
             ceilings: Ceilings::new(&directories),
             directories,
             status: Arc::new(recovered.status),
@@ -118,6 +121,7 @@ impl Log {
             appended: Watermark::new(end),
             acks: Acks::new(Arc::clone(&flushed)),
             flushed,
+            left_behind: LeftBehind::default(),
             saved: recovered.saved,
             stale_files: recovered.stale_files,
             tail: Mutex::new(Tail::at(end)),
@@ -128,7 +132,6 @@ impl Log {
             gaps_are_lost: AtomicBool::new(recovered.gaps_are_lost),
             is_staged: AtomicBool::new(path == WritePath::Staged),
             suspects: OnceLock::new(),
-            gauge: WriteGauge::default(),
             throttle,
             prepare_notifier: Arc::default(),
             found_end: recovered.found_end,

@@ -11,7 +11,7 @@ use crate::directory::{Removal, SavedWatermarks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{PrefixState, Segment};
-use crate::log::{Log, complete_from_old_file};
+use crate::log::{Log, OldFile};
 
 /// What has kept [`clear`] from removing a mark.
 #[derive(Debug)]
@@ -95,9 +95,10 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
     );
 }
 
-/// Copies the prefix of the segment at `base` from its failed file, and deletes that. Returns false
-/// if no directory has it. Requires: the directories do not change meanwhile.
-pub(crate) fn take_back_prefix(log: &Log, base: Position) -> Result<bool> {
+/// Copies the prefix of a segment from its `old` file, and deletes that. Returns false if the log
+/// no longer lacks it. Requires: the directories do not change meanwhile.
+pub(crate) fn complete_prefix(log: &Log, old: &OldFile) -> Result<bool> {
+    let base = old.segment.base();
     // A failover can move a segment that is not finished.
     let is_finished = base + log.directories.segment_len() <= log.flushed();
     let _flusher = if is_finished { None } else { Some(log.flusher()) };
@@ -105,9 +106,8 @@ pub(crate) fn take_back_prefix(log: &Log, base: Position) -> Result<bool> {
     let Some((segment, prefix)) = snapshot.find(base).zip(snapshot.prefix_at(base)) else {
         return Ok(false);
     };
-    let Some(old) = complete_from_old_file(&log.directories, segment, prefix)? else {
-        return Ok(false);
-    };
+    old.complete(&log.directories, segment)?;
+    log.left_behind.keep_only(&old.torn);
     log.segments.write().set_prefix(base, None);
     if let PrefixState::InOldFile(read) = &prefix.state {
         read.forward_to(segment, false);
@@ -115,8 +115,8 @@ pub(crate) fn take_back_prefix(log: &Log, base: Position) -> Result<bool> {
     if is_finished {
         segment.close_file();
     }
-    if old.is_writable() {
-        remove(log, &old);
+    if old.segment.is_writable() {
+        remove(log, &old.segment);
     }
     Ok(true)
 }

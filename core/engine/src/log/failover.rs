@@ -7,22 +7,23 @@
 //! meantime. It waits only while the last appended bytes are copied and the copy replaces the
 //! segment.
 //!
-//! Durable records that a dead disk no longer returns are left out: see `prefix.rs`.
+//! Records that a dead disk no longer returns are left out: see `prefix.rs`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::Leaving;
 use crate::disk::{File, is_out_of_resources, lacks_space, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Prefix, PrefixState, Segment, used_bytes};
+use crate::files::segment::{Prefix, Segment, used_bytes};
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::failed_files::{self, ClearError};
 use crate::log::prefix::first_cached_record;
 use crate::log::tail::{Staged, Tail, Writer};
 use crate::log::writer::{reserved_writer, writer};
 use crate::log::{Log, LogState, MIN_FILLER_BYTES, is_replicated};
-use crate::record::PADDING_BYTES;
+use crate::record::{PADDING_BYTES, padding};
 
 /// Why a segment that is not finished leaves its directory.
 #[derive(Debug)]
@@ -74,7 +75,7 @@ pub(super) fn fail_over(
     let prefix = log.snapshot().prefix_at(segment.base()).cloned();
     let may_be_stale = log.status.is(LogState::EndMissing)
         && log.saved.has_failed(segment.directory(), segment.base());
-    let failover = Failover { log, segment, extent, prefix, may_be_stale };
+    let mut failover = Failover { log, segment, extent, prefix, unflushed: None, may_be_stale };
     let copy = match failover.relocate(&mut reason) {
         Ok(copy) => copy,
         Err(error) => return Err(explain(segment, reason, error)),
@@ -122,13 +123,15 @@ struct Failover<'a> {
     extent: Extent<'a>,
     /// What the segment lacks already.
     prefix: Option<Prefix>,
+    /// What the copy has to lack instead, because unflushed records cannot be read.
+    unflushed: Option<Prefix>,
     /// A missing directory may have a longer copy of its file.
     may_be_stale: bool,
 }
 
 impl Failover<'_> {
     /// Copies the segment to the first directory that can take it, and installs the copy.
-    fn relocate(&self, reason: &mut MoveReason) -> CopyResult<Arc<Segment>> {
+    fn relocate(&mut self, reason: &mut MoveReason) -> CopyResult<Arc<Segment>> {
         let file = ok_unless_exhausted(self.segment.file_to_read()).map_err(CopyError::Source)?;
         let used = self.used_bytes(file.as_deref());
         let mut source = Leaving::new(self.log.directories.drives(), self.segment, file);
@@ -149,9 +152,62 @@ impl Failover<'_> {
                         target = self.replace(&target, used, &MoveReason::Failed(error))?;
                     }
                 }
+                Err(CopyError::Source(error)) if self.may_omit(&error, reason) => {
+                    let prefix = self.longer_prefix(&source).ok_or(CopyError::Source(error))?;
+                    self.unflushed = Some(prefix);
+                    // Its space may be needed for the next one.
+                    drop(target);
+                    target = self.replace(self.segment, used, reason)?;
+                }
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns the next prefix to try: up to the last page that the disk does not return, or else
+    /// all that would have to be read.
+    fn longer_prefix(&self, source: &Leaving) -> Option<Prefix> {
+        let Self { log, segment, extent, .. } = *self;
+        let base = segment.base();
+        let tail = log.tail.lock();
+        let mut end = written_end(extent.staged, segment, tail.written_end(segment));
+        if end == segment.end() {
+            end = segment.padding().unwrap_or(self.last_padding());
+        }
+        for (at, bytes) in tail.unflushed.iter().rev() {
+            if *at + bytes.len() as u64 == end && base <= *at {
+                end = *at;
+            }
+        }
+        drop(tail);
+        let cached = source.call(move |segment| Ok(first_cached_record(segment, end)));
+        let least = (self.durable_end() + 1).max(base + MIN_FILLER_BYTES);
+        let end = cached.unwrap_or_default().into_iter().chain([end]).find(|&end| least <= end)?;
+        let durable_end = log.flushed().max(base);
+        Some(Prefix { durable_end, ..Prefix::offline(base..end, Some(segment.directory())) })
+    }
+
+    /// Returns the last position at which the segment can have its padding. The copy gets one there
+    /// if that of an earlier process cannot be found.
+    fn last_padding(&self) -> Position {
+        self.segment.base() + (self.segment.len_bytes() - PADDING_BYTES)
+    }
+
+    /// Returns the writes that need not be read from the file, in order.
+    fn known_writes(&self, tail: &Tail) -> VecDeque<(Position, Arc<Vec<u8>>)> {
+        let mut known = tail.unflushed.clone();
+        let omitted_end = self.unflushed.as_ref().map(|prefix| prefix.range.end);
+        let new_padding = omitted_end.filter(|&end| end == self.last_padding());
+        if let Some(at) = self.segment.padding().or(new_padding) {
+            let left = u32::try_from(self.segment.end() - at).expect("a segment is below 2 GiB");
+            known.push_back((at, Arc::new(padding(left).to_vec())));
+        }
+        known
+    }
+
+    /// Returns the prefix that the copy is known to lack.
+    fn lacking(&self) -> Option<&Prefix> {
+        self.unflushed.as_ref().or(self.prefix.as_ref())
     }
 
     /// Returns the space to reserve for the copy. If the disk no longer answers, the copy gets the
@@ -169,9 +225,9 @@ impl Failover<'_> {
         self.log.directories.drives().hangs(self.segment.directory())
     }
 
-    /// Returns the end of the records that are durable in some file of the segment.
+    /// Returns the end of the records that are durable in some file of the segment, or left out.
     fn durable_end(&self) -> Position {
-        let start = self.prefix.as_ref().map_or(self.segment.base(), |prefix| prefix.range.end);
+        let start = self.lacking().map_or(self.segment.base(), |prefix| prefix.range.end);
         self.log.flushed().clamp(start, self.segment.end())
     }
 
@@ -262,7 +318,7 @@ impl Failover<'_> {
 
         // The unflushed records come first. Copying the others could evict them from the cache.
         copy.copied = self.durable_end();
-        let unflushed = log.tail.lock().unflushed.clone();
+        let unflushed = self.known_writes(&log.tail.lock());
         copy.copy_around(source, &unflushed, written_end(extent.staged, segment, end))?;
         for (at, bytes) in extent.staged {
             if segment.covers(*at) {
@@ -284,7 +340,7 @@ impl Failover<'_> {
         copy.verify_records(end)?;
         let mut tail = log.tail.lock();
         let end = tail.written_end(segment);
-        copy.copy_around(source, &tail.unflushed, end)?;
+        copy.copy_around(source, &self.known_writes(&tail), end)?;
         copy.verify_records(end)?;
         self.switch_to(target, omitted, &mut tail).map_err(CopyError::Target)
     }
@@ -293,7 +349,7 @@ impl Failover<'_> {
     fn copy_appended(&self, source: &mut Leaving, copy: &mut SegmentCopy) -> CopyResult<Position> {
         let tail = self.log.tail.lock();
         let end = tail.written_end(self.segment);
-        let unflushed = tail.unflushed.clone();
+        let unflushed = self.known_writes(&tail);
         drop(tail);
         copy.copy_around(source, &unflushed, end)?;
         Ok(end)
@@ -319,16 +375,19 @@ impl Failover<'_> {
             copy.copy_to(source, durable)?;
             copy.verify_records(end)
         };
-        let mut error = match copy_without(source, self.prefix.as_ref()) {
-            Err(CopyError::Source(error)) if self.may_omit(&error, reason) => error,
-            outcome => return outcome.map(|()| None),
+        let mut error = match copy_without(source, self.lacking()) {
+            Err(CopyError::Source(error))
+                if self.unflushed.is_none() && self.may_omit(&error, reason) =>
+            {
+                error
+            }
+            outcome => return outcome.map(|()| self.unflushed.clone()),
         };
         // The search may find a record within the body of another one.
         let cached = source.call(move |segment| Ok(first_cached_record(segment, durable)));
         let starts = cached.unwrap_or_default().into_iter().chain([durable]);
         for start in starts.filter(|&start| base + MIN_FILLER_BYTES <= start) {
-            let id = Some(segment.directory());
-            let prefix = Prefix { range: base..start, source: id, state: PrefixState::Offline };
+            let prefix = Prefix::offline(base..start, Some(segment.directory()));
             error = match copy_without(source, Some(&prefix)) {
                 Err(CopyError::Source(error)) => error,
                 outcome => return outcome.map(|()| Some(prefix)),
@@ -337,15 +396,18 @@ impl Failover<'_> {
         Err(CopyError::Source(error))
     }
 
-    /// Returns true if the copy may lack durable records whose read has failed with `error`.
+    /// Returns true if the copy may lack records whose read has failed with `error`.
     fn may_omit(&self, error: &Error, reason: &MoveReason) -> bool {
-        (self.hangs() || error.kind() == ErrorKind::Io)
+        // The system may drop a page that it has failed to write, and read the old content.
+        let is_dropped =
+            error.kind() == ErrorKind::Corrupt && error.offset() >= Some(self.durable_end().get());
+        (self.hangs() || error.kind() == ErrorKind::Io || is_dropped)
             && !is_out_of_resources(error)
             && matches!(reason, MoveReason::Failed(_))
             // Other nodes have all records, so one of them had better take over.
             && !is_replicated(self.log)
             && self.prefix.is_none()
-            && self.segment.covers(self.log.flushed())
+            && self.log.flushed() < self.segment.end()
     }
 
     /// Names the copy and installs it. It is complete, except for what is `omitted`.
@@ -367,6 +429,9 @@ impl Failover<'_> {
         if let Some(Prefix { range, .. }) = &omitted {
             let path = self.segment.path().display();
             log::error!("positions {}..{} are offline with {path}", range.start, range.end);
+        }
+        if let Some(prefix) = &self.unflushed {
+            self.log.left_behind.add(prefix.unflushed());
         }
         let is_installed = self.log.install_without(copy, Some(self.segment), omitted);
         assert!(is_installed, "retention keeps this segment");

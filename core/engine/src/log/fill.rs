@@ -81,26 +81,26 @@ fn store_time_at(segment: &Arc<Segment>, from: u64) -> Result<Option<i64>> {
 /// Builds a record of exactly `len` bytes that appears in no queue and no index.
 pub(crate) fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
     let stamped = Stamp { position: position.get(), queue_offset: 0, store_ms };
-    stamped_filler(len, 0, &stamped)
+    stamped_filler(len, (0, 0), &stamped)
 }
 
-/// Like [`filler`], with any queue number and queue offset.
-pub(super) fn stamped_filler(len: u64, queue: u32, stamped: &Stamp) -> Result<Vec<u8>> {
+/// Like [`filler`], with any queue number, flag and queue offset.
+pub(super) fn stamped_filler(len: u64, fields: (u32, i32), stamped: &Stamp) -> Result<Vec<u8>> {
     let len = usize::try_from(len).expect("a segment is shorter than 2 GiB");
     for has_checksum in [true, false] {
-        let min_len = rolled_back(FILLER_TOPIC, queue, has_checksum, 0, stamped)?.len();
+        let min_len = rolled_back(FILLER_TOPIC, fields, has_checksum, 0, stamped)?.len();
         if min_len <= len {
-            return rolled_back(FILLER_TOPIC, queue, has_checksum, len - min_len, stamped);
+            return rolled_back(FILLER_TOPIC, fields, has_checksum, len - min_len, stamped);
         }
     }
-    let min_len = rolled_back(SHORT_FILLER_TOPIC, queue, false, 0, stamped)?.len();
-    rolled_back(SHORT_FILLER_TOPIC, queue, false, len.saturating_sub(min_len), stamped)
+    let min_len = rolled_back(SHORT_FILLER_TOPIC, fields, false, 0, stamped)?.len();
+    rolled_back(SHORT_FILLER_TOPIC, fields, false, len.saturating_sub(min_len), stamped)
 }
 
 /// Builds the record of a rolled-back message whose body is `body_len` zeros.
 fn rolled_back(
     topic: &str,
-    queue: u32,
+    (queue, flag): (u32, i32),
     record_checksum: bool,
     body_len: usize,
     stamped: &Stamp,
@@ -113,6 +113,7 @@ fn rolled_back(
     };
     let body = vec![0; body_len];
     let message = Message::new(topic, queue, &body)
+        .flag(flag)
         .sys_flag(sys_flag::ROLLBACK)
         .properties(&[(property::UNIQ_KEY, "0")]);
     let mut record = Vec::new();

@@ -34,7 +34,7 @@ pub(super) struct Flusher<'a> {
 
 impl Log {
     /// Returns once everything below `position` is durable. One of the waiting threads runs the
-    /// flush for all of them.
+    /// flush for all of them. For records that die with their disk, see [`Log::check_durable`].
     ///
     /// # Errors
     /// The error of the flush if no other directory can take the segment. The log is poisoned then,

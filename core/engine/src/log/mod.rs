@@ -33,6 +33,7 @@ mod failover;
 mod fill;
 mod flush;
 mod gaps;
+mod left_behind;
 mod prefix;
 mod read;
 mod recover;
@@ -68,11 +69,9 @@ pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy};
 pub(crate) use evacuate::leave_slow_disk;
-pub(crate) use failed_files::take_back_prefix;
+pub(crate) use failed_files::complete_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
-pub(crate) use prefix::{
-    complete_from_old_file, copy_prefix, renew_placeholder, write_placeholder,
-};
+pub(crate) use prefix::{OldFile, copy_prefix, renew_placeholder, write_placeholder};
 pub(crate) use recover::{lacks_only_head, may_lack_write};
 pub(crate) use relocate::{Relocation, finish_move};
 pub(crate) use replica::is_replicated;

@@ -3,6 +3,9 @@
 //! The copy has fillers in the place of that *prefix*, so it is a valid segment for RocketMQ, and
 //! all later records keep their positions. Readers treat the prefix as a gap. It is completed in
 //! place, and its marker is overwritten last: a crash leaves the gap, or the whole segment.
+//!
+//! If the prefix has records that were never flushed, the old file may return *torn*. The range
+//! from its first missing record on then keeps fillers for good (decision 118).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,9 +16,9 @@ use crate::disk::{File, PAGE_BYTES};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MARKER_BYTES, Prefix, RecordBuffer, Segment, SegmentList};
 use crate::log::Log;
-use crate::log::fill::{filler, stamped_filler};
+use crate::log::fill::{MIN_FILLER_BYTES, filler, stamped_filler};
 use crate::log::recover::{CHUNK_BYTES, Scan, search};
-use crate::record::{Content, Stamp};
+use crate::record::{Content, MessageView, PADDING_BYTES, Stamp, padding};
 
 /// The usual length of a filler. Even the last one stays below RocketMQ's limit for a message.
 const FILLER_BYTES: u64 = 2 << 20;
@@ -51,27 +54,39 @@ pub(super) fn filler_ms(log: &Log) -> i64 {
 pub(crate) fn write_placeholder(file: &dyn File, prefix: &Prefix, store_ms: i64) -> Result<()> {
     let Range { start: base, end } = prefix.range;
     let len = end - base;
-    let mut at = if len <= MARKER_BYTES { len } else { MARKER_BYTES / 2 };
+    let at = if len <= MARKER_BYTES { len } else { MARKER_BYTES / 2 };
     let stamp = Stamp { position: base.get(), queue_offset: len, store_ms };
-    let marker = stamped_filler(at, prefix.marker_queue(), &stamp)?;
+    let flag = i32::try_from(end - prefix.durable_end).expect("a segment is shorter than 2 GiB");
+    let marker = stamped_filler(at, (prefix.marker_queue(), flag), &stamp)?;
     assert_eq!(marker.len() as u64, at, "the prefix has room for a filler");
     file.write_at(0, &marker)?;
-    while at < len {
-        let size = if len - at < 2 * FILLER_BYTES { len - at } else { FILLER_BYTES };
-        let record = filler(size, base + at, store_ms)?;
-        // Writing a gigabyte of zeros would keep appends waiting.
-        let last_edge = record.len() - FILLER_EDGE_BYTES;
-        file.write_at(at, &record[..FILLER_EDGE_BYTES])?;
-        file.write_at(at + last_edge as u64, &record[last_edge..])?;
-        at += size;
+    for (position, bytes) in filler_edges(base + at..end, store_ms)? {
+        file.write_at(position - base, &bytes)?;
     }
     Ok(())
+}
+
+/// Returns fillers for `range` without their zeros, a gigabyte of which would keep appends waiting.
+fn filler_edges(range: Range<Position>, store_ms: i64) -> Result<Vec<(Position, Vec<u8>)>> {
+    let mut edges = Vec::new();
+    let mut at = range.start;
+    while at < range.end {
+        let left = range.end - at;
+        let size = if left < 2 * FILLER_BYTES { left } else { FILLER_BYTES };
+        let record = filler(size, at, store_ms)?;
+        let edge = FILLER_EDGE_BYTES.min(record.len());
+        let last_edge = record.len() - edge;
+        edges.push((at, record[..edge].to_vec()));
+        edges.push((at + last_edge as u64, record[last_edge..].to_vec()));
+        at += size;
+    }
+    Ok(edges)
 }
 
 /// Writes the fillers of a lost `prefix` again if an attempt to replace them was interrupted.
 pub(crate) fn renew_placeholder(log: &Log, segment: &Arc<Segment>, prefix: &Prefix) -> Result<()> {
     let len = prefix.range.end - prefix.range.start;
-    if has_records_up_to(&log.directories, segment, prefix.range.end)? {
+    if end_of_records(&log.directories, segment, prefix.range.clone())? == prefix.range.end {
         return Ok(());
     }
     let file = segment.file()?;
@@ -80,40 +95,65 @@ pub(crate) fn renew_placeholder(log: &Log, segment: &Arc<Segment>, prefix: &Pref
     segment.sync_bytes(prefix.range.clone())
 }
 
-/// Copies the `prefix` of `segment` from its old file, and returns that file, which is no longer
-/// needed. Returns `None` if no directory has it. Requires: the segment does not move meanwhile.
-pub(crate) fn complete_from_old_file(
-    directories: &Directories,
-    segment: &Arc<Segment>,
-    prefix: &Prefix,
-) -> Result<Option<Arc<Segment>>> {
-    let drives = directories.drives();
-    let is_source = |id| id != segment.directory() && prefix.awaits(id);
-    let Some(found) = drives.files_in(segment.base(), is_source)?.pop() else { return Ok(None) };
-    let old = directories.segment(found);
-    let end = prefix.range.end;
-    // First, so that the fillers stay valid while the old disk fails.
-    let is_intact = has_records_up_to(directories, &old, end)?;
-    let following = record_at(directories, &old, end)?;
-    let has_diverged = following.is_some() && following != record_at(directories, segment, end)?;
-    copy_prefix(directories, &old, segment, end)?;
-    log::info!("the first records of {} are back", segment.path().display());
-    // A corrupt record is repaired like any other one, and must not hide the rest.
-    if has_diverged || !is_intact {
-        let disk = drives.disk_of(old.directory());
-        let path = old.path().to_owned();
-        let saved = drives.call(old.directory(), move || set_aside(disk.as_ref(), &path))?;
-        log::warn!("saved an old file that has corrupt or replaced records: {}", saved.display());
-    }
-    Ok(Some(old))
+/// The old file of a prefix, whose disk is back.
+#[derive(Debug)]
+pub(crate) struct OldFile {
+    pub(crate) segment: Arc<Segment>,
+    /// The last records of the prefix, which have never reached the disk. It is usually empty.
+    pub(crate) torn: Range<Position>,
+    is_intact: bool,
 }
 
-/// Replaces the fillers of `target` by the bytes that `source` has before `end`, durably.
+impl OldFile {
+    /// Reads the `prefix` that `copy` lacks, so that its fillers stay valid while the old disk
+    /// fails. Returns `None` if no directory has it.
+    pub(crate) fn find(
+        directories: &Directories,
+        copy: &Segment,
+        prefix: &Prefix,
+    ) -> Result<Option<Self>> {
+        let is_source = |id| id != copy.directory() && prefix.awaits(id);
+        let mut files = directories.drives().files_in(copy.base(), is_source)?;
+        let Some(found) = files.pop() else { return Ok(None) };
+        let segment = directories.segment(found);
+        let durable_end = end_of_records(directories, &segment, copy.base()..prefix.durable_end)?;
+        let end = end_of_records(directories, &segment, prefix.unflushed())?;
+        let torn = end.min(prefix.range.end)..prefix.range.end;
+        let is_intact = durable_end == prefix.durable_end && torn.is_empty();
+        Ok(Some(Self { segment, torn, is_intact }))
+    }
+
+    /// Puts the prefix into `copy`, after which this file is no longer needed. Requires: the copy
+    /// does not move meanwhile.
+    pub(crate) fn complete(&self, directories: &Directories, copy: &Arc<Segment>) -> Result<()> {
+        let drives = directories.drives();
+        let old = &self.segment;
+        let end = self.torn.end;
+        let following = record_at(directories, old, end)?;
+        let has_diverged = following.is_some() && following != record_at(directories, copy, end)?;
+        copy_prefix(directories, old, copy, self.torn.clone())?;
+        log::info!("the first records of {} are back", copy.path().display());
+        // A corrupt record is repaired like any other one, and must not hide the rest.
+        if has_diverged || !self.is_intact {
+            let disk = drives.disk_of(old.directory());
+            let path = old.path().to_owned();
+            let saved = drives.call(old.directory(), move || set_aside(disk.as_ref(), &path))?;
+            log::warn!(
+                "saved an old file that has corrupt or replaced records: {}",
+                saved.display()
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the prefix of `target` durably: by the bytes of `source` before `torn`, and by new
+/// fillers in that range, with which the prefix ends.
 pub(crate) fn copy_prefix(
     directories: &Directories,
     source: &Arc<Segment>,
     target: &Arc<Segment>,
-    end: Position,
+    torn: Range<Position>,
 ) -> Result<()> {
     let drives = directories.drives();
     if !drives.is_writable(target.directory()) || !drives.is_ready(target.directory()) {
@@ -121,12 +161,20 @@ pub(crate) fn copy_prefix(
         return Err(Error::new(ErrorKind::Offline, text).at(target.path()));
     }
     let base = target.base();
-    let marker = 0..MARKER_BYTES.min(end - base);
-    for bytes in chunks(marker.end..end - base).into_iter().chain([marker]) {
+    let fillers = replace_torn(directories, target, &torn)?;
+    let marker = 0..MARKER_BYTES.min(torn.end - base);
+    for bytes in chunks(marker.end..torn.end - base).into_iter().chain([marker]) {
         let read = Arc::clone(source);
-        let wanted = bytes.clone();
-        let chunk =
+        let wanted = bytes.start..(torn.start - base).clamp(bytes.start, bytes.end);
+        let mut chunk =
             drives.call_to_read(source.directory(), move || read.map()?.read_chunk(wanted))?;
+        chunk.resize((bytes.end - bytes.start) as usize, 0);
+        for (position, edge) in &fillers {
+            let at = *position - base;
+            for offset in at.max(bytes.start)..bytes.end.min(at + edge.len() as u64) {
+                chunk[(offset - bytes.start) as usize] = edge[(offset - at) as usize];
+            }
+        }
         let written = Arc::clone(target);
         drives.call(target.directory(), move || {
             written.file()?.write_at(bytes.start, &chunk)?;
@@ -136,26 +184,45 @@ pub(crate) fn copy_prefix(
     Ok(())
 }
 
-/// Returns true if the file of `segment` has valid records that reach exactly to `end`.
-fn has_records_up_to(
+/// Returns the bytes other than zeros that `copy` gets in the range `torn`.
+fn replace_torn(
+    directories: &Directories,
+    copy: &Arc<Segment>,
+    torn: &Range<Position>,
+) -> Result<Vec<(Position, Vec<u8>)>> {
+    if torn.end - torn.start >= MIN_FILLER_BYTES {
+        let marker = record_at(directories, copy, copy.base())?.unwrap_or_default();
+        let now_ms = directories.clock().now_ms();
+        let store_ms = MessageView::parse(&marker).map_or(now_ms, |view| view.store_ms());
+        return filler_edges(torn.clone(), store_ms);
+    }
+    // Only a padding is that short.
+    if !torn.is_empty() && torn.end + PADDING_BYTES == copy.end() {
+        return Ok(vec![(torn.start, padding((copy.end() - torn.start) as u32).to_vec())]);
+    }
+    Ok(Vec::new())
+}
+
+/// Returns the end of the valid records that begin in `range`, up to the first invalid one.
+fn end_of_records(
     directories: &Directories,
     segment: &Arc<Segment>,
-    end: Position,
-) -> Result<bool> {
-    let mut position = segment.base();
-    while position < end {
+    range: Range<Position>,
+) -> Result<Position> {
+    let mut position = range.start;
+    while position < range.end {
         let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), position);
-        let bytes = CHUNK_BYTES.min(end - position);
+        let bytes = CHUNK_BYTES.min(range.end - position);
         let reached = directories.drives().call_to_read(segment.directory(), move || {
             scan.step(bytes, &mut |_| Ok(()))?;
             Ok(scan.position())
         })?;
-        if reached == position || reached > end {
-            return Ok(false);
+        if reached == position {
+            break;
         }
         position = reached;
     }
-    Ok(true)
+    Ok(position)
 }
 
 /// Returns the record at `position` in the file of `segment`, if there is a valid one.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::{Drives, FreezeCheck};
-use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge, reserve_memory};
+use crate::disk::{
+    Faults, File, HEAD_BYTES, HUGE_PAGE_BYTES, MapWriter, WriteGauge, reserve_memory,
+};
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::log::stall::Stall;
@@ -108,8 +110,7 @@ impl Tail {
         if self.torn_len > 0 {
             self.erase_torn_write(drives)?;
         }
-        let is_fast =
-            gauge.count_write(bytes.len() as u64) && !self.freeze_check.selects(bytes.len());
+        let is_fast = gauge.count_write(bytes.len() as u64);
         if let Err(error) = self.write(bytes, is_fast, drives) {
             self.torn_len = bytes.len();
             self.try_erase_torn_write(drives);
@@ -152,15 +153,15 @@ impl Tail {
             "no write spans two segments"
         );
         match writer {
-            Writer::Map(map) if is_fast => map.put(self.end - base, bytes)?,
+            Writer::Map(map) if is_fast && !self.freeze_check.is_active() => {
+                map.put(self.end - base, bytes)?
+            }
             Writer::Stage => self.stage(base, bytes),
-            Writer::File(_, Some(map)) if is_fast => {
-                if map.put(self.end - base, bytes).is_err() {
-                    self.write_by_pool(bytes, drives)?;
-                }
+            Writer::Map(_) | Writer::File(_, Some(_)) if is_fast => {
+                self.write_fast(bytes, drives)?
             }
             _ if drives.can_work_without(segment.directory()) => {
-                self.write_by_pool(bytes, drives)?;
+                self.write_by_pool(bytes, Faults::default(), drives)?;
             }
             Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
             Writer::File(file, _) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
@@ -168,9 +169,27 @@ impl Tail {
         Ok(())
     }
 
-    /// Has another thread write `bytes`, so that the caller can leave a disk that hangs.
+    /// Stores `bytes` to the mapping if that needs no disk. Otherwise the pool writes them, and
+    /// prepares the rest of their page.
     #[inline(never)]
-    fn write_by_pool(&mut self, bytes: &[u8], drives: &Drives) -> Result<()> {
+    fn write_fast(&mut self, bytes: &[u8], drives: &Drives) -> Result<()> {
+        let Some((segment, Writer::Map(map) | Writer::File(_, Some(map)))) = &mut self.open else {
+            unreachable!("the open segment is mapped");
+        };
+        let at = self.end - segment.base();
+        if !self.freeze_check.selects(bytes.len()) && map.put_without_fault(at, bytes) {
+            return Ok(());
+        }
+        let end = at + bytes.len() as u64;
+        let limit = self.limit.min(segment.end()).since(segment.base());
+        let faults = map.faults(end..limit.clamp(end, end.next_multiple_of(HUGE_PAGE_BYTES)));
+        self.write_by_pool(bytes, faults, drives)
+    }
+
+    /// Has another thread write `bytes` and take the `faults`, so that the caller can leave a disk
+    /// that hangs.
+    #[inline(never)]
+    fn write_by_pool(&mut self, bytes: &[u8], faults: Faults, drives: &Drives) -> Result<()> {
         let (segment, writer) = self.open.as_mut().expect("the tail is open");
         let at = self.end - segment.base();
         let file = segment.file();
@@ -179,9 +198,13 @@ impl Tail {
         copy.extend_from_slice(bytes);
         let copy = Arc::new(copy);
         let written = Arc::clone(&copy);
-        let write = move || file?.write_head_last(at, &written, HEAD_BYTES);
+        let write = move || {
+            faults.take_after(file.and_then(|file| file.write_head_last(at, &written, HEAD_BYTES)))
+        };
         match (self.stall.call(drives, segment, write), writer) {
             (Err(error), Writer::Map(map)) if !self.stall.is_stalled() => {
+                let faults = map.faults(at..at + bytes.len() as u64);
+                self.stall.call(drives, segment, move || faults.take_after(Ok(())))?;
                 map.put_sparingly(Err(error), at, bytes)?;
             }
             (outcome, _) => outcome?,

@@ -8,20 +8,18 @@ use crate::base::offsets::Position;
 use crate::directory::cut_missing;
 use crate::disk::ok_unless_exhausted;
 use crate::disk::slots::Slots;
+use crate::engine::bridges::SaveRegistry;
 use crate::error::Result;
-use crate::files::segment::{MARKER_BYTES, Prefix, PrefixState};
-use crate::log::{
-    MIN_FILLER_BYTES, as_precaution, complete_from_old_file, rewrite, write_placeholder,
-};
+use crate::files::segment::{MARKER_BYTES, Prefix, Segment};
+use crate::log::{MIN_FILLER_BYTES, OldFile, as_precaution, rewrite, write_placeholder};
 use crate::record::PADDING_BYTES;
 use crate::recovery::survey::Survey;
 
 /// Copies the prefixes whose old files were found. Returns true if there were any.
-pub(super) fn complete_prefixes(survey: &Survey) -> bool {
+pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> bool {
     let mut is_changed = false;
     for prefix in survey.snapshot.prefixes().iter().filter(|prefix| prefix.is_readable()) {
-        let segment = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
-        let outcome = match complete_from_old_file(&survey.directories, segment, prefix) {
+        let outcome = match complete(survey, prefix, save) {
             Ok(Some(old)) if old.is_writable() => {
                 is_changed = true;
                 survey.directories.drives().remove_file(&old)
@@ -33,6 +31,23 @@ pub(super) fn complete_prefixes(survey: &Survey) -> bool {
         }
     }
     is_changed
+}
+
+/// Copies one prefix, and returns its old file.
+fn complete(
+    survey: &Survey,
+    prefix: &Prefix,
+    save: &SaveRegistry<'_>,
+) -> Result<Option<Arc<Segment>>> {
+    let copy = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
+    let Some(old) = OldFile::find(&survey.directories, copy, prefix)? else { return Ok(None) };
+    let torn = old.torn.start.get()..old.torn.end.get();
+    if !torn.is_empty() && !survey.directories.registry().torn.contains(&torn) {
+        save(&|registry| registry.torn.push(torn.clone()))?;
+        survey.directories.amend(|registry| registry.torn.push(torn));
+    }
+    old.complete(&survey.directories, copy)?;
+    Ok(Some(old.segment))
 }
 
 /// Creates a new file for the last segment of a store that was closed cleanly, if its directory is
@@ -67,7 +82,7 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
     }
     let file = segment.file()?;
     if base < end {
-        let prefix = Prefix { range: base..end, source, state: PrefixState::Offline };
+        let prefix = Prefix::offline(base..end, source);
         let table = survey.offset_table.as_ref().expect("it has proven the end");
         write_placeholder(file.as_ref(), &prefix, table.times.high_ms)?;
     }

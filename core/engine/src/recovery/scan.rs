@@ -104,8 +104,12 @@ impl Survey {
         {
             return Ok(self.partial || self.is_lost(&(last..last + 1)));
         }
-        // It may be the position of a placeholder.
-        if last.is_some_and(|last| self.directories.registry().is_bridged(last)) {
+        // It may be the position of a placeholder, or of a record that has died with its disk.
+        let registry = self.directories.registry();
+        let mut torn = registry.torn.iter().filter(|torn| torn.end <= offset_table.position.get());
+        if let Some(last) = last
+            && (registry.is_bridged(last) || torn.any(|torn| torn.contains(&last.get())))
+        {
             return Ok(true);
         }
         let mut position = last.unwrap_or(start);
@@ -190,6 +194,11 @@ impl Survey {
             let is_hidden = self.options.read_only && at.get() >= acknowledged;
             if stop == StopReason::LastSegment || was_closed_here || is_hidden {
                 break false;
+            }
+            // The log has continued after these records, which their old file may lack.
+            if let Some(prefix) = self.snapshot.prefix_at(at).filter(|one| one.durable_end <= at) {
+                scan.continue_at(prefix.range.end);
+                continue;
             }
             let next = scan.next_record()?;
             let damage = scan.damage(&stop, next);

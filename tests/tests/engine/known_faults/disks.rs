@@ -191,24 +191,6 @@ fn changes_on_an_offline_disk_outlive_a_later_change() {
     known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
 }
 
-/// ext4 discards the pages that it is writing when it shuts down.
-#[test]
-fn appends_continue_although_unflushed_records_die_with_their_disk() {
-    let machine = Machine::default();
-    let store = machine.open(options().segment_size(4 << 20));
-    append(&store, 0..3000);
-    let path = store.segments().unwrap().remove(0).path;
-    machine.mem.open(&path, Access::Write).unwrap().sync().unwrap();
-    let dead = active_directory(&store);
-    machine.shut_down(&dead);
-    store.flush().unwrap_err();
-    known_fault("uncached-dead-disk-stops-appends", try_append(&store, 3000).is_ok());
-    drop(store);
-    machine.set_unmounted(Some(&dead));
-    let receipt = try_append(&machine.open(bare_options()), 3000).unwrap();
-    assert!(receipt.queue_offset.get() >= 1000, "a reopening is all that it takes");
-}
-
 /// No probe has ended the segment in between.
 #[test]
 fn appends_continue_although_two_disks_die_under_one_segment() {

@@ -52,6 +52,6 @@ pub(crate) use resources::{
 };
 
 pub(super) use calls::{coarse_steady_ms, local_hour, steady_ms, uptime_ms, wall_ms};
-pub(super) use guard::{guarded_copy, renew_guard};
+pub(super) use guard::{guarded_copy, guarded_touch, renew_guard};
 pub(super) use pages::{release_pages, unmap};
 pub(super) use system::{find_cached, populate, prefer_huge_pages, request_pages};

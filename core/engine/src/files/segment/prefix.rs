@@ -20,6 +20,8 @@ pub(crate) const MARKER_BYTES: u64 = 512;
 pub(crate) struct Prefix {
     /// From the base of the segment to the start of a record.
     pub(crate) range: Range<Position>,
+    /// The records from here on were never flushed, so the old file may lack them too.
+    pub(crate) durable_end: Position,
     /// The id of the directory of the old file, if it is known.
     pub(crate) source: Option<u64>,
     pub(crate) state: PrefixState,
@@ -37,6 +39,11 @@ pub(crate) enum PrefixState {
 }
 
 impl Prefix {
+    /// Returns a prefix of durable records that are offline.
+    pub(crate) fn offline(range: Range<Position>, source: Option<u64>) -> Self {
+        Self { durable_end: range.end, range, source, state: PrefixState::Offline }
+    }
+
     /// Returns the prefix that the `file` of the segment at `base` lacks, if any.
     ///
     /// # Errors
@@ -55,7 +62,13 @@ impl Prefix {
             return Err(error.with_offset(len).with_limit(file.len_bytes()));
         }
         let source = u64::from(view.queue()).checked_sub(1);
-        Ok(Some(Self { range: base..base + len, source, state: PrefixState::Offline }))
+        let durable_end = base + len.saturating_sub(view.flag().unsigned_abs().into());
+        Ok(Some(Self { durable_end, ..Self::offline(base..base + len, source) }))
+    }
+
+    /// Returns the records that were never flushed. Their length is the flag of the marker.
+    pub(crate) fn unflushed(&self) -> Range<Position> {
+        self.durable_end..self.range.end
     }
 
     /// Returns the queue number of the marker.

@@ -532,8 +532,9 @@ impl Segment {
             let text = "an earlier fsync of the segment file failed";
             return Err(Error::new(ErrorKind::Io, text).at(&self.path));
         }
+        let bytes = range.start - self.base..range.end - self.base;
         let flushed = match map {
-            Some(map) => file.sync_range(&map, range.start - self.base..range.end - self.base),
+            Some(map) => map.while_flushing(bytes.end, || file.sync_range(&map, bytes)),
             None => file.sync(),
         };
         *has_failed = flushed.is_err();

@@ -24,11 +24,12 @@ use crate::engine::losses::{
     LossList, assigned_end, load_losses, losses_path, lost_gaps, needs_reopening, read_losses,
     without,
 };
+use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
-use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy, take_back_prefix};
+use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy};
 use crate::maintenance::loss::report::report_losses;
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 
@@ -122,7 +123,7 @@ impl DirectoryRemoval<'_> {
         let Self { engine, directory } = *self;
         for prefix in engine.log.snapshot().prefixes().iter().filter(|one| one.awaits(directory.id))
         {
-            match take_back_prefix(&engine.log, prefix.range.start) {
+            match take_back_prefix(engine, prefix) {
                 Ok(_) => engine.losses.count_change(),
                 Err(error)
                     if is_device_error(&error)

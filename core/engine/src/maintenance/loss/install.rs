@@ -193,7 +193,7 @@ fn restore_prefix(
         return Ok(false);
     };
     change_queues(engine, &prefix.range, changes, last)?;
-    copy_prefix(&engine.directories, draft, segment, prefix.range.end)?;
+    copy_prefix(&engine.directories, draft, segment, prefix.range.end..prefix.range.end)?;
     segment.close_file();
     engine.log.segments.write().set_prefix(base, None);
     Ok(true)

@@ -3,7 +3,7 @@
 use std::arch::naked_asm;
 
 /// The offset in [`copy`] of the instructions that return false. All accesses precede them.
-const FAILURE: usize = 96;
+const FAILURE: usize = 128;
 
 /// Implements [`guarded_copy`](super::guarded_copy).
 #[unsafe(naked)]
@@ -28,10 +28,16 @@ pub(super) unsafe extern "C" fn copy(target: *mut u8, source: *const u8, len: us
         "   ldrh w3, [x1], #2",
         "   strh w3, [x0], #2",
         "8: tbz x2, #0, 9f",
+        "   cbz x1, 22f",
         "   ldrb w3, [x1]",
         "   strb w3, [x0]",
         "9: mov w0, #1",
         "   ret",
+        // No source: see `guarded_touch`.
+        "22: ldxrb w3, [x0]",
+        "   stxrb w4, w3, [x0]",
+        "   cbnz w4, 22b",
+        "   b 9b",
         ".org 2b + {failure}",
         "   mov w0, #0",
         "   ret",

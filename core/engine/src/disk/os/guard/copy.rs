@@ -34,6 +34,19 @@ pub unsafe fn guarded_copy(target: *mut u8, source: *const u8, len: usize) -> bo
     unsafe { routine::copy(target, source, len) }
 }
 
+/// Makes the page of `target` writable as a store would, but changes nothing, even if another
+/// thread writes there. Returns false if the system could not supply the page.
+///
+/// # Safety
+/// The byte must be mapped for writing.
+#[must_use]
+pub unsafe fn guarded_touch(target: *mut u8) -> bool {
+    refresh_guard();
+    // SAFETY: the caller guarantees the target. Without a source, the routine writes its byte back
+    // atomically.
+    unsafe { guarded_copy(target, std::ptr::null(), 1) }
+}
+
 /// Has the next copy of this thread check the handler, unless one has just done so.
 #[inline]
 pub fn refresh_guard() {

@@ -15,4 +15,4 @@ mod routine;
 #[cfg(test)]
 mod tests;
 
-pub use copy::{guarded_copy, refresh_guard, renew_guard};
+pub use copy::{guarded_copy, guarded_touch, refresh_guard, renew_guard};

@@ -1,6 +1,6 @@
 use memmap2::MmapRaw;
 
-use super::guarded_copy;
+use super::{guarded_copy, guarded_touch};
 
 /// A multiple of every page size.
 const HALF: usize = 1 << 16;
@@ -41,4 +41,18 @@ fn a_copy_fails_only_if_it_needs_a_missing_page() {
             assert_eq!([has_read, has_written], [missing == 0; 2], "{missing} of {len} bytes");
         }
     }
+}
+
+#[test]
+fn a_touch_changes_nothing_and_fails_for_a_missing_page() {
+    let mut byte = 7;
+    // SAFETY: the byte is writable.
+    assert!(unsafe { guarded_touch(&raw mut byte) });
+    assert_eq!(byte, 7);
+    let file = tempfile::tempfile().unwrap();
+    file.set_len(1).unwrap();
+    let map = MmapRaw::map_raw(&file).unwrap();
+    file.set_len(0).unwrap();
+    // SAFETY: the byte is within the mapping.
+    assert!(!unsafe { guarded_touch(map.as_mut_ptr()) });
 }

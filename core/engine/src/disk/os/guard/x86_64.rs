@@ -32,7 +32,9 @@ pub(super) unsafe extern "C" fn copy(target: *mut u8, source: *const u8, len: us
         "   movups [rdi + rdx + 16], xmm1",
         "   ret",
         // Any length, but slow to start.
-        "4: mov rcx, rdx",
+        "4: test rsi, rsi",
+        "   jz 8f",
+        "   mov rcx, rdx",
         "   rep movsb",
         "   ret",
         "5: cmp edx, 16",
@@ -54,6 +56,9 @@ pub(super) unsafe extern "C" fn copy(target: *mut u8, source: *const u8, len: us
         // A word of the key index.
         "7: mov ecx, [rsi]",
         "   mov [rdi], ecx",
+        "   ret",
+        // No source: see `guarded_touch`.
+        "8: lock or byte ptr [rdi], 0",
         "   ret",
         ".org 2b + {failure}, 0xCC",
         "   xor eax, eax",

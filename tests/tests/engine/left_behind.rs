@@ -1,0 +1,184 @@
+//! The disk of a fast stream dies, and does not even return the records that await their flush.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Access, Disk};
+use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{
+    QUEUES, TOPIC, append, bare_options, options, survivors, try_append,
+};
+
+use crate::active_disk::{bring_back, check_sound, check_whole};
+
+const OLD_FILE: &str = "/d0/00000000000000000000";
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// The numbers of the first message that is not flushed, that the old file loses, and that follows
+/// the death of the disk.
+const UNFLUSHED: u32 = 6;
+const TORN: u32 = 12;
+const LATER: u32 = 30;
+const ALL: u32 = 36;
+
+/// Returns a store in which only the page cache has the last messages, and the position of `TORN`.
+fn streaming() -> (Machine, Store, Position) {
+    let machine = Machine::with_fast_streams();
+    let store = machine.open(options().segment_size(SEGMENT_BYTES));
+    append(&store, 0..UNFLUSHED);
+    store.flush().unwrap();
+    append(&store, UNFLUSHED..TORN);
+    let torn = store.watermarks().unwrap().appended;
+    append(&store, TORN..LATER);
+    (machine, store, torn)
+}
+
+/// The system evicts all pages, of which the disk has received those before `torn`.
+fn evict(machine: &Machine, torn: Option<Position>) {
+    let file = machine.mem.open(Path::new(OLD_FILE), Access::Write).unwrap();
+    if let Some(torn) = torn {
+        file.zero(torn.get() + 50, SEGMENT_BYTES).unwrap();
+    }
+    file.sync().unwrap();
+}
+
+fn die(machine: &Machine, store: &Store, torn: Option<Position>) {
+    evict(machine, torn);
+    machine.shut_down(Path::new("/d0"));
+    append(store, LATER..ALL);
+    assert_eq!(store.flush().unwrap_err().kind(), ErrorKind::Offline);
+    store.flush().unwrap();
+}
+
+fn check_torn_are_skipped(store: &Store) {
+    let found = survivors(store);
+    assert_eq!(found.numbers, (0..TORN).chain(LATER..ALL).collect::<Vec<_>>());
+    assert!(found.errors.is_empty(), "{:?}", found.errors);
+}
+
+fn check_torn_are_reported(store: &Store) {
+    let [loss] = &store.losses().unwrap()[..] else { panic!("{:?}", store.losses()) };
+    assert_eq!((loss.is_offline, loss.messages), (false, (LATER - TORN).into()));
+}
+
+#[test]
+fn appends_continue_and_the_records_return_with_their_disk() {
+    let (machine, store, _) = streaming();
+    die(&machine, &store, None);
+    assert_eq!(survivors(&store).numbers, (LATER..ALL).collect::<Vec<_>>());
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}
+
+#[test]
+fn what_the_disk_has_never_received_is_reported_as_lost() {
+    for is_reopened in [false, true] {
+        let (machine, mut store, torn) = streaming();
+        die(&machine, &store, Some(torn));
+        if is_reopened {
+            store.close().unwrap();
+            machine.end_faults();
+            store = machine.open(bare_options());
+        }
+        bring_back(&machine, &store);
+        check_torn_are_skipped(&store);
+        check_torn_are_reported(&store);
+        let cursor = store.cursor(TOPIC, "worker", CursorOptions::new()).unwrap();
+        let mut jobs = 0;
+        for _ in 0..3 {
+            jobs += cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len();
+        }
+        assert_eq!(jobs as u32, ALL - (LATER - TORN));
+        store.close().unwrap();
+        check_sound(&machine.mem);
+        check_torn_are_reported(&machine.open(bare_options()));
+    }
+}
+
+/// After a failed flush, the system reads the old content of the pages that it has evicted.
+#[test]
+fn appends_continue_if_a_failing_disk_returns_zeros() {
+    let (machine, store, torn) = streaming();
+    evict(&machine, Some(torn));
+    machine.disk.kill_disk(Path::new("/d0"));
+    assert_eq!(store.flush().unwrap_err().kind(), ErrorKind::Offline);
+    append(&store, LATER..ALL);
+    bring_back(&machine, &store);
+    check_torn_are_skipped(&store);
+}
+
+#[test]
+fn no_offset_is_reused_if_the_log_ends_with_the_lost_records() {
+    let (machine, store, torn) = streaming();
+    evict(&machine, Some(torn));
+    machine.shut_down(Path::new("/d0"));
+    assert_eq!(store.close().unwrap_err().kind(), ErrorKind::Offline);
+    machine.end_faults();
+    let store = machine.open(bare_options());
+    assert!(!store.recovery().rebuilt_queues);
+    check_torn_are_reported(&store);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+    let store = machine.open(bare_options());
+    assert!(!store.recovery().rebuilt_queues);
+    assert_eq!(try_append(&store, LATER).unwrap().queue_offset.get(), u64::from(LATER / QUEUES));
+}
+
+/// An earlier process has not told this one where the padding is.
+#[test]
+fn a_full_segment_that_awaits_its_flush_is_left_too() {
+    for (is_reopened, is_torn) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut machine, mut store, torn) = streaming();
+        // The flush of the segment begins as soon as it is full.
+        machine.disk.fail_nth(Operation::Sync, 1, Failure::Io);
+        store.append(&Message::new("long", 0, &vec![1; 60 << 10])).unwrap();
+        if is_reopened {
+            machine.mem = Arc::new(machine.mem.kill());
+            machine.disk = Arc::new(FaultDisk::new(machine.mem.clone()));
+            store = machine.open(bare_options());
+        }
+        die(&machine, &store, is_torn.then_some(torn));
+        bring_back(&machine, &store);
+        if is_torn {
+            check_torn_are_skipped(&store);
+            store.close().unwrap();
+            check_sound(&machine.mem);
+        } else {
+            check_whole(&machine.mem, &store, ALL);
+        }
+    }
+}
+
+#[test]
+fn a_message_with_an_id_can_be_appended_again() {
+    let (machine, store, torn) = streaming();
+    let message = Message::new("orders", 0, b"paid").id("order 1");
+    store.append(&message).unwrap();
+    evict(&machine, Some(torn));
+    machine.shut_down(Path::new("/d0"));
+    assert_eq!(store.append_durable(&message).unwrap_err().kind(), ErrorKind::Offline);
+    assert!(!store.append_durable(&message).unwrap().is_duplicate);
+    assert!(store.append_durable(&message).unwrap().is_duplicate);
+}
+
+#[test]
+fn a_delayed_message_is_published_once_whether_or_not_its_delivery_returns() {
+    for is_torn in [false, true] {
+        let (machine, store, _) = streaming();
+        let delayed = Message::new("later", 0, b"due").delay(Duration::from_secs(1));
+        store.append_durable(&delayed).unwrap();
+        machine.clock.advance(1000);
+        let torn = store.append(&Message::new("other", 0, b"")).unwrap().end;
+        store.run(Task::Deliver).unwrap();
+        die(&machine, &store, is_torn.then_some(torn));
+        drop(store.run(Task::Deliver));
+        bring_back(&machine, &store);
+        store.run(Task::Deliver).unwrap();
+        let offset = QueueOffset::new(is_torn.into());
+        assert_eq!(store.read("later", 0, offset, ReadLimits::new()).unwrap().len(), 1);
+    }
+}

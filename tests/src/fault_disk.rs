@@ -438,13 +438,6 @@ impl FaultDisk {
         self.plan().below_mount_point.clone()
     }
 
-    /// Returns true if a mapping of the file exists.
-    #[must_use]
-    pub fn is_mapped(&self, file: &Path) -> bool {
-        let maps = self.plan().maps.clone();
-        maps.iter().any(|(path, map)| map.strong_count() > 0 && *path.lock().unwrap() == file)
-    }
-
     /// Returns the number of calls of `operation`.
     #[must_use]
     pub fn count(&self, operation: Operation) -> u64 {
@@ -627,7 +620,7 @@ impl Disk for FaultDisk {
         }
     }
 
-    fn progress(&self, device: u64) -> Option<u64> {
+    fn progress(&self, _path: &Path, device: u64) -> Option<u64> {
         let scheduler = self.plan().scheduler.clone()?;
         let (mount, progress) = scheduler.progress()?;
         (self.inner().stat(&mount).ok()??.device == device).then_some(progress)

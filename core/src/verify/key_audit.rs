@@ -11,7 +11,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Access, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::is_unreadable;
-use spanlog_engine::files::segment::Budget;
+use spanlog_engine::files::segment::{Budget, is_filler};
 use spanlog_engine::index::checkpoint::decode_catalogue;
 use spanlog_engine::index::key_index::{
     Catalogue, FileScan, INDEX_HEADER_BYTES, IndexFile, KeyEntry, KeyIndexStorage, Summary,
@@ -192,10 +192,13 @@ impl KeyAudit {
         hash_record(view, &mut self.hashes);
         self.expected.clear();
         self.expected.extend(self.hashes.iter().map(|&hash| (hash, false)));
-        while let Some(entry) = self.next_up_to(position, report)? {
+        // Lost records keep their entries, which lookups pass over.
+        let is_lost = is_filler(view);
+        let last = if is_lost { position + u64::from(view.size()) - 1 } else { position };
+        while let Some(entry) = self.next_up_to(last, report)? {
             if entry.position < position {
                 self.check_unmatched(&entry, u64::MAX, report);
-            } else {
+            } else if !is_lost {
                 self.compare(&entry, view.store_ms(), report);
             }
         }

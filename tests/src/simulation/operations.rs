@@ -310,7 +310,7 @@ fn check_no_disk_has_space(world: &World, error: &Error) -> Checked {
     Ok(())
 }
 
-fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
+fn check_no_directory_is_left(world: &World, error: &Error) -> Checked {
     let disks = world.owner().disks()?;
     let is_healthy =
         |path: &Path| !world.conditions.is_failing(path) && !world.conditions.is_unmounted(path);
@@ -319,18 +319,14 @@ fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     if !has_room {
         return Ok(());
     }
-    let active = active_segments(world)?.into_iter().rfind(|path| !is_healthy(path));
-    // Group commits need no mapping, and with few of them the store may have given it up.
-    let is_mapped = active.as_ref().is_some_and(|path| world.processes[0].disk.is_mapped(path));
-    let may_be_uncached = world.conditions.is_evicted
-        || world.has_few_maps()
-        || (world.options.durability == Durability::Group && !is_mapped);
-    let is_dead =
-        |path: &PathBuf| world.conditions.shut_down.iter().any(|dir| path.starts_with(dir));
-    let watermarks = world.owner().watermarks()?;
-    let has_unflushed = watermarks.flushed < watermarks.appended;
-    let is_uncached = active.as_ref().is_some_and(is_dead) && may_be_uncached && has_unflushed;
-    ensure!(FailingDisk, false && is_uncached, "another directory has space, but: {error}");
+    // Its record may have died with the disk. The log must have left that behind then.
+    let offline = world.owner().losses()?;
+    let is_left_behind = error.kind() == ErrorKind::Offline
+        && error
+            .range()
+            .is_some_and(|range| offline.iter().any(|loss| loss.positions.end.get() == range.end))
+        && active_segments(world)?.iter().all(|path| is_healthy(path));
+    ensure!(FailingDisk, is_left_behind, "another directory has space, but: {error}");
     Ok(())
 }
 

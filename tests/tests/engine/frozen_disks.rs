@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
-use spanlog::{Queue, QueueOptions};
+use spanlog::internal::disk::{Access, Disk};
+use spanlog::{Message, Queue, QueueOptions};
 use spanlog_tests::fault_disk::Operation;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -75,18 +76,40 @@ fn a_fast_stream_without_a_mapping_leaves_a_frozen_disk() {
     scheduler.set_delay(None);
 }
 
-/// Here the freeze has no grace period. A real store to the mapping would wait for the thaw.
+/// The freeze comes within a tick. A store would wait in a page fault, after a flush of its page or
+/// at the start of the next one.
 #[test]
-fn a_fast_stream_stores_nothing_to_a_disk_that_hangs_without_a_warning() {
+fn a_fast_stream_leaves_its_page_faults_to_the_pool() {
+    for is_flushed in [false, true] {
+        let machine = Machine::with_fast_streams();
+        let scheduler = machine.schedule();
+        let store = machine.open(options().segment_size(4 << 20));
+        append(&store, 0..3);
+        if is_flushed {
+            store.flush().unwrap();
+        }
+        let frozen = active_directory(&store);
+        scheduler.set_delay(Some(Delay::Frozen(frozen.clone())));
+        let body = vec![1; if is_flushed { 1 } else { 2 << 20 }];
+        store.append(&Message::new("long", 0, &body)).unwrap();
+        assert_ne!(active_directory(&store), frozen);
+        scheduler.set_delay(None);
+    }
+}
+
+/// The store cannot know that the page needs a fault again, which would wait for the thaw.
+#[test]
+fn a_fast_stream_stores_nothing_to_a_page_that_another_program_has_flushed() {
     let machine = Machine::default();
     let scheduler = machine.schedule();
     let store = machine.open(options().segment_size(4 << 20));
     append(&store, 0..3000);
     let frozen = active_directory(&store);
+    machine.mem.open(&store.segments().unwrap()[0].path, Access::Write).unwrap().sync().unwrap();
     scheduler.set_delay(Some(Delay::Frozen(frozen.clone())));
     append(&store, 3000..3001);
     scheduler.set_delay(None);
-    known_fault("frozen-active-disk-stops-appends", active_directory(&store) != frozen);
+    known_fault("foreign-flush-holds-up-appends", active_directory(&store) != frozen);
 }
 
 /// The freeze meets a write, a flush, a new file or a recycled one. That call happens after the

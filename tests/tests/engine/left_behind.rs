@@ -8,6 +8,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     QUEUES, TOPIC, append, bare_options, options, survivors, try_append,
@@ -181,4 +182,16 @@ fn a_delayed_message_is_published_once_whether_or_not_its_delivery_returns() {
         let offset = QueueOffset::new(is_torn.into());
         assert_eq!(store.read("later", 0, offset, ReadLimits::new()).unwrap().len(), 1);
     }
+}
+
+#[test]
+fn a_job_returns_if_its_result_has_died_with_the_disk() {
+    let (machine, store, _) = streaming();
+    let cursor = store.cursor(TOPIC, "worker", CursorOptions::new()).unwrap();
+    let result = store.append(&Message::new("results", 0, b"done")).unwrap();
+    cursor.ack_up_to(0, QueueOffset::new(1)).unwrap();
+    die(&machine, &store, Some(result.position));
+    bring_back(&machine, &store);
+    let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    known_fault("changes-outlive-unflushed-messages", jobs.len() as u32 == ALL);
 }

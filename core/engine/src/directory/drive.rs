@@ -470,7 +470,7 @@ impl Drive {
     /// Takes the directory offline, and returns true, if its device has completed nothing since an
     /// earlier call some seconds ago. A check would not show that, because the cache answers it.
     fn has_stopped(&self) -> bool {
-        let progress = self.device().and_then(|device| self.disk.progress(device));
+        let progress = self.device().and_then(|device| self.disk.progress(&self.path, device));
         let flushed_ms = self.disk.activity().flushed_ms;
         let now_ms = self.machine.clock.steady_ms();
         let has_stopped = self.state.lock().watch.has_stopped(progress, flushed_ms, now_ms);

@@ -488,10 +488,13 @@ impl Map {
         bytes.all(|at| unsafe { guarded_touch(self.address(at)) })
     }
 
-    /// Runs `flush`, which writes the pages up to `end`. Requires: no other one is running.
-    pub(crate) fn while_flushing<T>(&self, end: u64, flush: impl FnOnce() -> T) -> T {
-        self.writable.lock().begin_flush(end);
-        let outcome = flush();
+    /// Calls [`File::sync_range`] for the mapped `file`. Requires: no other flush is running.
+    pub(crate) fn flush(&self, file: &dyn File, range: Range<u64>) -> Result<()> {
+        let is_used = self.writable.lock().is_used;
+        // btrfs writes the whole file, whatever the range.
+        let is_whole = is_used && !file.overwrites_unshared_in_place();
+        self.writable.lock().begin_flush(if is_whole { self.len_bytes() } else { range.end });
+        let outcome = file.sync_range(self, range);
         self.writable.lock().end_flush();
         outcome
     }

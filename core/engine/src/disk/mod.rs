@@ -265,9 +265,9 @@ pub trait Disk: Send + Sync + Debug {
     /// Returns true if the file system that contains `path` is known to be read-only.
     fn is_read_only(&self, path: &Path) -> bool;
 
-    /// Returns the number of requests that a [`Stat::device`] has completed, if it has others to
-    /// complete and the system counts them. Never waits for that device.
-    fn progress(&self, _device: u64) -> Option<u64> {
+    /// Returns the number of requests that the [`Stat::device`] of `path` has completed, if it has
+    /// others to complete and the system counts them. Never waits for that device.
+    fn progress(&self, _path: &Path, _device: u64) -> Option<u64> {
         None
     }
 

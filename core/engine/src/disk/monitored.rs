@@ -119,8 +119,8 @@ impl Disk for MonitoredDisk {
         self.observe(path, Access::Read, self.monitor.disk.space(path))
     }
 
-    fn progress(&self, device: u64) -> Option<u64> {
-        self.monitor.disk.progress(device)
+    fn progress(&self, path: &Path, device: u64) -> Option<u64> {
+        self.monitor.disk.progress(path, device)
     }
 
     fn is_read_only(&self, path: &Path) -> bool {

@@ -18,6 +18,8 @@ pub(super) struct Writable {
     flush_end: u64,
     /// Counts the starts and the ends of flushes, which do not overlap.
     epoch: u64,
+    /// False until the first bytes are added.
+    pub(super) is_used: bool,
 }
 
 impl Writable {
@@ -47,6 +49,7 @@ impl Writable {
         if epoch != self.epoch && bytes.start < self.flush_end {
             return;
         }
+        self.is_used = true;
         let page = self.pages.entry(bytes.start / HUGE_PAGE_BYTES).or_default();
         if page.start <= bytes.end && bytes.start <= page.end {
             *page = page.start.min(bytes.start)..page.end.max(bytes.end);

@@ -203,7 +203,7 @@ fn appends_continue_although_two_disks_die_under_one_segment() {
         dead.push(active_directory(&store));
         machine.shut_down_all(&dead);
     }
-    known_fault("uncached-dead-disk-stops-appends", store.append_durable(&message).is_ok());
+    known_fault("second-dead-disk-stops-appends", store.append_durable(&message).is_ok());
 }
 
 #[test]

@@ -220,3 +220,34 @@ fn appends_leave_a_device_that_hangs_with_nothing_cached() {
         finish_jobs(&store.cursor("t", "workers", CursorOptions::new()).unwrap(), &mut 0, appended);
     }
 }
+
+/// btrfs lets each page fault wait for a running flush, so a single one would stop this thread.
+#[test]
+fn a_fast_stream_leaves_a_device_that_completes_no_requests() {
+    let top = tempfile::tempdir().unwrap();
+    let mounts = unshare_mounts().and_then(|()| {
+        let medium = Mount::image(&top.path().join("medium"), Kind::Ext4, 400 << 20)?;
+        Ok((Mount::image(&medium.dir().join("sick"), Kind::Btrfs, 300 << 20)?, medium))
+    });
+    let Some(mounts) = mounted("a device that hangs", mounts) else { return };
+    let (sick, medium) = &mounts;
+    let options = Options::new().segment_size(64 << 20).background(false);
+    let options = options.directory(sick.dir().join("log"));
+    let store = Store::open(top.path().join("root"), options).unwrap();
+    let mut appended = 0;
+    append_round(&store, &mut appended);
+    store.add_directory(&top.path().join("healthy").into()).unwrap();
+    store.flush().unwrap();
+    append_round(&store, &mut appended);
+
+    let frozen = medium.freeze();
+    std::thread::scope(|scope| {
+        scope.spawn(|| store.flush().unwrap());
+        for _ in 0..10 {
+            append_round(&store, &mut appended);
+        }
+    });
+    assert!(!store.segments().unwrap()[0].path.starts_with(sick.dir()));
+    drop(frozen);
+    finish_jobs(&store.cursor("t", "workers", CursorOptions::new()).unwrap(), &mut 0, appended);
+}

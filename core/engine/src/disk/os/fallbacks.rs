@@ -109,6 +109,6 @@ pub fn reserves_on_fault(_file: &File) -> bool {
     false
 }
 
-pub fn device_progress(_device: u64) -> Option<u64> {
+pub fn device_progress(_path: &Path, _device: u64) -> Option<u64> {
     None
 }

@@ -304,8 +304,8 @@ impl Disk for OsDisk {
         calls::blocks(path).map(space_of).map_err(failed("read file system usage", path))
     }
 
-    fn progress(&self, device: u64) -> Option<u64> {
-        system::device_progress(device)
+    fn progress(&self, path: &Path, device: u64) -> Option<u64> {
+        system::device_progress(path, device)
     }
 
     fn is_read_only(&self, path: &Path) -> bool {

@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU32;
 
 use libc::c_int;
@@ -247,14 +247,42 @@ pub fn fill_random(bytes: &mut [u8; 8]) -> io::Result<()> {
     Ok(())
 }
 
-/// See [`Disk::progress`](crate::disk::Disk::progress). `Documentation/block/stat.rst` of Linux
-/// describes the fields.
-pub fn device_progress(device: u64) -> Option<u64> {
+/// See [`Disk::progress`](crate::disk::Disk::progress).
+pub fn device_progress(path: &Path, device: u64) -> Option<u64> {
+    if major(device) != 0 {
+        let dir = format!("/sys/dev/block/{}:{}", major(device), minor(device));
+        return completed_requests(Path::new(&dir));
+    }
+    // btrfs invents its numbers, and may have several devices.
+    let mut systems = std::fs::read_dir("/sys/fs/btrfs").ok()?.flatten();
+    systems.find_map(|system| {
+        let devices = system.path().join("devices");
+        let all = std::fs::read_dir(&devices).ok()?.flatten();
+        let busy = all.filter_map(|device| completed_requests(&device.path()));
+        let completed = busy.reduce(u64::wrapping_add)?;
+        devices.join(btrfs_source(path)?.file_name()?).exists().then_some(completed)
+    })
+}
+
+/// Returns the device that is mounted at `path` or above it, if that has btrfs.
+fn btrfs_source(path: &Path) -> Option<PathBuf> {
+    let text = std::fs::read_to_string("/proc/thread-self/mounts").ok()?;
+    let mounts = text.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        Some((fields.next()?, fields.next()?.replace("\\040", " "), fields.next()?))
+    });
+    let above = mounts.filter(|(_, point, _)| path.starts_with(point));
+    let (source, _, kind) = above.max_by_key(|(_, point, _)| point.len())?;
+    // A container may lack the node.
+    (kind == "btrfs").then(|| std::fs::canonicalize(source).unwrap_or_else(|_| source.into()))
+}
+
+/// Reads the counters in the `dir` of a device: see `Documentation/block/stat.rst` of Linux.
+fn completed_requests(dir: &Path) -> Option<u64> {
     const IN_FLIGHT: usize = 8;
     /// Reads, writes, discards and flushes. Older kernels lack the last two.
     const COMPLETED: [usize; 4] = [0, 4, 11, 15];
-    let path = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
-    let text = std::fs::read_to_string(path).ok()?;
+    let text = std::fs::read_to_string(dir.join("stat")).ok()?;
     let fields: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();
     let completed = COMPLETED.iter().filter_map(|&at| fields.get(at)).sum();
     if *fields.get(IN_FLIGHT)? > 0 { Some(completed) } else { None }

@@ -17,6 +17,7 @@ pub use list::SegmentList;
 pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
+pub use prefix::is_filler;
 pub(crate) use prefix::{FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC};
 pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};
 pub(crate) use segment::FindMoved;

@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
-use crate::record::{Content, PADDING_BYTES, classify, sys_flag};
+use crate::record::{Content, MessageView, PADDING_BYTES, classify, sys_flag};
 
 /// The marker is within this many bytes, which a disk writes together or not at all.
 pub(crate) const MARKER_BYTES: u64 = 512;
@@ -54,7 +54,7 @@ impl Prefix {
         let Content::Record(view) = classify(&bytes, base.get()) else { return Ok(None) };
         // Other rolled-back messages have no queue offset.
         let len = view.queue_offset().get();
-        if view.sys_flag() != sys_flag::ROLLBACK || len == 0 || !is_filler_topic(view.topic()) {
+        if len == 0 || !is_filler(&view) {
             return Ok(None);
         }
         if len < view.size().into() || len > file.len_bytes().saturating_sub(PADDING_BYTES) {
@@ -96,6 +96,9 @@ pub(crate) const FILLER_TOPIC: &str = "SPANLOG_DAMAGED";
 /// The topic of those that are too short for that name.
 pub(crate) const SHORT_FILLER_TOPIC: &str = "D";
 
-fn is_filler_topic(topic: &str) -> bool {
-    topic == FILLER_TOPIC || topic == SHORT_FILLER_TOPIC
+/// Returns true if `view` stands in the place of records that are corrupt or missing.
+#[must_use]
+pub fn is_filler(view: &MessageView<'_>) -> bool {
+    view.sys_flag() == sys_flag::ROLLBACK
+        && [FILLER_TOPIC, SHORT_FILLER_TOPIC].contains(&view.topic())
 }

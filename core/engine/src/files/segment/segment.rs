@@ -534,7 +534,7 @@ impl Segment {
         }
         let bytes = range.start - self.base..range.end - self.base;
         let flushed = match map {
-            Some(map) => map.while_flushing(bytes.end, || file.sync_range(&map, bytes)),
+            Some(map) => map.flush(file.as_ref(), bytes),
             None => file.sync(),
         };
         *has_failed = flushed.is_err();

@@ -41,6 +41,8 @@ table::operations! {
     /// - `Io`, `Full`: the flush failed. The store then accepts no more appends and must be
     ///   reopened, unless the process only lacked a resource such as file descriptors: then call
     ///   again.
+    /// - `Offline`: the messages at the positions of the error died with their disk before they
+    ///   were durable. This is reported once; the store continues on another disk.
     /// - `Poisoned`: an earlier flush failed.
     /// - `Closed`: the store was closed.
     #[bindings(blocking, must_use)]

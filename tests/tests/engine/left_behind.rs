@@ -188,10 +188,13 @@ fn a_delayed_message_is_published_once_whether_or_not_its_delivery_returns() {
 fn a_job_returns_if_its_result_has_died_with_the_disk() {
     let (machine, store, _) = streaming();
     let cursor = store.cursor(TOPIC, "worker", CursorOptions::new()).unwrap();
+    cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
     let result = store.append(&Message::new("results", 0, b"done")).unwrap();
     cursor.ack_up_to(0, QueueOffset::new(1)).unwrap();
     die(&machine, &store, Some(result.position));
     bring_back(&machine, &store);
     let jobs = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
-    known_fault("changes-outlive-unflushed-messages", jobs.len() as u32 == ALL);
+    let has_job = jobs.iter().any(|job| job.position() == Position::ZERO);
+    let results = store.read("results", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    known_fault("changes-outlive-unflushed-messages", has_job || !results.is_empty());
 }

@@ -13,6 +13,9 @@ use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::rounds::rounds;
 use spanlog_tests::small_store::{self, ROOT};
 
+use crate::active_disk::check_sound;
+use crate::known_faults::trim_all;
+
 const TOPICS: u32 = 20;
 
 /// Number of queues per topic. With more, a checkpoint would flush the whole file system.
@@ -174,4 +177,33 @@ fn a_new_topic_is_listed_as_soon_as_its_append_returns() {
     assert_eq!(store.topics().unwrap(), ["first"]);
     store.append(&Message::new("second", 0, b"tea")).unwrap();
     assert_eq!(store.queues().unwrap()[1].bounds.max.get(), 1);
+}
+
+/// Seed 295003316713. The sector of the last filler was written, but not an earlier one.
+#[test]
+fn the_fillers_of_a_new_file_are_written_again_after_a_power_failure() {
+    let mem = Arc::new(MemDisk::new());
+    let options = small_store::options().queue_file_size(2000);
+    let store = small_store::open(&mem, options.clone()).unwrap();
+    let message = Message::new("again", 0, b"");
+    for _ in 0..40 {
+        store.append(&message).unwrap();
+    }
+    store.delete_topic("again", false).unwrap();
+    small_store::append(&store, 0..30);
+    trim_all(&store);
+    store.run(Task::Checkpoint).unwrap();
+    let path = Path::new(ROOT).join("consumequeue/again/0/00000000000000000000");
+    assert_eq!(mem.stat(&path).unwrap(), None);
+    assert_eq!(store.append_durable(&message).unwrap().queue_offset.get(), 40);
+    let before = mem.kill();
+    store.close().unwrap();
+    for sector in [0, 512] {
+        let crashed = Arc::new(before.kill());
+        crashed.make_dir(path.parent().unwrap()).unwrap();
+        crashed.write(&path, &mem.read(&path).unwrap().unwrap());
+        crashed.corrupt(&path, sector, &[0; 512]).unwrap();
+        small_store::open(&crashed, options.clone()).unwrap().close().unwrap();
+        check_sound(&crashed);
+    }
 }

@@ -375,10 +375,22 @@ fn parent(path: &Path) -> &Path {
 /// Returns the filler for the offsets before the entries in memory, if the files may lack it.
 fn first_filler(queue: &ConsumeQueue, state: &Unwritten) -> Result<Option<IndexEntry>> {
     let is_first = state.first > 0 && state.first == queue.min.load(Ordering::Acquire);
-    if state.first_filler.is_some() || !is_first || queue.files.get(state.first - 1)?.is_some() {
+    if state.first_filler.is_some() || !is_first || is_written_below(queue, state.first)? {
         return Ok(state.first_filler);
     }
-    // A power failure has kept the file of a queue that began here, but not its content.
+    // A power failure has kept the file of a queue that began here, but not all its content.
     let first = IndexEntry::decode(&state.entries).unwrap_or(IndexEntry::FILLER);
     Ok(Some(IndexEntry::filler_before(first, queue.files.segment_len())))
+}
+
+/// Returns true if the files lack no entry before offset `end`.
+fn is_written_below(queue: &ConsumeQueue, end: u64) -> Result<bool> {
+    let Some(last) = queue.files.get(end - 1)? else { return Ok(false) };
+    let mut is_written = true;
+    // The file of a deleted message was flushed. Fillers may be new, and a disk writes their
+    // sectors in any order.
+    if last.is_filler() {
+        queue.files.visit(0, end, &mut |_, entry| is_written &= entry.is_some())?;
+    }
+    Ok(is_written)
 }

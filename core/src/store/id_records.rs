@@ -77,11 +77,11 @@ pub fn read_ids(
             continue;
         }
         let Err(error) = engine.log().walk(part.clone(), &mut visit_record) else { continue };
-        if directories.drives().is_ready(segment.directory()) {
+        if directories.is_readable(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
         }
-        if directories.drives().is_ready(segment.directory()) {
+        if directories.is_readable(segment.directory()) {
             return Err(error);
         }
         log::debug!("cannot read the ids of a segment: {error}");

@@ -251,9 +251,7 @@ impl Window {
             let range = self.offline[at].clone();
             let snapshot = engine.log().snapshot();
             let segment = snapshot.find(range.start);
-            if segment
-                .is_none_or(|segment| engine.directories().drives().is_ready(segment.directory()))
-            {
+            if segment.is_none_or(|segment| engine.directories().is_readable(segment.directory())) {
                 self.read(engine, range)?;
                 self.offline.swap_remove(at);
                 has_returned = true;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::{ErrorKind, Store};
+use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    append, bare_options, check, files, forget_end, open, options, try_append,
+    append, bare_options, check, files, forget_end, open, options, survivors, try_append,
 };
 
-use crate::active_disk::{active_directory, check_whole};
+use crate::active_disk::{active_directory, bring_back, check_whole};
 use crate::bridges::without;
 
 const FIRST: &str = "00000000000000000000";
@@ -194,23 +194,98 @@ fn a_failed_segment_that_replaces_its_lost_copy_survives_a_power_failure() {
     check(&opened.unwrap(), 0..3);
 }
 
-/// Recovery cannot truncate that file, which is usually a reason to copy it.
-#[test]
-fn a_torn_old_file_on_a_read_only_disk_does_not_replace_its_missing_copy() {
+/// Returns disks with a torn file that recovery cannot truncate, which is usually a reason to copy
+/// it, and the directory of its true copy.
+fn torn_old_file() -> (MemDisk, PathBuf) {
     let machine = Machine::default();
     let store = machine.open(options());
     append(&store, 0..3);
     machine.disk.kill_disk(Path::new("/d0"));
-    append(&store, 3..6);
-    store.flush().unwrap();
+    // The first flush moves the segment, so only the copy has the last two messages.
+    for numbers in [3..4, 4..6] {
+        append(&store, numbers);
+        store.flush().unwrap();
+    }
     let mem = machine.mem.kill();
     mem.flip(&Path::new("/d0").join(FIRST), 3000, 1).unwrap();
     mem.set_read_only(Path::new("/d0"), true);
-    let machine = without(mem, &active_directory(&store));
+    (mem, active_directory(&store))
+}
+
+#[test]
+fn a_torn_old_file_on_a_read_only_disk_does_not_replace_its_missing_copy() {
+    let (mem, dir) = torn_old_file();
+    let machine = without(mem, &dir);
     for _ in 0..2 {
         let store = machine.open(bare_options().allow_offline(true));
         assert_eq!(try_append(&store, 6).unwrap_err().kind(), ErrorKind::Offline);
     }
     machine.end_faults();
     check(&machine.open(bare_options()), 0..6);
+}
+
+#[test]
+fn a_crash_may_interrupt_the_copy_of_a_file_that_may_be_stale() {
+    let (mem, dir) = torn_old_file();
+    for nth in 1.. {
+        let first = without(mem.kill(), &dir);
+        first.disk.fail_from(nth);
+        let _opened = open(&first.disk, bare_options().allow_offline(true));
+        let machine = without(first.mem.crash(&mut || nth % 2 == 0), &dir);
+        let store = machine.open(bare_options().allow_offline(true));
+        // After some of these crashes, the log can continue after its ceiling.
+        let count = 6 + u32::from(try_append(&store, 6).is_ok());
+        drop(store);
+        machine.end_faults();
+        check(&machine.open(bare_options()), 0..count);
+        if first.disk.fired().is_empty() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn the_log_continues_if_only_files_are_left_that_may_be_stale() {
+    let (mem, dir) = torn_old_file();
+    let machine = without(mem, &dir);
+    machine.open(bare_options().allow_offline(true)).remove_directory(&dir).unwrap();
+    let store = machine.open(bare_options());
+    append(&store, 6..40);
+    store.flush().unwrap();
+    let store = without(machine.mem.kill(), &dir).open(bare_options());
+    assert!(survivors(&store).numbers.ends_with(&Vec::from_iter(6..40)));
+}
+
+#[test]
+fn the_log_continues_in_a_copy_that_was_not_stale_after_all() {
+    let (mem, dir) = torn_old_file();
+    // As if the process had ended before the first copy got its name.
+    mem.lose(&dir.join(FIRST));
+    let machine = without(mem, &dir);
+    drop(machine.open(bare_options().allow_offline(true)));
+    machine.end_faults();
+    let store = machine.open(bare_options());
+    append(&store, 6..40);
+    store.flush().unwrap();
+    let store = open(&Arc::new(machine.mem.kill()), bare_options()).unwrap();
+    assert_eq!(survivors(&store).numbers, Vec::from_iter((0..4).chain(6..40)));
+}
+
+#[test]
+fn ids_return_with_a_read_only_directory_that_has_an_old_file() {
+    let machine = Machine::default();
+    let store = machine.open(options().key_index(false));
+    let message = Message::new("ids", 0, b"").id("first");
+    store.append(&message).unwrap();
+    while store.segments().unwrap().len() < 4 {
+        append(&store, 0..1);
+    }
+    assert_eq!(active_directory(&store), Path::new("/d0"));
+    store.close().unwrap();
+    let read_only = DirectoryOptions::new("/d0").role(Role::ReadOnly);
+    let store = machine.open(bare_options().key_index(false).directory(read_only).adopt(true));
+    machine.shut_down(Path::new("/d0"));
+    store.append(&message.clone().id("second")).unwrap();
+    bring_back(&machine, &store);
+    assert!(store.append(&message).unwrap().is_duplicate);
 }

@@ -217,6 +217,13 @@ impl Directories {
         &self.drives
     }
 
+    /// Returns true if directory `id` can be read now, as far as is known. Unlike for
+    /// [`Drives::is_ready`], it may have files that wait for their removal.
+    #[must_use]
+    pub fn is_readable(&self, id: u64) -> bool {
+        self.drives.drive(id).is_some_and(|drive| drive.is_online() && !drive.is_busy())
+    }
+
     /// Returns the saved options.
     #[inline]
     #[must_use]

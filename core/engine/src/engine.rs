@@ -61,9 +61,9 @@ use crate::record::{Encoding, UniqueIds};
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
 ///    `Log::tail`, `Log::started`, `Acks::state`. Never flush while you hold `tail`.
 /// 6. Saved progress: `Ceilings::state`, or `WatermarksFile::file` and `WatermarksFile::content`.
-/// 7. Directories: `SavedOptions::file`, `Directories::probing`, `Allocator::preallocated`,
-///    `Drives::state`, `Drive::state`. They come after 5 because appends create segments and
-///    flushes move them.
+/// 7. Directories: `Drives::writing_manifests`, `SavedOptions::file`, `Directories::probing`,
+///    `Allocator::preallocated`, `Drives::state`, `Drive::state`. They come after 5 because appends
+///    create segments and flushes move them.
 /// 8. Bookkeeping, one at a time: `Mover::schedule`, `Progress::state`, `SpaceSignal::state`,
 ///    `Throttle::state`; then `Waiters::list`, `Waiter::changes` and `TopicQueues::list`.
 /// 9. Consume queues: `Queues::opening`, or `Queues::watching` and `Queues::syncing`;

@@ -9,7 +9,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::machine::Machine;
+use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, numbers, open, options,
@@ -345,10 +345,13 @@ fn the_ceilings_are_voided_again_while_the_manifests_revoke_that() {
         });
         write.wait();
         machine.disk.set_conditions(failing);
-        let outcome = store.append_durable(&Message::new("second", 0, b"paid"));
+        scope.spawn(|| store.append_durable(&Message::new("second", 0, b"paid")).unwrap());
+        // Longer than that append waits for the locks of the directories.
+        std::thread::sleep(Duration::from_millis(700));
         write.wait();
-        outcome.unwrap();
     });
+    let manifests = DIRS.map(|dir| machine.mem.manifest(Path::new(dir)).unwrap());
+    assert!(manifests.iter().all(|one| *one == manifests[0]), "an older one was written last");
     let machine = without(machine.mem.kill(), &active_directory(&store));
     assert_eq!(open(&machine.disk, options()).unwrap_err().kind(), ErrorKind::Offline);
 }

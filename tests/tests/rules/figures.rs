@@ -19,6 +19,7 @@ const LOCKS_OF_THE_ENGINE: Record = &[
     (61, BASELINE),
     (1, "each disk counts its errors and flushes"),
     (1, "appends and flushes share the ceilings"),
+    (1, "appends write manifests too, and cannot wait for a change of the directories"),
 ];
 const KINDS_OF_FILES: Record = &[
     (24, BASELINE),

@@ -25,6 +25,8 @@ pub struct Drives {
     /// The locks on the directories by id, so that a copy of the root cannot write there too. Empty
     /// in a read-only store. Held while the directories are changed.
     locks: Mutex<BTreeMap<u64, Lock>>,
+    /// Held while the manifests are written, so that no older one replaces a newer one.
+    pub(super) writing_manifests: Mutex<()>,
     /// Held only for short times.
     pub(super) state: Mutex<State>,
 }
@@ -62,8 +64,8 @@ pub(super) struct Manifests {
     pub(super) logged: Option<Logged>,
     /// The [`Logged::changes`] of this process before that.
     pub(super) early_changes: u32,
-    /// How often a thread has begun to write them without the locks of the directories.
-    pub(super) unlocked_writes: u64,
+    /// The highest number of this process. A write that was given up may still happen.
+    pub(super) number: u64,
     /// The saved start of the log.
     pub(super) start: Position,
     /// What each directory has, by id, without its number.
@@ -98,7 +100,12 @@ impl State {
 
 impl Drives {
     pub(super) fn new(machine: Arc<Machine>, locks: BTreeMap<u64, Lock>, state: State) -> Self {
-        Self { machine, locks: Mutex::new(locks), state: Mutex::new(state) }
+        Self {
+            machine,
+            locks: Mutex::new(locks),
+            writing_manifests: Mutex::default(),
+            state: Mutex::new(state),
+        }
     }
 
     /// Waits until no change of the directories is running, and excludes other ones.

@@ -133,12 +133,14 @@ pub(crate) fn void_ceilings(directories: &Directories) -> bool {
 
 /// Like [`save_manifests`], even if the directories are being changed.
 pub(crate) fn save_manifests_now(directories: &Directories) {
+    let drives = &directories.drives;
+    // Another thread may be about to replace the current ones.
+    let writing = drives.writing_manifests.lock();
     if outdated_drives(directories).is_empty() {
         return;
     }
-    let drives = &directories.drives;
-    // Another thread may be writing older ones. If it keeps the lock for long, it is doing
-    // something else, such as waiting for the caller.
+    drop(writing);
+    // A change that takes longer may be waiting for the caller.
     let mut locks = drives.try_lock();
     for _ in 0..LOCK_SLICES {
         if locks.is_none() {
@@ -146,7 +148,6 @@ pub(crate) fn save_manifests_now(directories: &Directories) {
             locks = drives.try_lock();
         }
     }
-    drives.state.lock().manifests.unlocked_writes += u64::from(locks.is_none());
     write_manifests(directories);
 }
 
@@ -225,6 +226,7 @@ pub(super) fn save_manifests_with(directories: &Directories, _locks: &HeldLocks<
 }
 
 fn write_manifests(directories: &Directories) {
+    let _writing = directories.drives.writing_manifests.lock();
     let drives = outdated_drives(directories);
     // Another store may have taken the place of this one.
     if drives.is_empty() || directories.drives.check_root().is_err() {
@@ -234,7 +236,6 @@ fn write_manifests(directories: &Directories) {
         Ok(found) => found,
         Err(error) => return log::debug!("cannot read the manifests yet: {error}"),
     };
-    let unlocked_writes = directories.drives.state.lock().manifests.unlocked_writes;
     let latest = found.values().max_by_key(|(number, _)| *number);
     let earlier = latest.map(|(_, manifest)| manifest.ends.clone()).unwrap_or_default();
     let ends = directories.drives.state.lock().manifests.ends.get_or_insert(earlier).clone();
@@ -243,28 +244,21 @@ fn write_manifests(directories: &Directories) {
     let logged = latest.map(|(_, manifest)| manifest.logged.clone()).unwrap_or_default();
     directories.drives.state.lock().manifests.logged_or(logged);
     let (manifest, is_complete) = Manifest::of(directories, ends);
+    let used = directories.drives.state.lock().manifests.number;
     let number = match latest {
-        Some((number, known)) if *known == manifest => *number,
+        Some((number, known)) if *known == manifest && *number >= used => *number,
         // A missing directory may have a higher number than the others.
         _ => latest
             .map_or(0, |(number, _)| number + 1)
+            .max(used + 1)
             .max(directories.clock().now_ms().unsigned_abs()),
     };
+    directories.drives.state.lock().manifests.number = number;
     let mut calls = Vec::new();
     for (id, drive) in drives {
         let is_current = found.get(&id).is_some_and(|one| one.0 == number && one.1 == manifest);
         let bytes = manifest.encode(number);
         let disk = Arc::clone(&drive);
-        let mut state = directories.drives.state.lock();
-        // A newer one may have been written meanwhile, if either thread lacks the lock.
-        if state.manifests.unlocked_writes != unlocked_writes
-            || state.manifests.voids_ceilings != Some(manifest.voids_ceilings)
-        {
-            break;
-        }
-        // No other thread may rely on the one that is being replaced.
-        state.manifests.written.remove(&id);
-        drop(state);
         let write = move || if is_current { Ok(()) } else { disk.set_manifest(&disk.path, &bytes) };
         calls.push((id, drive.start(write)));
     }

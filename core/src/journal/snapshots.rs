@@ -40,9 +40,6 @@ const RECORD_BYTES: u64 = 256;
 /// It waits until the log has grown by this multiple of its length, or for this many milliseconds.
 const LONG_FACTOR: u64 = 4;
 const LONG_PAUSE_MS: i64 = 3_600_000;
-/// A full store gets no messages. So after this many snapshots, they and the records that cleaning
-/// moves only displace each other.
-const MAX_WHILE_FULL: u32 = 3;
 
 /// Writes the snapshots of a journal, and the logged checkpoints. Thread-safe.
 #[derive(Debug)]
@@ -58,14 +55,11 @@ pub struct Snapshots {
 struct Last {
     /// The end of the log and the steady time after the last snapshot.
     snapshot: Option<(Position, i64)>,
-    /// The number of snapshots since the store was last seen to accept messages.
-    while_full: u32,
     checkpoint_bytes: u64,
 }
 
 impl Last {
     fn note_snapshot(&mut self, engine: &Engine) {
-        self.while_full = self.while_full.saturating_add(1);
         self.snapshot = Some((engine.log().appended(), engine.clock().steady_ms()));
     }
 }
@@ -129,21 +123,11 @@ impl Snapshots {
     fn attempt_before_deletion(&self, write: impl FnOnce() -> Result<()>) {
         let engine = &self.journal.engine;
         if keeps_snapshots(engine)
-            && self.has_room()
+            && (!engine.is_full() || engine.directories().has_spare_segment())
             && let Err(error) = engine.log().admit(Purpose::Changes).and_then(|()| write())
         {
             log::debug!("cannot copy the content of the root to the log yet: {error}");
         }
-    }
-
-    fn has_room(&self) -> bool {
-        let engine = &self.journal.engine;
-        let mut last = self.last.lock();
-        if !engine.is_full() {
-            last.while_full = 0;
-            return true;
-        }
-        last.while_full < MAX_WHILE_FULL && engine.directories().has_spare_segment()
     }
 
     /// Writes a checkpoint and a snapshot, if the log needs one without the records before `end`.

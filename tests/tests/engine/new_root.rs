@@ -4,21 +4,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::Role;
-use spanlog::embedding::Task;
+use spanlog::config::{Role, Thresholds};
+use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::report::Usage;
-use spanlog::{ErrorKind, Message, Options, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::scheduler::Delay;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{ROOT, append, bare_options, check, open, options, survivors};
 
 use crate::known_faults::{copy, trim_all};
 
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
+const CAPACITY: u64 = 64 << 20;
 
 fn running() -> (Machine, Store) {
     let machine = Machine::default();
@@ -320,4 +322,74 @@ fn a_store_that_refuses_appends_keeps_its_state_in_the_log() {
     assert_eq!(store.append(&Message::new("rare", 0, b"")).unwrap_err().kind(), ErrorKind::Full);
     let store = open(&without_root(&machine), options().adopt(true)).unwrap();
     assert!(store.state("vote").unwrap().is_some());
+}
+
+#[test]
+fn a_store_that_is_full_at_each_deletion_keeps_its_state_in_the_log() {
+    let (machine, store) = running();
+    store.set_state("vote", Some(b"1")).unwrap();
+    let fill_to = |used: u64| {
+        for dir in DIRS {
+            store.set_usage(dir, Usage::new(used << 30, (100 - used) << 30)).unwrap();
+        }
+    };
+    for _ in 0..6 {
+        fill_to(1);
+        append(&store, 0..40);
+        fill_to(99);
+        trim_all(&store);
+    }
+    let store = open(&without_root(&machine), options().adopt(true)).unwrap();
+    assert!(store.state("vote").unwrap().is_some());
+}
+
+/// Returns true if cleaning stops writing, in a store that stays above `force`.
+fn comes_to_rest(refuse_free_bytes: u64, state_bytes: usize, jobs: &[usize]) -> bool {
+    let (machine, store) = running();
+    store.set_state("vote", Some(&vec![1; state_bytes])).unwrap();
+    let _cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    for &len in jobs {
+        store.append(&Message::new("jobs", 0, &vec![1; len])).unwrap();
+    }
+    let thresholds =
+        Thresholds::new().force_free_bytes(CAPACITY - 1).refuse_free_bytes(refuse_free_bytes);
+    store.configure(&Options::new().capacity(CAPACITY).thresholds(thresholds)).unwrap();
+    let ends = [(); 4].map(|()| {
+        machine.probe_after(&store, 60_000);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        (0..40).find(|_| store.run(Task::Clean).unwrap() != Next::Again);
+        store.watermarks().unwrap().appended
+    });
+    ends[2] == ends[3]
+}
+
+#[test]
+fn snapshots_and_moves_come_to_an_end_in_a_store_that_is_short_of_space() {
+    let rows: [(usize, &[usize]); 4] =
+        [(1800, &[2000]), (1200, &[1500, 300]), (1900, &[1900]), (1800, &[500, 1500])];
+    for refuse_free_bytes in [1 << 20, CAPACITY - 1] {
+        for (state_bytes, jobs) in rows {
+            assert!(comes_to_rest(refuse_free_bytes, state_bytes, jobs), "{jobs:?}");
+        }
+    }
+}
+
+#[test]
+fn a_manifest_that_a_frozen_disk_writes_late_does_not_undo_a_later_one() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options());
+    append(&store, 0..60);
+    store.flush().unwrap();
+    store.run(Task::Probe).unwrap();
+    scheduler.set_delay(Some(Delay::Frozen("/d0".into())));
+    for nth in [1, 2] {
+        machine.disk.fail_nth(Operation::SetLabel, nth, Failure::Full);
+    }
+    store.set_role("/d2", Role::Retiring).unwrap();
+    store.set_role("/d2", Role::ReadWrite).unwrap();
+    scheduler.set_delay(None);
+    let store = open(&without_root(&machine), options().adopt(true)).unwrap();
+    assert_eq!(store.disks().unwrap()[2].role, Role::ReadWrite);
 }

@@ -394,7 +394,7 @@ impl Cleaner {
 
     /// See [`Hold::expect_deletion`].
     fn expect_deletion(&self, end: Position) {
-        self.holds.iter().for_each(|hold| hold.expect_deletion(end));
+        self.within_pass(|hold| hold.expect_deletion(end));
     }
 
     /// See [`Hold::before_deletion`].

@@ -74,9 +74,11 @@ impl Pass {
         self.copies.start <= log.start
     }
 
-    /// Adds moves after which the log ends at `end`.
-    pub(super) fn extend_to(&mut self, end: Position) {
-        self.copies.end = end;
+    /// Adds what cleaning has appended, unless other records have ended the pass before.
+    pub(super) fn add(&mut self, copies: Range<Position>) {
+        if self.copies.end == copies.start {
+            self.copies.end = copies.end;
+        }
     }
 }
 

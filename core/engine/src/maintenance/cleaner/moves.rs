@@ -4,14 +4,12 @@ use crate::base::offsets::Position;
 use crate::directory::retention::{Holder, is_jump};
 use crate::engine::Engine;
 use crate::error::Result;
-use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::gain::{Occupancy, VacateRequest};
+use crate::maintenance::cleaner::{Cleaner, Hold};
 
 impl Cleaner {
     /// Has the holds move records, as far as that is worthwhile. Returns true if one has moved any.
     /// Requires: the lock `deleting` is held, as in [`Hold::begin_round`].
-    ///
-    /// [`Hold::begin_round`]: crate::maintenance::cleaner::Hold::begin_round
     pub fn vacate(&self, request: VacateRequest) -> bool {
         self.try_vacate(request).unwrap_or_else(|error| {
             log::warn!("cannot determine the messages that keep old segments: {error}");
@@ -34,8 +32,8 @@ impl Cleaner {
         }
         let start = log.start();
         let fingerprint = all.iter().map(|records| records.fingerprint()).collect();
-        let extent = start..log.appended();
-        let has_only_copies = self.progress.state.lock().pass.observe(extent, fingerprint);
+        let appended = log.appended();
+        let has_only_copies = self.progress.state.lock().pass.observe(start..appended, fingerprint);
         if has_only_copies && request.required <= start {
             return Ok(false);
         }
@@ -68,11 +66,19 @@ impl Cleaner {
             }
         }
         let mut state = self.progress.state.lock();
-        state.pass.extend_to(log.appended());
+        state.pass.add(appended..log.appended());
         if has_moved {
             state.moved_at = Some(start);
         }
         Ok(has_moved)
+    }
+
+    /// Calls each hold, and counts what they append as copies. A snapshot looks like space that a
+    /// move would gain, but the deletion after that move causes the next one.
+    pub(super) fn within_pass(&self, call: impl Fn(&dyn Hold)) {
+        let start = self.engine.log.appended();
+        self.holds.iter().for_each(|hold| call(hold.as_ref()));
+        self.progress.state.lock().pass.add(start..self.engine.log.appended());
     }
 
     /// Returns the holders whose records cannot be moved.

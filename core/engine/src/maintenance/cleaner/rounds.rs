@@ -98,7 +98,7 @@ impl Cleaner {
         if is_due {
             schedule.next_round_ms = Some(latest_ms);
             self.progress.state.lock().futile = None;
-            self.holds.iter().for_each(|hold| hold.catch_up());
+            self.within_pass(|hold| hold.catch_up());
             self.reserve_for_moves(schedule);
         }
         if let Err(error) = self.engine.log.remove_expired_files() {

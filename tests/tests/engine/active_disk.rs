@@ -555,6 +555,27 @@ fn a_prefix_does_not_age_earlier_segments_if_the_clock_was_set_back() {
 }
 
 #[test]
+fn a_prefix_does_not_age_earlier_segments_if_the_store_was_opened_with_an_early_clock() {
+    let (machine, store) = running(options());
+    let first = Message::new("ids", 0, b"").id("first");
+    store.append(&first).unwrap();
+    append(&store, OLD..OLD + 20);
+    store.close().unwrap();
+    let now_ms = machine.clock.now_ms();
+    machine.clock.set(now_ms - 30 * 86_400_000);
+    let store = machine.open(bare_options());
+    store.append_durable(&Message::new("early", 0, b"")).unwrap();
+    store.wait_indexed().unwrap();
+    let dead = active_directory(&store);
+    machine.shut_down(&dead);
+    store.append_durable(&Message::new("early", 0, b"")).unwrap();
+    store.close().unwrap();
+    machine.clock.set(now_ms);
+    machine.set_unmounted(Some(&dead));
+    assert!(machine.open(bare_options()).append(&first).unwrap().is_duplicate);
+}
+
+#[test]
 fn an_idle_disk_gets_the_time_to_spin_up() {
     let machine = Machine::default();
     let scheduler = machine.schedule();

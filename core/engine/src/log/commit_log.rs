@@ -66,6 +66,8 @@ pub struct Log {
     /// The end of the records that recovery found. A read-only log ends before those that are not
     /// known to be acknowledged.
     pub(crate) found_end: Position,
+    /// The latest store time of those records. Recovery dates only the segments that it reads.
+    pub(crate) found_ms: i64,
     /// Counts flushes, reads and refusals.
     pub(crate) counters: Box<Counters>,
 }
@@ -135,6 +137,7 @@ impl Log {
             throttle,
             prepare_notifier: Arc::default(),
             found_end: recovered.found_end,
+            found_ms: i64::MIN,
             counters: Box::default(),
         }
     }

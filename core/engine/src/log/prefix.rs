@@ -46,7 +46,7 @@ fn chunks(bytes: Range<u64>) -> Vec<Range<u64>> {
 pub(super) fn filler_ms(log: &Log) -> i64 {
     let snapshot = log.snapshot();
     let known = snapshot.segments().iter().filter_map(|segment| segment.last_store_ms());
-    known.fold(log.directories.clock().now_ms(), i64::max)
+    known.fold(log.directories.clock().now_ms().max(log.found_ms), i64::max)
 }
 
 /// Writes the marker and the other fillers of `prefix` to the new `file` of its segment. The marker

@@ -490,7 +490,9 @@ impl Survey {
         let (interval_ms, _) = self.options.durability.flush_limits();
         let throttle =
             Throttle::new(clock, self.disk.limits(), interval_ms, self.options.background);
-        Log::new(Arc::clone(&self.directories), recovered, path, Some(throttle))
+        let mut log = Log::new(Arc::clone(&self.directories), recovered, path, Some(throttle));
+        log.found_ms = self.queues.times().high_ms;
+        log
     }
 
     /// Returns true if a flush has failed, and no copy has replaced the file.

@@ -3,7 +3,7 @@
 pub mod consumer_offsets;
 pub mod topics;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 use spanlog::internal::disk::{Disk, OsDisk};
@@ -14,8 +14,10 @@ pub type Object = Map<String, Value>;
 
 type Parser<T> = fn(&[u8]) -> Result<T>;
 
+const DIR: &str = "config";
+
 fn path(store: &Store, name: &str) -> PathBuf {
-    store.root().join("config").join(name)
+    store.root().join(DIR).join(name)
 }
 
 /// Parses a file in `config/`. Like a broker, uses its backup if it is missing or empty.
@@ -40,7 +42,7 @@ pub fn read_live<T>(store: &Store, name: &str, parse: Parser<T>) -> Result<Optio
 /// Replaces a file in `config/` atomically and durably. Requires: the store is locked.
 pub fn write(store: &Store, name: &str, content: &Object) -> Result<()> {
     let text = serde_json::to_vec_pretty(content).expect("the keys are strings");
-    OsDisk::for_store(store.root())?.replace(&path(store, name), &text)
+    store.replace_broker_file(&Path::new(DIR).join(name), &text)
 }
 
 /// Returns the member `key` of `object`, after making it an empty object if it is not an object.

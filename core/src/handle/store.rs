@@ -275,6 +275,14 @@ impl Store {
         self.local()?.engine.queues().broker_directories()
     }
 
+    /// Replaces a file in the root that belongs to a RocketMQ broker. Like any change of the
+    /// store's own files, this fails if the root was deleted or replaced.
+    #[doc(hidden)]
+    pub fn replace_broker_file(&self, path: &Path, bytes: &[u8]) -> Result<()> {
+        let engine = &self.local()?.engine;
+        engine.disk().replace(&engine.root().join(path), bytes)
+    }
+
     /// Returns true if an append may wait for its flush, or for the owner of a shared store. Unlike
     /// [`Store::options`], this is fast enough for each append.
     #[doc(hidden)]

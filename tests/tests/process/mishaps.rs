@@ -138,10 +138,12 @@ fn a_store_without_its_root_changes_nothing_at_that_path() {
             let root = top.path().join("root");
             let store = Store::open(&root, with_directories(top.path(), names)).unwrap();
             append(&store, 0..3);
+            store.replace_broker_file(Path::new("config/topics.json"), b"{ }").unwrap();
             mishap(&root);
             let before = contents(&root);
             store.configure(&Options::new().retention(Duration::from_secs(3600))).unwrap_err();
             store.add_directory(&top.path().join("added").into()).unwrap_err();
+            store.replace_broker_file(Path::new("config/topics.json"), b"{}").unwrap_err();
             drop(store.append(&Message::new("new", 0, b"").keys(&["key"])));
             for number in 3..200 {
                 drop(try_append(&store, number));

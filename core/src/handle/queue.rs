@@ -300,7 +300,8 @@ impl Queue {
     ///   Otherwise each push first repeats the flush, until that succeeds.
     /// * [`ErrorKind::Offline`]: a disk is not mounted. Each push first repeats the flush.
     ///   Or the queue has left a dead disk with unflushed records, which are still kept. All others
-    ///   are durable then, and pushes continue.
+    ///   are durable then, and pushes continue. Records from before this opening cause no such
+    ///   error: `flushed` of [`Queue::stat`] stays before them instead.
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn flush(&self) -> Result<()> {

@@ -336,6 +336,10 @@ fn other_processes_do_not_report_unflushed_records_as_durable() {
     let machine = restart(&machine, &queue, Ending::Kill, DIRS[0]);
     for read_only in [true, false] {
         let queue = machine.open_queue(long_segments().read_only(read_only));
+        if !read_only {
+            push(&queue, 0..1);
+            queue.flush().unwrap();
+        }
         assert_eq!(queue.stat().unwrap().flushed, durable);
     }
 }

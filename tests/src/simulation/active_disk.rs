@@ -1,5 +1,5 @@
-//! The disk of the active segment goes away with nothing cached, and comes back. The store runs on
-//! copies of the disks here, so that any crash of a run can be followed by this.
+//! The disk of the active segment stops or goes away with nothing cached, and comes back. The store
+//! runs on copies of the disks here, so that any crash of a run can be followed by this.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use fastrand::Rng;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
-use spanlog::internal::disk::{Access, Disk, MemDisk};
+use spanlog::internal::disk::{Access, Clock, Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 
 use super::guarantees::Guarantee::{FailingDisk, Offsets, Survival};
@@ -18,33 +18,58 @@ use super::guarantees::{Checked, ensure};
 use super::maintenance::{check_sound, verify};
 use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
+use crate::scheduler::{Delay, Scheduler};
 
 const TOPIC: &str = "active-disk";
 /// The topic of the messages that may die with the disk.
 const UNFLUSHED: &str = "unflushed";
+
+/// The time within which appends have left a device that has stopped.
+const LEAVE_MS: i64 = 5000;
 
 /// Checks that appends continue without that disk, and that nothing is missing after its return.
 /// Requires: the store has crashed.
 pub fn check_active_disk(world: &World) -> Checked {
     // A clone, so that the rest of the run does not depend on this check.
     let mut rng = world.rng.clone();
-    if !world.faults.is_empty() || world.has_few_maps() || rng.u32(..3) > 0 {
+    if !world.faults.is_empty() || world.has_few_maps() {
         return Ok(());
     }
+    let stops = match rng.u32(..3) {
+        0 => false,
+        1 if world.has_many_disks => true,
+        _ => return Ok(()),
+    };
+    // Waiting for a device must not advance the clock of the run.
+    let clock =
+        if stops { Arc::new(Clock::manual(world.clock.now_ms())) } else { world.clock.clone() };
+    let scheduler = stops.then(|| Scheduler::new(&clock, rng.fork()));
     let mem = Arc::new(world.mem.kill());
     let disk = FaultDisk::new(mem.clone());
     let is_fast = rng.clone().fork().bool();
     if is_fast {
         disk.set_limits(Limits { extra_write_bytes: 1 << 30, ..disk.limits() });
     }
+    if let Some(scheduler) = &scheduler {
+        disk.set_scheduler(scheduler);
+    }
     // The caller opens the store next, and judges such a failure.
-    let Ok(store) = world.open_on(&disk, options(world)) else { return Ok(()) };
+    let Ok(store) = open(world, &disk, &clock) else { return Ok(()) };
     let writable = store.disks()?.into_iter().filter(|row| row.role == Role::ReadWrite);
     if writable.count() < 2 || !verify(&disk, &world.clock, &world.root, None)?.is_sound() {
         return Ok(());
     }
-    let mut trial = Trial { world, rng, mem, disk, store, is_fast, count: 0, next: 0..=0 };
-    FailingDisk.require("work without the active disk", trial.run())
+    let mut trial = Trial { world, rng, clock, mem, disk, store, is_fast, count: 0, next: 0..=0 };
+    match scheduler {
+        Some(scheduler) => {
+            FailingDisk.require("leave a stopped device", trial.run_stopped(&scheduler))
+        }
+        None => FailingDisk.require("work without the active disk", trial.run()),
+    }
+}
+
+fn open(world: &World, disk: &FaultDisk, clock: &Arc<Clock>) -> spanlog::Result<Store> {
+    Store::open_on(Arc::new(disk.clone()), Arc::clone(clock), &world.root, options(world))
 }
 
 fn options(world: &World) -> Options {
@@ -54,6 +79,7 @@ fn options(world: &World) -> Options {
 struct Trial<'a> {
     world: &'a World,
     rng: Rng,
+    clock: Arc<Clock>,
     mem: Arc<MemDisk>,
     disk: FaultDisk,
     store: Store,
@@ -67,32 +93,77 @@ struct Trial<'a> {
 
 impl Trial<'_> {
     fn run(&mut self) -> Checked {
+        let lost_bytes = self.begin()?;
+        self.take_disk_away()?;
+        self.append_and_probe()?;
+        self.disk.set_conditions(Conditions::default());
+        self.interrupt_return();
+        self.crash()?;
+        self.check_whole(lost_bytes)?;
+        self.replace_root()
+    }
+
+    /// The device completes no request, but its file system still answers from the cache.
+    fn run_stopped(&mut self, scheduler: &Scheduler) -> Checked {
+        let lost_bytes = self.begin()?;
+        scheduler.begin_step();
+        scheduler.set_delay(Some(Delay::Stopped(self.active_directory()?)));
+        let outcome = self.append_and_probe();
+        let waited_ms = scheduler.waited_ms();
+        // Otherwise the process ends while its calls still hang.
+        if self.rng.bool() {
+            scheduler.set_delay(None);
+            self.clock.advance(60_000);
+            self.interrupt_return();
+        }
+        self.stop();
+        scheduler.stop();
+        outcome?;
+        ensure!(FailingDisk, waited_ms < LEAVE_MS, "appends wait {waited_ms} ms for a device");
+        self.store = open(self.world, &self.disk, &self.clock)?;
+        self.check_whole(lost_bytes)
+    }
+
+    /// Appends the first messages. Returns the bytes that the log lacks already.
+    fn begin(&mut self) -> Checked<u64> {
         // A segment that has left a dead disk ends then: see `second-dead-disk-stops-appends`.
         self.store.run(Task::Probe)?;
         self.store.run(Task::Checkpoint)?;
         self.append()?;
-        let lost_bytes = self.missing_bytes()?;
-        self.take_disk_away()?;
+        self.missing_bytes()
+    }
+
+    fn append_and_probe(&mut self) -> Checked {
         self.append()?;
         if self.rng.bool() {
             self.store.run(Task::Probe)?;
             self.append()?;
         }
-        self.disk.set_conditions(Conditions::default());
+        Ok(())
+    }
+
+    fn interrupt_return(&mut self) {
         self.disk.fail_from(self.rng.u64(1..200));
         // The process ends during these, or just after them. The first one finds the disk.
         drop(self.store.run(Task::Probe));
         drop(self.store.run(Task::Probe));
-        self.crash()?;
-        self.crash()?;
+    }
 
+    fn active_directory(&self) -> Checked<PathBuf> {
+        let mut dir = self.store.segments()?.pop().expect("a message was appended").path;
+        dir.pop();
+        Ok(dir)
+    }
+
+    /// Checks that only `lost_bytes` are missing after another crash.
+    fn check_whole(&mut self, lost_bytes: u64) -> Checked {
+        self.crash()?;
         let batch = self.store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new())?;
         let count = self.count;
         ensure!(Survival, batch.len() as u64 == count, "{} of {count} are left", batch.len());
         ensure!(Survival, self.missing_bytes()? == lost_bytes, "{:?}", self.store.losses());
-        let found = verify(&self.disk, &self.world.clock, &self.world.root, None)?;
-        check_sound(self.world, &found)?;
-        self.replace_root()
+        let found = verify(&self.disk, &self.clock, &self.world.root, None)?;
+        check_sound(self.world, &found)
     }
 
     /// Checks that a new root has the options, roles, messages and queue ends of the old one.
@@ -135,12 +206,12 @@ impl Trial<'_> {
                 _ => drop(self.store.run(Task::Move)?),
             }
         }
-        check_sound(self.world, &verify(&self.disk, &self.world.clock, &self.world.root, None)?)?;
+        check_sound(self.world, &verify(&self.disk, &self.clock, &self.world.root, None)?)?;
         let found = self.messages()?;
         ensure!(Survival, found == *expected, "a new root differs in {:?}", &found ^ expected);
         self.store.wait_indexed()?;
         self.store.run(Task::Checkpoint)?;
-        check_sound(self.world, &verify(&self.disk, &self.world.clock, &self.world.root, None)?)
+        check_sound(self.world, &verify(&self.disk, &self.clock, &self.world.root, None)?)
     }
 
     /// Returns the positions of all messages that the queues lead to.
@@ -180,8 +251,7 @@ impl Trial<'_> {
     /// Kills the disk, or unmounts it after the store was closed or has crashed.
     fn take_disk_away(&mut self) -> Checked {
         let mut conditions = Conditions::default();
-        let mut dir: PathBuf = self.store.segments()?.pop().expect("a message was appended").path;
-        dir.pop();
+        let dir = self.active_directory()?;
         if self.rng.u32(..3) == 0 {
             return self.kill_disk();
         }
@@ -194,7 +264,7 @@ impl Trial<'_> {
         }
         conditions.unmounted = Some(dir);
         self.disk.set_conditions(conditions);
-        self.store = self.world.open_on(&self.disk, options(self.world))?;
+        self.store = open(self.world, &self.disk, &self.clock)?;
         Ok(())
     }
 
@@ -214,7 +284,7 @@ impl Trial<'_> {
             file.zero(self.rng.u64(unflushed), file.len_bytes())?;
             file.sync()?;
         }
-        let failing = vec![segment.path.parent().expect("it is in a directory").to_owned()];
+        let failing = vec![self.active_directory()?];
         let shut_down = failing.clone();
         let dead = Conditions { failing, shut_down, is_evicted: true, ..Conditions::default() };
         self.disk.set_conditions(dead);
@@ -241,7 +311,7 @@ impl Trial<'_> {
 
     fn crash(&mut self) -> Checked {
         self.stop();
-        self.store = self.world.open_on(&self.disk, options(self.world))?;
+        self.store = open(self.world, &self.disk, &self.clock)?;
         Ok(())
     }
 }

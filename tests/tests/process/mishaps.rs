@@ -138,6 +138,7 @@ fn a_store_without_its_root_changes_nothing_at_that_path() {
             let root = top.path().join("root");
             let store = Store::open(&root, with_directories(top.path(), names)).unwrap();
             append(&store, 0..3);
+            fs::create_dir(root.join("config")).unwrap();
             store.replace_broker_file(Path::new("config/topics.json"), b"{ }").unwrap();
             mishap(&root);
             let before = contents(&root);

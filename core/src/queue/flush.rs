@@ -196,7 +196,16 @@ impl RecordQueue {
             ring.sync_names(|id| unnamed().any(|segment| segment.directory() == id))?;
             segments().for_each(|segment| segment.set_name_durable());
         }
-        self.meta.lock().flushed = boundary;
+        let mut meta = self.meta.lock();
+        meta.flushed = boundary;
+        // Otherwise recovery would take a corrupt record before it for the end. The device gets no
+        // more bytes: the page is not flushed, and the next step would write it anyway.
+        if (self.live.is_each() || self.live.is_group())
+            && let Err(error) = self.write_meta(&mut meta, false)
+        {
+            log::debug!("cannot record the end of the durable records yet: {error}");
+        }
+        drop(meta);
         self.flushed.publish(boundary.position);
         Ok(())
     }

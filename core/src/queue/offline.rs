@@ -65,8 +65,8 @@ impl RecordQueue {
         Ok(to)
     }
 
-    /// Leads past the gaps from `at` on, in a queue that has lost its meta page. Recovery would
-    /// take the first one for the end, although free files may be missing or were never flushed.
+    /// Leads past the gaps and invalid records from `at` on, in a queue that has lost its meta
+    /// page. Recovery would take the first one for the end, although later ones may be durable.
     /// Readers get an error there, because only that page could prove that nothing is lost.
     pub fn bridge_gaps(&self, mut at: RecordBoundary) -> Result<()> {
         loop {
@@ -75,8 +75,14 @@ impl RecordQueue {
             let visible = limit.map_or(Published::all(), |limit| Published::until(limit.position));
             let mut frames = ReadBuffer::default();
             let durable = self.find_end(&mut frames, at, visible)?;
-            let later = self.ring.base_of(self.ring.number_of(durable.position) + 1);
-            let later = frames.gap.unwrap_or(later);
+            // Valid records of an incomplete push may come first.
+            let mut stop = durable;
+            while let Some(head) = self.read_frame(&mut frames, stop.position, visible)?
+                && head.number == stop.number
+            {
+                stop = RecordBoundary::after(&head);
+            }
+            let later = frames.gap.unwrap_or(stop.position);
             let found = self.find_frame(&mut frames, later, visible, OnOffline::Pass)?;
             if let Some(to) = found.or(limit)
                 && durable.position < to.position

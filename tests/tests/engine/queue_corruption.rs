@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use spanlog::config::QueueDurability;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::{Error, ErrorKind, Position, Queue, QueueOptions};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
@@ -365,4 +366,28 @@ fn opening_an_empty_directory_without_create_changes_nothing() {
     let error = Queue::open_on(shared, clock, "/queue", options().create(false)).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Invalid, Some(Path::new("/queue"))));
     assert!(disk.list(Path::new("/queue")).unwrap().is_empty());
+}
+
+#[test]
+fn a_corrupt_record_is_not_the_end_of_durable_pushes() {
+    for durability in [QueueDurability::Each, QueueDurability::Group] {
+        let disk = Arc::new(MemDisk::new());
+        let options = options().durability(durability);
+        let clock = Arc::new(Clock::manual(0));
+        let queue = Queue::open_on(disk.clone(), clock, "/queue", options).unwrap();
+        (0..4).for_each(|number| assert!(queue.push(&body(number)).is_ok()));
+        let disk = Arc::new(disk.kill());
+        disk.flip(&segments(&disk)[0], 700, 1).unwrap();
+        assert_eq!(read_all(&disk, "killed").unwrap(), BTreeSet::from([0, 2, 3]));
+    }
+}
+
+#[test]
+fn a_corrupt_record_is_not_the_end_without_a_meta_page() {
+    for segment in 0..3 {
+        let disk = small_queue(true);
+        disk.lose(Path::new("/queue/.spanlog/queue"));
+        disk.flip(&segments(&disk)[segment], 100, 1).unwrap();
+        assert_eq!(read_all(&disk, "no page").unwrap().len() as u64, RECORDS - 1, "{segment}");
+    }
 }

@@ -60,6 +60,8 @@ fn a_dead_root_stops_pushes_until_it_recovers() {
         let machine = Machine::default();
         let queue = open(&machine, options().durability(durability));
         machine.disk.kill_disk(Path::new(ROOT));
+        // A durable push has left the step nothing to write to the root.
+        queue.push(b"third").unwrap();
         fail_flush(&machine, &queue);
         check_refuses(&queue, ErrorKind::Io);
         let stat = queue.stat().unwrap();

@@ -110,8 +110,11 @@ fn manifests_are_only_written_if_they_change() {
     let store = machine.open(options());
     append(&store, 60..120);
     store.run(Task::Probe).unwrap();
-    store.close().unwrap();
     assert_eq!(machine.disk.count(Operation::SetLabel), writes);
+    // They get the new end of the log, once.
+    store.close().unwrap();
+    machine.open(options()).close().unwrap();
+    assert_eq!(machine.disk.count(Operation::SetLabel), writes + DIRS.len() as u64);
 }
 
 #[test]
@@ -307,6 +310,16 @@ fn a_new_root_does_not_take_an_old_hole_for_a_torn_end() {
     let disk = without_root(&machine);
     let path = store.segments().unwrap().remove(1).path;
     disk.open(&path, Access::Write).unwrap().write_at(1024, &[0; 512]).unwrap();
+    assert_eq!(open(&disk, options().adopt(true)).unwrap_err().kind(), ErrorKind::Corrupt);
+}
+
+#[test]
+fn a_new_root_does_not_take_a_hole_in_a_closed_log_for_a_torn_end() {
+    let (machine, store) = running();
+    let path = store.segments().unwrap().remove(1).path;
+    store.close().unwrap();
+    let disk = without_root(&machine);
+    disk.corrupt(&path, 1024, &[0; 512]).unwrap();
     assert_eq!(open(&disk, options().adopt(true)).unwrap_err().kind(), ErrorKind::Corrupt);
 }
 

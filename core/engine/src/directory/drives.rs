@@ -81,6 +81,9 @@ pub(crate) struct Logged {
     pub(crate) changes: u32,
     /// A record was appended that is not a copy of one of another log.
     pub(crate) has_own_records: bool,
+    /// The end of the log at the last close, and its latest store time. Records before that end
+    /// are durable, unless they are later: the log was truncated then.
+    pub(crate) closed: (Position, i64),
 }
 
 impl Manifests {

@@ -4,10 +4,11 @@
 //! [`Engine::shut_down`] makes everything durable and closes the files.
 
 use crate::base::offsets::Position;
-use crate::directory::save_manifests;
+use crate::directory::{save_manifests, with_logged};
 use crate::engine::Engine;
 use crate::engine::backfill::{are_keys_far_behind, is_backfilling};
 use crate::engine::background::{Checkpointer, sync_last_name};
+use crate::engine::deletions::latest_store_ms;
 use crate::error::{ErrorKind, Result};
 use crate::files::ABORT;
 use crate::index::condition::WaitCondition;
@@ -84,6 +85,10 @@ fn finish_log(engine: &Engine) -> Result<()> {
 fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
     debug_assert_eq!(engine.log.flushed(), engine.log.appended(), "a finished log is durable");
     Checkpointer::new(engine).write(true)?;
+    let closed = (engine.log.durable(), latest_store_ms(engine));
+    if let Err(error) = with_logged(&engine.directories, |logged| logged.closed = closed) {
+        log::debug!("the manifests do not get the end of the log: {error}");
+    }
     save_manifests(&engine.directories);
     if engine.log.status.is(LogState::EndMissing) && !was_clean {
         // The log must be recovered once its end is back online.

@@ -152,7 +152,8 @@ pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
 }
 
 /// Returns true if a power failure explains the `hole` in the log, although the watermarks are
-/// lost: it looks like a missing write, and no flush was due before the last record.
+/// lost: it looks like a missing write, no flush was due before the last record, and the store was
+/// not closed since.
 pub(super) fn may_be_unflushed(survey: &Survey, hole: Range<Position>) -> Result<bool> {
     if !has_manifests(&survey.directories)
         || !may_lack_write(&survey.snapshot, hole.clone())?
@@ -162,6 +163,7 @@ pub(super) fn may_be_unflushed(survey: &Survey, hole: Range<Position>) -> Result
         return Ok(false);
     }
     let most_ms = survey.options.durability.flush_limits().0.saturating_add(FLUSH_MS);
+    let (closed, closed_ms) = with_logged(&survey.directories, |logged| logged.closed)?;
     let mut scan = Scan::new(survey.snapshot.clone(), hole.end);
     let mut first_ms = None;
     let mut is_recent = true;
@@ -169,6 +171,7 @@ pub(super) fn may_be_unflushed(survey: &Survey, hole: Range<Position>) -> Result
         scan.run(&mut |view| {
             let store_ms = view.store_ms();
             is_recent &= first_ms.get_or_insert(store_ms).abs_diff(store_ms) <= most_ms;
+            is_recent &= closed <= view.position() || closed_ms < store_ms;
             Ok(())
         })?;
         match scan.next_record()? {
